@@ -58,6 +58,21 @@ class Reason(Record):
     """What is in the way and the smallest change that would mend it."""
 
 
+class PlanWarning(Record):
+    """A reason why the headline number may not hold for someone who carries the plan out."""
+
+    code: str
+    """Stable code, for example `link-overloaded`."""
+    field: str
+    """The field of the instance to change, for example `topology.link_rate`."""
+    message: str
+    """What is wrong or assumed, with its numbers, and what to do about it."""
+
+    def __str__(self) -> str:
+        is_named = f"`{self.field}" in self.message
+        return self.message if is_named else f"{self.message} See `{self.field}`."
+
+
 class Evaluation(Record):
     """What a plan is worth, recomputed from the instance and the plan alone."""
 
@@ -68,7 +83,9 @@ class Evaluation(Record):
     scope: str | None = None
     """Class of plans this one belongs to, where a problem has bounds that speak of one class."""
     notes: tuple[str, ...] = ()
-    """Sentences on what the plan does not deliver although it keeps every limit."""
+    """Background on how the plan was evaluated."""
+    warnings: tuple[PlanWarning, ...] = ()
+    """What the plan does not deliver although it keeps every limit, and what was assumed."""
 
     @property
     def objective(self) -> Objective:

@@ -4,7 +4,7 @@ import functools
 import hashlib
 import json
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, Self, get_args, get_origin
 
 import numpy as np
 from pydantic import BaseModel, Field, PrivateAttr
@@ -57,6 +57,16 @@ class Instance(Record):
         Problems override this; the loader reports all issues at once.
         """
         yield from ()
+
+    def corrected(self) -> Self:
+        """Return the instance with the cost terms and rules that were added after a release.
+
+        Stored data omits defaults, so the default of a field never changes. A correction is a new
+        field whose default keeps the released behaviour. Problems override this method to switch
+        it on where the user has not set it. The loader calls it before `cross_check`, and never
+        for the instance inside a stored result.
+        """
+        return self
 
     def __eq__(self, other: object) -> bool:
         """Return whether two instances say the same, whatever has been computed from them."""

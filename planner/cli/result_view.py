@@ -45,6 +45,7 @@ def result(found: "Result", *, file: Path | None = None, all_metrics: bool = Fal
     status = status_words(found.status, found.bound_scope)
     colour = _COLOURS.get(found.status, "red")
     show.line(f"{show.plain(found.instance.name)}: {click.style(status, fg=colour, bold=True)}")
+    warnings(found.warnings)
     show.facts([*_worth(found), *shown.metrics(found, every=all_metrics), *_spreads(found)])
     violations(found.violations)
     reasons(found.why)
@@ -52,6 +53,11 @@ def result(found: "Result", *, file: Path | None = None, all_metrics: bool = Fal
         _plan(found, file)
     show.line()
     show.facts(_run(found))
+
+
+def warnings(found: Sequence[object]) -> None:
+    """Write warnings, one paragraph each; they belong directly under a headline."""
+    show.facts([("warning", str(each)) for each in found])
 
 
 def violations(found: "Sequence[Violation]", title: str = "Broken:") -> None:

@@ -41,6 +41,7 @@ def validate(
     folder: Path | None = None,
     sidecars: SidecarReader | None = None,
     origin: Origin | None = None,
+    stored: bool = False,
 ) -> Instance:
     """Return the instance that `data` describe.
 
@@ -51,7 +52,7 @@ def validate(
     problem = problem_of(document)
     document = migrate(document, problem)
     sidecars = sidecars or folder_reader(folder)
-    return validate_document(document, problem, sidecars, origin or Origin())
+    return validate_document(document, problem, sidecars, origin or Origin(), stored=stored)
 
 
 def folder_reader(folder: Path | None) -> SidecarReader | None:
@@ -60,7 +61,12 @@ def folder_reader(folder: Path | None) -> SidecarReader | None:
 
 
 def validate_document(
-    document: Document, problem: Problem, sidecars: SidecarReader | None, origin: Origin
+    document: Document,
+    problem: Problem,
+    sidecars: SidecarReader | None,
+    origin: Origin,
+    *,
+    stored: bool = False,
 ) -> Instance:
     """Return the instance that a document of the present schema version describes.
 
@@ -72,6 +78,7 @@ def validate_document(
     model: type[Instance] = problem.model_room().Instance
     document, instance, findings = _build(document, model, sidecars)
     if instance is not None:
+        instance = instance if stored else instance.corrected()
         findings += _cross_check(document, instance)
     findings = document.report(findings)
     if instance is None or findings:

@@ -19,6 +19,7 @@ KINDS = {
     "VIOLATIONS": "Violations: what a plan breaks",
     "CLAIMS": "Violations: what a proof or a stored result claims wrongly",
     "REASONS": "Reasons: why there is no plan, and what binds one",
+    "WARNINGS": "Warnings: why the objective may not hold in the real system",
     "CAUTIONS": "Cautions: nothing is refused",
     "ENDS": "Ends of a command without a result",
 }

@@ -23,7 +23,7 @@ from planner.loading.values import check_values
 from planner.models.base.errors import AuditError, Finding, InputError, refuse
 from planner.models.base.instance import digest
 from planner.results import columns
-from planner.results.result import FORMAT, Result
+from planner.results.result import FORMAT, Result, absent_keys
 
 FAULTS = {
     "disk-full": (
@@ -69,9 +69,6 @@ Model = TypeVar("Model", bound=BaseModel)
 ARTEFACTS = ("plan", "certificate")
 """The keys whose long arrays leave the JSON."""
 
-LATER = {"bound_scope", "solver_bound", "solver_bound_by", "checked_bound"}
-"""Keys that files of earlier versions lack; they are written where a result has them."""
-
 _REPAIR = "Solve again, or ask whoever made the file for a fresh one."
 
 
@@ -83,7 +80,7 @@ def document(result: Result) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
         part: BaseModel | None = getattr(result, field)
         dumped = None if part is None else part.model_dump(mode="python", by_alias=True)
         values[field] = columns.take_out(dumped, field, arrays)
-    left_out = LATER - result.model_fields_set
+    left_out = absent_keys(result)
     return {key: values[key] for key in Result.model_fields if key not in left_out}, arrays
 
 

@@ -128,6 +128,7 @@ def judge(
         deterministic=answer.deterministic and answer.stopped_by in (None, "gap"),
         metrics={**about.metrics, **evaluation.metrics} if evaluation is not None else {},
         violations=evaluation.violations if evaluation is not None else (),
+        warnings=evaluation.warnings if evaluation is not None else (),
         certificate=answer.certificate,
         plan=answer.plan,
         baselines=_own_baseline(about.method, evaluation, answer.statistics),

@@ -7,7 +7,14 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from pydantic import Field, PrivateAttr, SerializeAsAny, WithJsonSchema
 
 from planner.models.base.artefacts import Certificate, Plan
-from planner.models.base.evaluation import BoundSource, Metric, Objective, Reason, Violation
+from planner.models.base.evaluation import (
+    BoundSource,
+    Metric,
+    Objective,
+    PlanWarning,
+    Reason,
+    Violation,
+)
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.base.sidecar import SidecarReader
@@ -20,6 +27,14 @@ if TYPE_CHECKING:
     import pandas
 
 FORMAT: Literal["planner-result/1"] = "planner-result/1"
+
+LATER = {"bound_scope", "solver_bound", "solver_bound_by", "checked_bound", "warnings"}
+"""Keys that files of earlier versions lack; they are written where a result has them."""
+
+
+def absent_keys(result: "Result") -> set[str]:
+    """Return the keys that a result was stored without; writing them would break its digest."""
+    return LATER - result.model_fields_set
 
 
 def _artefact(what: str) -> WithJsonSchema:
@@ -76,6 +91,8 @@ class Result(Record):
     """Whether the same seed gives the same plan again."""
     metrics: Mapping[str, Metric] = {}
     violations: tuple[Violation, ...] = ()
+    warnings: tuple[PlanWarning, ...] = ()
+    """Why the objective may not hold in the real system, each with the field to change."""
     certificate: Annotated[SerializeAsAny[Certificate] | None, _artefact("certificate")] = None
     plan: Annotated[SerializeAsAny[Plan] | None, _artefact("plan")] = None
     baselines: Mapping[str, Baseline] = {}
@@ -174,7 +191,7 @@ class Result(Record):
 
     def data(self) -> dict[str, Any]:
         """Return the result as plain JSON values, every array written out."""
-        return self.model_dump(mode="json", by_alias=True)
+        return self.model_dump(mode="json", by_alias=True, exclude=absent_keys(self))
 
     def sealed(self) -> "Result":
         """Return the result with `sha256` set to the digest of its content."""

@@ -87,8 +87,8 @@ def reload_instance(result: Result, data_dir: str | Path | None = None) -> Insta
     loading any instance does.
     """
     if data_dir is not None:
-        return validate(result.instance.data, folder=Path(data_dir))
-    return validate(result.instance.data, sidecars=result._sidecars)
+        return validate(result.instance.data, folder=Path(data_dir), stored=True)
+    return validate(result.instance.data, sidecars=result._sidecars, stored=True)
 
 
 def _open(path: Path) -> tuple[Result | None, list[Violation]]:

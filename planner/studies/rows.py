@@ -17,7 +17,7 @@ from planner.results.document import parse
 from planner.results.figures import relative_gap
 from planner.results.instance import instance_of
 from planner.results.judge import planner_version
-from planner.results.result import Result
+from planner.results.result import Result, absent_keys
 from planner.results.shown import measures_of, metric
 
 Outcome = Literal["answered", "late", "crashed", "memory", "refused", "error"]
@@ -114,7 +114,8 @@ def filled(row: Row, result: Result) -> Row:
             "sense": first.sense,
             "metrics": _single(result, metrics),
         }
-    document = zlib.compress(result.model_dump_json(by_alias=True).encode(), 1)
+    text = result.model_dump_json(by_alias=True, exclude=absent_keys(result))
+    document = zlib.compress(text.encode(), 1)
     return replace(row, outcome=outcome, message=message, document=document, **values)
 
 

@@ -54,6 +54,7 @@ def test_result_has_the_keys_of_the_contract(instance: pl.Instance) -> None:
             "deterministic",
             "metrics",
             "violations",
+            "warnings",
             "certificate",
             "plan",
         ),
