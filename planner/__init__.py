@@ -34,7 +34,7 @@ if TYPE_CHECKING:
         InputError,
         PlannerError,
     )
-    from planner.models.base.evaluation import Objective, Reason, Violation
+    from planner.models.base.evaluation import Objective, PlanWarning, Reason, Violation
     from planner.models.base.instance import Instance
     from planner.results.result import Result
     from planner.results.verification import Verification
@@ -57,6 +57,7 @@ __all__ = [
     "Method",
     "Objective",
     "Plan",
+    "PlanWarning",
     "PlannerError",
     "Problem",
     "Progress",
@@ -113,7 +114,7 @@ _WHERE = {
         "InputError",
         "PlannerError",
     ),
-    "planner.models.base.evaluation": ("Objective", "Reason", "Violation"),
+    "planner.models.base.evaluation": ("Objective", "PlanWarning", "Reason", "Violation"),
     "planner.models.base.instance": ("Instance",),
     "planner.results.result": ("Result",),
     "planner.results.verification": ("Verification",),

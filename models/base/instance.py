@@ -45,6 +45,8 @@ class Instance(Record):
     """`physical`: quantities carry their unit. `normalised`: sizes and rates are bare numbers."""
 
     _origin: Origin = PrivateAttr(default_factory=Origin)
+    _written: Mapping[str, Any] | None = PrivateAttr(default=None)
+    # What the user wrote, overrides applied; see `planner.loading.written`.
 
     @property
     def origin(self) -> Origin:
@@ -86,6 +88,14 @@ class Instance(Record):
         context = {"normalised": self.is_normalised}
         return self.model_dump(mode="json", by_alias=True, exclude_defaults=True, context=context)
 
+    def expanded_data(self) -> dict[str, Any]:
+        """Return `data` with the figures behind every name, as a result stores it."""
+        return self.model_copy(update=self._named_figures()).data()
+
+    def _named_figures(self) -> dict[str, Any]:
+        """Return the fields that depend on a shipped table, with its figures in place of names."""
+        return {}
+
     def sidecars(self) -> tuple[Sidecar, ...]:
         """Return every side-car of the instance."""
         return tuple(_sidecars(self))
@@ -95,13 +105,13 @@ class Instance(Record):
         return {car.file: car.content.sha256 for car in self.sidecars()}
 
     def sha256(self) -> str:
-        """Return the digest of the canonical JSON together with the side-cars' digests."""
+        """Return the digest of `expanded_data` together with the side-cars' digests."""
         return self.fingerprint
 
     @functools.cached_property
     def fingerprint(self) -> str:
         """What `sha256` returns, computed once: an instance never changes."""
-        return digest({"data": self.data(), "sidecars": self.sidecar_digests()})
+        return digest({"data": self.expanded_data(), "sidecars": self.sidecar_digests()})
 
 
 def digest(value: object) -> str:

@@ -1,6 +1,7 @@
 """The instance of batch overlap, and its faults."""
 
 from collections.abc import Iterator
+from typing import Any
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.readable import counted
@@ -21,6 +22,12 @@ class BatchOverlap(Fields):
 
     Objective `period`: the time per layer in the long run, for several batch sizes its mean.
     """
+
+    def _named_figures(self) -> dict[str, Any]:
+        if self.estimate is None:
+            return {}
+        gpu = self.estimate.gpu.model_copy(update={"preset": None})
+        return {"estimate": self.estimate.model_copy(update={"gpu": gpu})}
 
     def summary(self) -> str:
         """Return one line: operations, batch sizes and splits."""

@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Iterator
+from typing import Any
 
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.faults import find_faults
@@ -20,6 +21,11 @@ class EntanglementScheduling(Fields):
     def view(self) -> View:
         """Everything as arrays; offers of protocols are computed on first use."""
         return compile_view(self)
+
+    def _named_figures(self) -> dict[str, Any]:
+        if (profile := self.hardware.profile) is None:
+            return {}
+        return {"hardware": self.hardware.model_copy(update={"nv_profile": profile})}
 
     def summary(self) -> str:
         """Return one line that counts nodes, links and demands."""

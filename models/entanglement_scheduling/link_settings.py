@@ -2,16 +2,18 @@
 
 import functools
 import math
-import tomllib
 from dataclasses import dataclass
 from fractions import Fraction
-from importlib import resources
-from typing import Any
 
 import numpy as np
 
 from planner.models.base.quantities import SMALLEST
-from planner.models.entanglement_scheduling.input.hardware import Hardware, SingleClick
+from planner.models.entanglement_scheduling.input.hardware import (
+    Hardware,
+    LinkProfile,
+    SingleClick,
+    published_profile,
+)
 from planner.models.entanglement_scheduling.input.topology import Capability
 from planner.models.entanglement_scheduling.input.workload import LONGEST
 
@@ -58,8 +60,8 @@ def settings_of(
     that the numbers of their entries do.
     """
     capabilities = written = own or hardware.capabilities
-    if capabilities is None and hardware.links == "nv":
-        capabilities = profile("nv", length)
+    if capabilities is None and hardware.profile is not None:
+        capabilities = profile(hardware.profile, length)
     elif capabilities is None:
         capabilities = single_click(hardware.single_click, length)
     found = tuple(_setting(each, hardware) for each in capabilities)
@@ -67,33 +69,27 @@ def settings_of(
 
 
 @functools.cache
-def profile(name: str, length: float) -> tuple[Capability, ...]:
+def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
     """Return the capabilities of known hardware over `length` metres.
 
     At a published length the rates are the published ones. Elsewhere they follow the attempts per
     second, whose time is the emission and the way through the fibre, with the success of an
     attempt interpolated between the published lengths, and held beyond them.
     """
-    known = _profiles()[name]
-    at, published = np.array(known["length_km"]) * 1e3, np.array(known["rate_hz"])
-    emission = known["emission_us"] * 1e-6
+    known = published_profile(source) if isinstance(source, str) else source
+    at, published = np.array(known.length_km) * 1e3, np.array(known.rate_hz)
+    emission = known.emission_us * 1e-6
     if length in at:
         rates = published[int(np.flatnonzero(at == length)[0])]
     else:
         success = published * (emission + at / FIBRE_SPEED)[:, None]
         attempt = emission + length / FIBRE_SPEED
         rates = np.array([np.interp(length, at, column) for column in success.T]) / attempt
-    rows = zip(known["fidelity"], rates.tolist(), known["bright"], strict=True)
+    rows = zip(known.fidelity, rates.tolist(), known.bright, strict=True)
     return tuple(
         Capability.model_construct(fidelity=fidelity, rate=rate, bright=bright)
         for fidelity, rate, bright in rows
     )
-
-
-@functools.cache
-def _profiles() -> dict[str, Any]:
-    text = resources.files(__package__).joinpath("profiles.toml").read_text(encoding="utf-8")
-    return tomllib.loads(text)
 
 
 def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:

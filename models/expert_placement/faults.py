@@ -122,7 +122,9 @@ def find_misfits(view: View) -> Iterator[Issue]:
     if attention is not None and len(attention) != view.layers + 1:
         message = f"there are {len(attention)} GPUs for {view.layers} layers"
         yield _size("topology.attention_gpus", message, "Give one more than there are layers.")
-    dense = set(fields.model.dense_layers or ())
+    # A result lists all dense layers of a named model, even if only its first layers were planned.
+    is_stored = fields.model.edition == "none"
+    dense = set(() if is_stored else fields.model.dense_layers or ())
     if dense and max(dense) >= view.layers + len(dense):
         message = f"there is no layer {max(dense)} among {view.layers + len(dense)} decoder layers"
         yield _size("model.dense_layers", message, "Count decoder layers from 0.")

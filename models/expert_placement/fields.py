@@ -1,10 +1,7 @@
 """What a user writes: the model, the GPUs, the recorded routing, and the rules of a placement."""
 
-import functools
 import re
-import tomllib
 from collections.abc import Mapping
-from importlib import resources
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, field_validator, model_validator
@@ -14,6 +11,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Compute, LinkRate, Rate, Size
 from planner.models.base.record import Count, Index, Record, Text
+from planner.models.descriptions.tables import Edition, NamedRecord, table
 from planner.models.expert_placement.numbers import Numbers
 
 FAULTS = {
@@ -34,7 +32,7 @@ Factor = Annotated[float, Field(ge=1e-6, le=1e9), NUMBER]
 Goal = Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"]
 
 
-class Model(Record):
+class Model(NamedRecord):
     """A mixture-of-experts (MoE) model by name, by sizes, or by name with some sizes changed."""
 
     name: Text | None = None
@@ -68,20 +66,23 @@ class Model(Record):
     @field_validator("name")
     @classmethod
     def _known(cls, name: str | None) -> str | None:
-        return None if name is None else known_name(name)
+        # Stored results are read without tables; there the name is only a label for exports.
+        return known_name(name) if name is not None and known_models() else name
 
     def completed(self) -> "Model":
         """Return the model with the sizes of its name wherever none is given."""
-        sizes = known_models()[self.name] if self.name else {}
+        sizes = known_models(self.edition).get(self.name or "", {})
         missing = {key: size for key, size in sizes.items() if getattr(self, key) is None}
         return self.model_copy(update=missing)
 
 
-@functools.cache
-def known_models() -> Mapping[str, Mapping[str, Any]]:
+def known_models(edition: Edition | None = None) -> Mapping[str, Mapping[str, Any]]:
     """Return the fields of each known model by its name."""
-    text = (resources.files(__package__) / "known_models.toml").read_text(encoding="utf-8")
-    return {name: row for row in tomllib.loads(text)["models"] for name in row.pop("names")}
+    found = {}
+    for row in table("known_models", edition).get("models", ()):
+        sizes = {key: tuple(size) if isinstance(size, list) else size for key, size in row.items()}
+        found.update(dict.fromkeys(sizes.pop("names"), sizes))
+    return found
 
 
 def known_name(written: str) -> str:

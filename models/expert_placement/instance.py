@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Iterator
+from typing import Any
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
@@ -25,6 +26,9 @@ class ExpertPlacement(Fields):
         work, placement = self.workload, self.migration and self.migration.placement
         arrays = (self.topology.distance, work.trace, work.loads, work.transitions, placement)
         return tuple(each for each in arrays if isinstance(each, Sidecar))
+
+    def _named_figures(self) -> dict[str, Any]:
+        return {"model": self.model.completed()} if self.model.name else {}
 
     def summary(self) -> str:
         """Return one line that counts layers, experts, GPUs and slots."""

@@ -20,7 +20,7 @@ from planner.models.heterogeneous_training.machines import (
     Preset,
     Scattered,
 )
-from planner.models.hierarchical_sharding.model import ARCHITECTURES
+from planner.models.hierarchical_sharding.model import architectures
 
 Recompute = Literal["none", "selective", "full"]
 RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
@@ -63,12 +63,12 @@ class Model(Preset):
         """Return the shape of the `architecture`."""
         if values.get("architecture") is None:
             return {}
-        dense = [name for name, shape in ARCHITECTURES.items() if shape.experts == 1]
+        dense = [name for name, shape in architectures().items() if shape.experts == 1]
         name = str(values["architecture"]).lower()
         if name not in dense:
             fix = f"Write one of {', '.join(dense)}, or give the shape or `profiles`."
             raise fault("architecture-unknown", f"no dense model is called `{name}`", fix)
-        return ARCHITECTURES[name].model_dump(include=set(cls.model_fields))
+        return architectures()[name].model_dump(include=set(cls.model_fields))
 
 
 class ProfiledLayer(Record):

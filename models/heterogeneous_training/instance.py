@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Iterator
+from typing import Any
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
@@ -31,6 +32,17 @@ class HeterogeneousTraining(Fields):
         if self.graph is not None:
             return "micro_batch_time"
         return "iteration_time" if self.scattered is None else "communication_time"
+
+    def _named_figures(self) -> dict[str, Any]:
+        clusters = []
+        for cluster in self.clusters:
+            nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)
+            calibration = cluster.calibration
+            if calibration is None and self.model is not None:
+                calibration = cluster.default_calibration()
+            clusters.append(cluster.model_copy(update={"nics": nics, "calibration": calibration}))
+        model = self.model and self.model.model_copy(update={"architecture": None})
+        return {"clusters": tuple(clusters), "model": model}
 
     def summary(self) -> str:
         """Return one line: the hardware and the size of the job."""

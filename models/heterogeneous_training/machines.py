@@ -1,10 +1,7 @@
 """What a user writes of the hardware: clusters, GPUs, network cards, links, scattered devices."""
 
-import functools
-import tomllib
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
-from importlib import resources
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, ConfigDict, Field, model_serializer, model_validator
@@ -13,6 +10,7 @@ from planner.models.base.faults import fault
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import AnySize, Compute, Duration, LinkRate, Rate, Size
 from planner.models.base.record import Name, Record, Text
+from planner.models.descriptions.tables import NamedRecord, table
 from planner.models.topologies.hardware import hardware
 
 Degree = Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE]
@@ -21,13 +19,6 @@ Efficiency = Annotated[float, Field(ge=1e-3, le=1), SHARE]
 Factor = Annotated[float, Field(ge=1e-3, le=1e9), NUMBER]
 Constant = Annotated[float, Field(ge=0, le=1e9), NUMBER]
 Profiles = Mapping[str, Mapping[str, Any]]
-
-
-@functools.cache
-def calibrations() -> Profiles:
-    """Return the fitted constants that ship with the planner, by name."""
-    file = resources.files(__package__).joinpath("calibrations.toml")
-    return tomllib.loads(file.read_text(encoding="utf-8"))
 
 
 def look_up(name: object, known: Profiles) -> dict[str, Any]:
@@ -155,7 +146,7 @@ class Nic(Preset):
         return {} if name is None else look_up(name, hardware("nics"))
 
 
-class Cluster(Record):
+class Cluster(NamedRecord):
     """Nodes that are alike. Nodes with a dead card, or slow ones, are a cluster of their own."""
 
     name: Name
@@ -169,7 +160,9 @@ class Cluster(Record):
     `H200-141G`, `B200-180G` or `GB200-186G`."""
     nics: tuple[Nic, ...] = Field(default=(), max_length=32)
     """One entry per fabric."""
-    calibration: Annotated[Calibration, _named(calibrations, Calibration)] | None = None
+    calibration: (
+        Annotated[Calibration, _named(lambda: table("calibrations"), Calibration)] | None
+    ) = None
     """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `ideal` for profiled
     layers, `h100` above 500 TFLOP/s, else `a100`."""
     speed: Factor = 1.0
@@ -181,6 +174,12 @@ class Cluster(Record):
     def gpus(self) -> int:
         """Number of GPUs."""
         return self.nodes * self.gpus_per_node
+
+    def default_calibration(self) -> Calibration:
+        """Return the constants that price a `model` where `calibration` is not given."""
+        name = "h100" if (self.gpu.peak or 0) > 500e12 else "a100"
+        constants = look_up(name, table("calibrations", self.edition))
+        return Calibration.model_validate({"name": name, **constants})
 
 
 class Link(Record):

@@ -11,8 +11,6 @@ from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Reco
 from planner.models.heterogeneous_training.machines import (
     Calibration,
     Cluster,
-    calibrations,
-    look_up,
 )
 
 _USUAL = (1, 2, 4, 8)
@@ -86,8 +84,7 @@ class View:
     def _calibration(self, cluster: Cluster) -> Calibration:
         if cluster.calibration is not None or self.model is None:
             return cluster.calibration or Calibration()
-        name = "h100" if (cluster.gpu.peak or 0) > 500e12 else "a100"
-        return Calibration.model_validate(look_up(name, calibrations()))
+        return cluster.default_calibration()
 
     def _ranges(self) -> list[list[Any]]:
         def choices(name: str, values: list[Any]) -> list[tuple[Any, ...]]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.machine import compile_machine
-from planner.models.hierarchical_sharding.model import ARCHITECTURES, Model
+from planner.models.hierarchical_sharding.model import Model, architectures
 from planner.models.hierarchical_sharding.training import Training
 from planner.models.hierarchical_sharding.view import expert_split
 
@@ -95,9 +95,9 @@ def _model(model: Model) -> Iterator[Issue]:
         message = "`unit_parameters` and `buckets` stand beside classes"
         fix = "Give them in each class, or describe the model by `parameters`."
         yield _of_model("unit-twice", (), message, fix)
-    if model.architecture is not None and model.architecture not in ARCHITECTURES:
+    if model.architecture is not None and model.architecture not in architectures(model.edition):
         message = f"there is no architecture called `{model.architecture}`"
-        fix = f"Known: {', '.join(sorted(ARCHITECTURES))}; or list `classes`."
+        fix = f"Known: {', '.join(sorted(architectures(model.edition)))}; or list `classes`."
         yield _of_model("architecture-unknown", ("architecture",), message, fix)
     names: set[str] = set()
     for place, layer in enumerate(model.classes):

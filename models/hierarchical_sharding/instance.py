@@ -2,11 +2,14 @@
 
 import functools
 from collections.abc import Iterator
+from typing import Any
 
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.faults import find_faults
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.view import View, compile_view
+from planner.models.topologies.clusters import find_cluster
+from planner.models.topologies.hierarchy import NamedCluster
 
 
 class HierarchicalSharding(Fields):
@@ -20,6 +23,18 @@ class HierarchicalSharding(Fields):
     def view(self) -> View:
         """Everything as arrays."""
         return compile_view(self)
+
+    def _named_figures(self) -> dict[str, Any]:
+        fields: dict[str, Any] = {}
+        if self.model.architecture is not None:
+            classes = {"architecture": None, "classes": self.model.layers()}
+            fields["model"] = self.model.model_copy(update=classes)
+        if isinstance(self.topology, NamedCluster):
+            cluster = find_cluster(self.topology)
+            fields["topology"] = cluster.machine
+            if self.limits.memory is None:
+                fields["limits"] = self.limits.model_copy(update={"memory": cluster.memory})
+        return fields
 
     def summary(self) -> str:
         """Return one line that counts levels, devices and parameters."""

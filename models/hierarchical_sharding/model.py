@@ -1,15 +1,12 @@
 """What is trained: parameters by count, by layer class, or by the name of an architecture."""
 
-import functools
-import tomllib
-from collections.abc import Iterator, Mapping
-from importlib import resources
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import Field
 
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.record import Count, Name, Record, Text
+from planner.models.descriptions.tables import Edition, NamedRecord, table
 
 Parameters = Annotated[float, Field(gt=0, le=1e18), COUNT]
 """A number of parameters."""
@@ -35,7 +32,7 @@ class LayerClass(Record):
     devices share the state. Needs `policy.mixed` where classes differ in it."""
 
 
-class Model(Record):
+class Model(NamedRecord):
     """A model; exactly one of `parameters`, `classes` and `architecture` is given."""
 
     parameters: Parameters | None = None
@@ -63,7 +60,7 @@ class Model(Record):
         if self.classes:
             return self.classes
         if self.architecture is not None:
-            return architecture_classes(self.architecture)
+            return architecture_classes(architectures(self.edition)[self.architecture])
         assert self.parameters is not None
         return (
             LayerClass(
@@ -117,33 +114,14 @@ class Architecture(Record):
         return tokens + (self.positions or 0) * self.hidden + norm
 
 
-@functools.cache
-def _architectures() -> Mapping[str, Architecture]:
-    package = resources.files("planner.models.hierarchical_sharding")
-    text = package.joinpath("architectures.toml").read_text(encoding="utf-8")
-    return {name: Architecture.model_validate(entry) for name, entry in tomllib.loads(text).items()}
+def architectures(edition: Edition | None = None) -> dict[str, Architecture]:
+    """Return every known architecture by name."""
+    entries = table("architectures", edition).items()
+    return {name: Architecture.model_validate(entry) for name, entry in entries}
 
 
-class _Known(Mapping[str, Architecture]):
-    """The table, read when it is first asked for."""
-
-    def __getitem__(self, name: str) -> Architecture:
-        return _architectures()[name]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(_architectures())
-
-    def __len__(self) -> int:
-        return len(_architectures())
-
-
-ARCHITECTURES: Mapping[str, Architecture] = _Known()
-"""Every known architecture by name."""
-
-
-def architecture_classes(name: str) -> tuple[LayerClass, ...]:
+def architecture_classes(shape: Architecture) -> tuple[LayerClass, ...]:
     """Return the classes of an architecture: its layers (experts apart) and its embeddings."""
-    shape: Any = ARCHITECTURES[name]
     dense = shape.attention() + shape.router() + (shape.expert() if shape.experts == 1 else 0)
     classes = [LayerClass(name="layer", count=shape.layers, parameters=dense)]
     if shape.experts > 1:

@@ -1,13 +1,9 @@
 """The machines that ship with the planner, by name (`clusters.toml`)."""
 
-import functools
-import tomllib
-from collections.abc import Mapping
 from dataclasses import dataclass
-from importlib import resources
-from typing import Any
 
 from planner.models.base.quantities import SIZE, parse
+from planner.models.descriptions.tables import table
 from planner.models.topologies.hardware import hardware
 from planner.models.topologies.hierarchy import Hierarchy, NamedCluster, Torus
 
@@ -21,44 +17,10 @@ class Cluster:
     source: str
 
 
-@functools.cache
-def _table() -> Mapping[str, Any]:
-    package = resources.files("planner.models.topologies")
-    table = tomllib.loads(package.joinpath("clusters.toml").read_text(encoding="utf-8"))
-    for entry in table.values():
-        if "gpu" in entry:
-            gpu = hardware("gpus")[entry.pop("gpu")]
-            entry["memory"] = gpu["memory"]
-            entry["levels"][0]["unit_bandwidth"] = gpu["link_bandwidth"]
-    return table
-
-
-class _Names(Mapping[str, Any]):
-    """The table, read when it is first asked for."""
-
-    def __getitem__(self, name: str) -> Any:
-        return _table()[name]
-
-    def __iter__(self) -> Any:
-        return iter(_table())
-
-    def __len__(self) -> int:
-        return len(_table())
-
-
-CLUSTERS: Mapping[str, Any] = _Names()
-"""Every shipped machine as its entry in `clusters.toml`."""
-
-
-def cluster_levels(name: str) -> int:
-    """Return the number of levels (or axes) of a shipped machine."""
-    entry = CLUSTERS[name]
-    return len(entry["levels"] if "levels" in entry else entry["axes"])
-
-
 def find_cluster(named: NamedCluster) -> Cluster:
     """Return the machine that an instance names, with the fanouts it asks for."""
-    entry = CLUSTERS[named.cluster]
+    entry = table("clusters", named.edition)[named.cluster]
+    gpu = hardware("gpus", named.edition)[entry["gpu"]] if "gpu" in entry else None
     if "axes" in entry:
         machine: Hierarchy | Torus = Torus(
             kind="torus",
@@ -67,7 +29,9 @@ def find_cluster(named: NamedCluster) -> Cluster:
         )
     else:
         levels = [dict(level) for level in entry["levels"]]
+        if gpu is not None:
+            levels[0]["unit_bandwidth"] = gpu["link_bandwidth"]
         for level, fanout in zip(levels, named.fanouts or (), strict=False):
             level["fanout"] = fanout
         machine = Hierarchy.model_validate({"kind": "hierarchy", "levels": levels})
-    return Cluster(machine, parse(entry["memory"], SIZE), entry["source"])
+    return Cluster(machine, parse((gpu or entry)["memory"], SIZE), entry["source"])

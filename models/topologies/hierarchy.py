@@ -9,6 +9,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.numbers import SHARE
 from planner.models.base.quantities import Duration, Rate, Size
 from planner.models.base.record import Count, Name, Record
+from planner.models.descriptions.tables import NamedRecord, table
 
 FAULTS = {
     "level-repeated": (
@@ -109,7 +110,7 @@ class Hierarchy(Record):
         yield from check_devices(fanouts, ("topology", "levels"))
 
 
-class NamedCluster(Record):
+class NamedCluster(NamedRecord):
     """A machine whose levels ship with the planner; `planner problems` docs list them."""
 
     kind: Literal["cluster"]
@@ -120,16 +121,16 @@ class NamedCluster(Record):
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults: unknown name, or fanouts that do not match the levels."""
-        from planner.models.topologies.clusters import CLUSTERS, cluster_levels
-
-        if self.cluster not in CLUSTERS:
+        known = table("clusters", self.edition)
+        if self.cluster not in known:
             message = f"there is no cluster called `{self.cluster}`"
-            fix = f"Known clusters: {', '.join(sorted(CLUSTERS))}; or write `kind: hierarchy`."
+            fix = f"Known clusters: {', '.join(sorted(known))}; or write `kind: hierarchy`."
             yield Issue(
                 code="cluster-unknown", loc=("topology", "cluster"), message=message, fix=fix
             )
             return
-        levels = cluster_levels(self.cluster)
+        entry = known[self.cluster]
+        levels = len(entry["levels"] if "levels" in entry else entry["axes"])
         if self.fanouts is not None and len(self.fanouts) != levels:
             message = (
                 f"`{self.cluster}` has {levels} levels, and there are {len(self.fanouts)} fanouts"

@@ -11,7 +11,7 @@ from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, Override, instance_of, problem_of
 from planner.catalog import Problem
 from planner.models.base.errors import BackendError, CapabilityError, refuse
-from planner.models.base.evaluation import BoundSource, Metric, Objective
+from planner.models.base.evaluation import BoundSource, Metric, Objective, PlanWarning
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.results.figures import relative_gap
@@ -42,6 +42,7 @@ class Row(Record):
     metrics: Mapping[str, Metric] = {}
     seconds: float | None = None
     message: str | None = None
+    warnings: tuple[PlanWarning, ...] = ()
 
     def __str__(self) -> str:
         value = ""
@@ -64,6 +65,14 @@ class Comparison(Record):
     rows: tuple[Row, ...]
     results: Mapping[str, Result] = Field(default={}, exclude=True)
     """The result of each method that ran, with `baselines` filled; not part of the JSON."""
+
+    def warning_lines(self) -> list[str]:
+        """Return each distinct warning behind the methods whose plans have it."""
+        methods: dict[PlanWarning, list[str]] = {}
+        for row in self.rows:
+            for warning in row.warnings:
+                methods.setdefault(warning, []).append(row.method)
+        return [f"{', '.join(names)}: {warning}" for warning, names in methods.items()]
 
     def __str__(self) -> str:
         return "\n".join(str(row) for row in self.rows)
@@ -91,7 +100,7 @@ class Comparison(Record):
         if self.bound is not None:
             who = source_words(str(self.bound_source), self.bound_scope)
             bound = f"bound {judged(self.bound, self.problem, first)} ({who})"
-        return table(columns, rows, f"{self.name}: {bound}")
+        return table(columns, rows, f"{self.name}: {bound}", self.warning_lines())
 
 
 def compare(
@@ -263,6 +272,7 @@ def _row(name: str, method: Method, result: Result, bound: float | None) -> Row:
         verified=result.verified,
         metrics=reached.metrics if reached is not None else {},
         seconds=result.provenance.timing.solve,
+        warnings=result.warnings,
     )
 
 

@@ -6,13 +6,14 @@ from pathlib import Path
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, ResultSource, problem_of, stored_result
 from planner.models.base.errors import InputError
-from planner.models.base.evaluation import Reason, Violation
+from planner.models.base.evaluation import PlanWarning, Reason, Violation
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.records import Status
 from planner.results.result import Result
+from planner.results.warnings import warnings_of
 from planner.results.wording import no_plan, optimal_plan
 
 REASONS = {
@@ -51,19 +52,22 @@ class Explanation(Record):
     """One or two sentences: what is proved, and by whom."""
     reasons: tuple[Reason, ...] = ()
     """What binds the plan, what it breaks, or why there is none; the most important first."""
+    warnings: tuple[PlanWarning, ...] = ()
+    """Why the headline may not hold in the real system."""
 
     def __str__(self) -> str:
         lines = [
             f"{reason.constraint} ({reason.where}): {reason.message}" for reason in self.reasons
         ]
-        return "\n".join((self.headline, self.proof, *lines))
+        warnings = [f"Warning: {each}" for each in self.warnings]
+        return "\n".join((self.headline, *warnings, self.proof, *lines))
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
         from planner.results.html import table
 
         rows = [(reason.constraint, reason.where, reason.message) for reason in self.reasons]
-        return table(("what", "where", "why"), rows, f"{self.headline} {self.proof}")
+        return table(("what", "where", "why"), rows, f"{self.headline} {self.proof}", self.warnings)
 
 
 def explain(
@@ -99,6 +103,7 @@ def explain(
         headline=_headline(result),
         proof=_proof(result),
         reasons=tuple(reasons),
+        warnings=warnings_of(result),
     )
 
 

@@ -11,11 +11,19 @@ from planner.api.sources import (
     result_of,
 )
 from planner.models.base.errors import CapabilityError
-from planner.models.base.evaluation import BoundSource, CheckedBound, Objective, Reason, Violation
+from planner.models.base.evaluation import (
+    BoundSource,
+    CheckedBound,
+    Objective,
+    PlanWarning,
+    Reason,
+    Violation,
+)
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.base.rounding import COMBINATORIAL
 from planner.results.figures import matches, weigh
+from planner.results.instance import known_instance
 from planner.results.recheck import recompute
 from planner.results.records import Status
 from planner.results.result import Result
@@ -54,6 +62,8 @@ class Recertification(Record):
     gap: float | None = None
     violations: tuple[Violation, ...] = ()
     """What the plan breaks."""
+    warnings: tuple[PlanWarning, ...] = ()
+    """Those of the old plan on the changed instance."""
     refuted: tuple[Violation, ...] = ()
     """What the certificate says that is different now."""
     why: tuple[Reason, ...] = ()
@@ -119,7 +129,7 @@ def recertify(
     return Recertification(
         problem=changed.problem,
         name=changed.name,
-        is_same_instance=changed.sha256() == old.instance.sha256,
+        is_same_instance=_is_same(changed, old),
         plan_holds=None if evaluation is None else not evaluation.violations,
         bound_holds=None if restated is None else _still_proves(old, restated, figures.bound),
         status=figures.status,
@@ -131,9 +141,16 @@ def recertify(
         bound_before=old.bound,
         gap=figures.gap,
         violations=evaluation.violations if evaluation is not None else (),
+        warnings=evaluation.warnings if evaluation is not None else (),
         refuted=checked.violations if checked is not None else (),
         why=checked.reasons if checked is not None else (),
     )
+
+
+def _is_same(changed: Instance, old: Result) -> bool:
+    if old.instance.written is None and (before := known_instance(old)) is not None:
+        return changed == before  # The stored digest covers names, and not their figures.
+    return changed.sha256() == old.instance.sha256
 
 
 def _carried(changed: Instance, old: Result) -> Answer:

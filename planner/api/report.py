@@ -8,6 +8,7 @@ from typing import Any
 from planner.api.explain import explain
 from planner.catalog import get
 from planner.formats.yaml_writer import instance_text
+from planner.loading.written import unabridged
 from planner.pictures import pictures_of
 from planner.pictures.page import Report, Section, page
 from planner.results import shown
@@ -33,6 +34,7 @@ def result_report(result: Result) -> Report:
         )
         for each in told.reasons
     ]
+    written = unabridged(result.instance.written, result.instance.data)
     later = [
         (
             shown.label(each.name),
@@ -45,6 +47,7 @@ def result_report(result: Result) -> Report:
         kind=get(result.problem).title,
         sentences=[f"{told.headline} {told.proof}", result.instance.data.get("description")],
         figures=list(_figures(result)),
+        warnings=told.warnings,
         draw=lambda: pictures_of(result),
         sections=[
             Section("What it breaks" if result.violations else why, rows=reasons),
@@ -53,7 +56,7 @@ def result_report(result: Result) -> Report:
                 "All figures", rows=[*later, *shown.metrics(result, every=True)], is_folded=True
             ),
             _plan(result),
-            Section("Instance", listing=instance_text(result.instance.data), is_folded=True),
+            Section("Instance", listing=instance_text(written), is_folded=True),
             Section("How it was made", rows=list(_provenance(result)), listing=_commands(result)),
         ],
     )

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from planner.cli import show
-from planner.cli.result_view import bound_source, word_of
+from planner.cli.result_view import bound_source, warnings, word_of
 from planner.results import shown
 from planner.results.instance import known_instance
 from planner.results.wording import plans_with, status_words
@@ -29,6 +29,7 @@ def comparison(found: "Comparison") -> None:
         who = bound_source(found.bound_source, solver, scope=found.bound_scope)
         bound = f"{shown.judged(found.bound, found.problem, first)} ({who})"
     show.wrapped(f"{found.name}: best bound {bound}", indent=2)
+    warnings(found.warning_lines())
     show.line()
     name = "objective" if first is None else shown.label(first.name)
     columns = ("method", "proves", "status", name, "/ bound", "verified", "time")

@@ -44,6 +44,8 @@ def result(found: "Result", *, file: Path | None = None, all_metrics: bool = Fal
     """
     status = status_words(found.status, found.bound_scope)
     colour = _COLOURS.get(found.status, "red")
+    if found.warnings and colour == "green":
+        colour = "yellow"
     show.line(f"{show.plain(found.instance.name)}: {click.style(status, fg=colour, bold=True)}")
     warnings(found.warnings)
     show.facts([*_worth(found), *shown.metrics(found, every=all_metrics), *_spreads(found)])
@@ -57,7 +59,8 @@ def result(found: "Result", *, file: Path | None = None, all_metrics: bool = Fal
 
 def warnings(found: Sequence[object]) -> None:
     """Write warnings, one paragraph each; they belong directly under a headline."""
-    show.facts([("warning", str(each)) for each in found])
+    for each in found:
+        show.wrapped(str(each), "warning: ", indent=2)
 
 
 def violations(found: "Sequence[Violation]", title: str = "Broken:") -> None:

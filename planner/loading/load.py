@@ -14,6 +14,7 @@ from planner.loading.sidecars import KnownReader
 from planner.loading.spelling import respelled, respelled_head
 from planner.loading.validate import folder_reader, validate_document
 from planner.loading.versions import migrate, problem_of
+from planner.loading.written import for_change
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -71,7 +72,10 @@ def replace(instance: Instance, path: str, value: Any, *, folder: Path | None = 
     overrides = {**instance.origin.overrides, **known}
     origin = instance.origin.model_copy(update={"overrides": overrides})
     reader = KnownReader(instance, folder_reader(folder))
-    return build_instance(from_data(instance.data()), changes, reader, origin, "replace")
+    ((place, _),) = changes
+    return build_instance(
+        from_data(for_change(instance, place)), changes, reader, origin, "replace"
+    )
 
 
 def override(data: Mapping[str, Any], overrides: Sequence[str | tuple[str, Any]]) -> dict[str, Any]:

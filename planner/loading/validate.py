@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
+from pydantic_core import PydanticCustomError
 
 from planner.catalog import Problem
 from planner.loading import faults
@@ -18,9 +19,11 @@ from planner.loading.tree import remove
 from planner.loading.versions import migrate, problem_of
 from planner.loading.wording import word
 from planner.loading.words import choices, quote
+from planner.loading.written import abridged
 from planner.models.base.errors import Finding, InputError, Issue
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
+from planner.models.descriptions.tables import Edition, reading
 
 FAULTS = {
     "text-invalid": (
@@ -41,18 +44,19 @@ def validate(
     folder: Path | None = None,
     sidecars: SidecarReader | None = None,
     origin: Origin | None = None,
-    stored: bool = False,
+    edition: Edition = "current",
 ) -> Instance:
     """Return the instance that `data` describe.
 
     `folder` is where side-cars are looked for, unless `sidecars` reads them. Data of an older
-    schema version are migrated. Raises `InputError` with every fault found (`docs/errors.md`).
+    schema version are migrated. Stored data gives the `edition` of the tables that it reads, and
+    keeps the costs that it was solved with. Raises `InputError` with every fault found.
     """
     document = respelled_head(from_data(data))
     problem = problem_of(document)
     document = migrate(document, problem)
     sidecars = sidecars or folder_reader(folder)
-    return validate_document(document, problem, sidecars, origin or Origin(), stored=stored)
+    return validate_document(document, problem, sidecars, origin or Origin(), edition=edition)
 
 
 def folder_reader(folder: Path | None) -> SidecarReader | None:
@@ -66,7 +70,7 @@ def validate_document(
     sidecars: SidecarReader | None,
     origin: Origin,
     *,
-    stored: bool = False,
+    edition: Edition = "current",
 ) -> Instance:
     """Return the instance that a document of the present schema version describes.
 
@@ -76,9 +80,12 @@ def validate_document(
     if any(finding.code == "text-invalid" for finding in document.findings):
         raise InputError(document.report([]))  # pydantic cannot read on behind such text.
     model: type[Instance] = problem.model_room().Instance
-    document, instance, findings = _build(document, model, sidecars)
+    with reading(edition):
+        document, instance, findings = _build(document, model, sidecars)
     if instance is not None:
-        instance = instance if stored else instance.corrected()
+        if edition == "none":
+            _require_figures(document, instance)
+        instance = instance.corrected() if edition == "current" else instance
         findings += _cross_check(document, instance)
     findings = document.report(findings)
     if instance is None or findings:
@@ -87,6 +94,7 @@ def validate_document(
     for note in notes:
         log.warning("%s", note)
     instance._origin = origin.model_copy(update={"notes": (*origin.notes, *notes)})
+    instance._written = abridged(document.data)
     return instance
 
 
@@ -100,6 +108,15 @@ def validate_record(document: Document, model: type[Model]) -> tuple[Document, M
     for note in spelling_note(document):
         log.warning("%s", note)
     return document, record
+
+
+def _require_figures(document: Document, instance: Instance) -> None:
+    """Refuse stored data that would have to look up a table; only an edited result has any."""
+    try:
+        instance._named_figures()
+    except (KeyError, PydanticCustomError):
+        message = "the figures behind a name or a default are missing"
+        raise document.error("missing-key", (), message, "Solve the instance again.") from None
 
 
 def _unused_columns(instance: Instance) -> Iterator[str]:

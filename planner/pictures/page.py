@@ -10,6 +10,7 @@ from typing import Any
 import jinja2
 from markupsafe import Markup
 
+from planner.models.base.evaluation import PlanWarning
 from planner.pictures.picture import Picture, Undrawn
 
 PICTURE_BYTES = 1_400_000
@@ -68,6 +69,7 @@ def page(
     figures: Sequence[tuple[str, str, str]],
     draw: Callable[[], Sequence[Picture]],
     sections: Sequence[Section],
+    warnings: Sequence[PlanWarning] = (),
 ) -> Report:
     """Return a report: `figures` (label, value, remark), what `draw` makes, then the sections."""
     try:
@@ -85,6 +87,7 @@ def page(
         title=title,
         kind=kind,
         sentences=sentences,
+        warnings=[str(each) for each in warnings],
         figures=figures,
         pictures=drawn,
         sections=sections,

@@ -74,14 +74,14 @@ _REPAIR = "Solve again, or ask whoever made the file for a fresh one."
 
 def document(result: Result) -> tuple[dict[str, Any], dict[str, NDArray[Any]]]:
     """Return the JSON values of a result, and the long arrays they refer to by name."""
-    values = result.model_dump(mode="json", by_alias=True, exclude={"plan", "certificate"})
+    left_out = absent_keys(result) | dict.fromkeys(ARTEFACTS, True)
+    values = result.model_dump(mode="json", by_alias=True, exclude=left_out)
     arrays: dict[str, NDArray[Any]] = {}
     for field in ARTEFACTS:
         part: BaseModel | None = getattr(result, field)
         dumped = None if part is None else part.model_dump(mode="python", by_alias=True)
         values[field] = columns.take_out(dumped, field, arrays)
-    left_out = absent_keys(result)
-    return {key: values[key] for key in Result.model_fields if key not in left_out}, arrays
+    return {key: values[key] for key in Result.model_fields if key in values}, arrays
 
 
 def seal(values: Mapping[str, Any]) -> str:

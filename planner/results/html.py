@@ -16,7 +16,12 @@ MOST_ROWS = 12
 """Rows of the plan, of violations and of reasons that are shown."""
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str = "") -> str:
+def table(
+    columns: Sequence[str],
+    rows: Iterable[Sequence[object]],
+    caption: str = "",
+    warnings: Sequence[object] = (),
+) -> str:
     """Return an HTML table; every cell is escaped, `None` is left empty."""
     texts = [[cell_text(cell) for cell in row] for row in rows]
     # Notebooks set everything flush right, which suits numbers alone.
@@ -29,7 +34,8 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str
         return "".join(f"<{tag}{style}>{escape(cell)}</{tag}>" for cell, style in marked)
 
     body = "".join(f"<tr>{line(row, 'td')}</tr>" for row in texts)
-    top = f"<caption>{escape(caption)}</caption>" if caption else ""
+    warned = "".join(f"<p><b>Warning.</b> {escape(str(each))}</p>" for each in warnings)
+    top = f"<caption>{escape(caption)}{warned}</caption>" if caption else ""
     head = f"<thead><tr>{line(columns, 'th')}</tr></thead>"
     return f"<table>{top}{head}<tbody>{body}</tbody></table>"
 
@@ -47,7 +53,7 @@ def result_table(result: "Result") -> str:
     """Return a result as tables: its figures, the first rows of the plan, and what is wrong."""
     figures = list(_figures(result))
     columns = ("", "value", "bound", "proved by") if figures else ()
-    parts = [table(columns, figures, result.summary), _plan(result)]
+    parts = [table(columns, figures, result.summary, result.warnings), _plan(result)]
     if result.violations:
         broken = [
             (each.code, each.constraint, each.where, _amount(each.amount, each.unit))

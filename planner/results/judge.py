@@ -13,6 +13,7 @@ import numpy as np
 
 from planner.catalog import Problem, get
 from planner.loading.sidecars import KnownReader
+from planner.loading.written import for_result
 from planner.models.base.errors import AuditError
 from planner.models.base.evaluation import (
     CheckedBound,
@@ -153,7 +154,8 @@ def instance_record(instance: Instance) -> InstanceRecord:
         sha256=instance.sha256(),
         source=instance.origin.source,
         overrides=instance.origin.overrides,
-        data=instance.data(),
+        data=instance.expanded_data(),
+        written=for_result(instance),
         sidecars=instance.sidecar_digests(),
     )
 

@@ -23,7 +23,11 @@ class InstanceRecord(Record):
     overrides: Mapping[str, Any] = {}
     """Values changed with `--set` or `replace`, by path."""
     data: Mapping[str, Any]
-    """Canonical JSON of the validated instance, overrides applied."""
+    """Canonical JSON of the validated instance, overrides applied, with the figures behind every
+    name."""
+    written: Mapping[str, Any] | None = None
+    """What the user wrote, overrides applied; a field above 100 kB is `{"same_as": "data"}`.
+    Results of earlier versions lack it, and their `data` holds names."""
     sidecars: Mapping[str, str] = {}
     """SHA-256 of every side-car by the file name the instance gives."""
 

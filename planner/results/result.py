@@ -32,9 +32,15 @@ LATER = {"bound_scope", "solver_bound", "solver_bound_by", "checked_bound", "war
 """Keys that files of earlier versions lack; they are written where a result has them."""
 
 
-def absent_keys(result: "Result") -> set[str]:
-    """Return the keys that a result was stored without; writing them would break its digest."""
-    return LATER - result.model_fields_set
+def absent_keys(result: "Result") -> dict[str, Any]:
+    """Return the keys that a result was stored without, as pydantic's `exclude` takes them.
+
+    Writing them would break its digest.
+    """
+    absent: dict[str, Any] = dict.fromkeys(LATER - result.model_fields_set, True)
+    if result.instance.written is None:
+        absent["instance"] = {"written"}
+    return absent
 
 
 def _artefact(what: str) -> WithJsonSchema:
@@ -147,6 +153,9 @@ class Result(Record):
         if self.stopped_by is not None:
             parts.append(f"stopped by {self.stopped_by}")
         parts.append("verified" if self.verified else "not verified")
+        if self.warnings:
+            codes = dict.fromkeys(each.code for each in self.warnings)
+            parts.append(f"with warnings ({', '.join(codes)})")
         return f"{', '.join(parts)} [{self.method}]"
 
     def __str__(self) -> str:

@@ -1,6 +1,6 @@
 """What `verify` answers: which claims of a result hold, and which do not."""
 
-from planner.models.base.evaluation import BoundSource, Objective, Violation
+from planner.models.base.evaluation import BoundSource, Objective, PlanWarning, Violation
 from planner.models.base.record import Record
 from planner.results.records import Status
 from planner.results.wording import status_words
@@ -31,6 +31,8 @@ class Verification(Record):
     """Claims that cannot be recomputed, for example a bound that is a solver's word."""
     word_of: str | None = None
     """The solver whose word the bound is, or that there is no plan; `None` if both are proved."""
+    warnings: tuple[PlanWarning, ...] = ()
+    """The warnings of the plan, as recomputed."""
     seconds: float = 0.0
     """Wall-clock time of the check."""
 
@@ -73,4 +75,6 @@ class Verification(Record):
         from planner.results.html import table
 
         rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in self.violations]
-        return table(("violation", "claim", "where", "amount", "unit"), rows, self.summary)
+        return table(
+            ("violation", "claim", "where", "amount", "unit"), rows, self.summary, self.warnings
+        )

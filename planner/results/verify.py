@@ -6,6 +6,7 @@ from pathlib import Path
 
 from planner.catalog import get
 from planner.loading import validate
+from planner.loading.validate import folder_reader
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
 from planner.models.base.instance import Instance, digest
@@ -86,9 +87,13 @@ def reload_instance(result: Result, data_dir: str | Path | None = None) -> Insta
     Side-cars are read from `data_dir`, or else beside the result file. Raises `InputError` as
     loading any instance does.
     """
-    if data_dir is not None:
-        return validate(result.instance.data, folder=Path(data_dir), stored=True)
-    return validate(result.instance.data, sidecars=result._sidecars, stored=True)
+    record = result.instance
+    sidecars = result._sidecars if data_dir is None else folder_reader(Path(data_dir))
+    if record.written is None:
+        return validate(record.data, sidecars=sidecars, edition="frozen")
+    instance = validate(record.data, sidecars=sidecars, edition="none")
+    instance._written = record.written
+    return instance
 
 
 def _open(path: Path) -> tuple[Result | None, list[Violation]]:
@@ -129,6 +134,7 @@ def _recheck(result: Result, data_dir: str | Path | None, broken: list[Violation
         bound_source=figures.bound_source,
         bound_scope=figures.bound_scope,
         gap=figures.gap,
+        warnings=evaluation.warnings if evaluation is not None else (),
         taken_on_trust=tuple(_trusted(result, checked)),
         word_of=result.provenance.solver if _rests_on_words(result, checked) else None,
         **_header(result),

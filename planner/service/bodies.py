@@ -6,6 +6,7 @@ from pydantic import ConfigDict, Field
 
 from planner.api.explain import Explanation
 from planner.models.base.errors import Finding
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.record import Record
 from planner.results.records import Status
 from planner.solvers.contract import Proves, StopReason
@@ -185,6 +186,8 @@ class Table(Record):
     head: list[str]
     rows: list[list[str]]
     note: str = ""
+    warnings: tuple[PlanWarning, ...] = ()
+    """In a table of a study: those of its cases."""
 
 
 class Drawing(Record):

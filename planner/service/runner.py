@@ -252,6 +252,8 @@ def outcome(row: Row) -> dict[str, Any]:
         words += " on average" * (f"{first.name}_stderr" in row.metrics)
     if row.bound_source == "solver" or (status == "infeasible" and not row.verified):
         words += " (the proof is a solver's word)"
+    if row.warnings:
+        words += ", with warnings"
     figures = {"objective": row.objective, "bound": row.bound, "gap": row.gap}
     return {
         "progress": Progress(elapsed=row.seconds, phase="end", scale=_scale(row), **figures),

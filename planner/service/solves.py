@@ -23,6 +23,7 @@ from planner.formats.registry import get_format
 from planner.formats.yaml_writer import instance_text
 from planner.loading import override
 from planner.loading.words import quote
+from planner.loading.written import unabridged
 from planner.models.base.errors import Finding, InputError, PlannerError, refuse
 from planner.models.base.measures import Measure
 from planner.pictures import pictures_of
@@ -132,7 +133,8 @@ def opened(body: ResultBody) -> Adopted:
     whole = result.data()
     long = [key for key in ("plan", "certificate") if b'"npz"' in to_json(stored.values.get(key))]
     document = zlib.compress(to_json(stored.values | {key: whole[key] for key in long}), 1)
-    again = SolveBody(instance=instance_text(result.instance.data), files=body.files)
+    written = unabridged(result.instance.written, result.instance.data)
+    again = SolveBody(instance=instance_text(written), files=body.files)
     return Adopted(result.instance.name, again, replace(row, document=document))
 
 

@@ -1,6 +1,5 @@
 """Errands about a study: run it, and look at what is stored of it so far."""
 
-import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
@@ -19,6 +18,7 @@ from planner.service.solves import Adopted, drawings, empty_folder
 from planner.solvers.contract import Run, StopReason
 from planner.studies import present, views
 from planner.studies.fields import Fields
+from planner.studies.rows import pack
 from planner.studies.run import StudyRun
 from planner.studies.schedule import Tally
 from planner.studies.sheet import Sheet
@@ -88,9 +88,10 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | tuple[str, StopReason |
 
 def table(studied: Studied, asked: Asked, most: int) -> Table:
     """Return at most so many rows of a table, as texts."""
-    sheet = asked.sheet(studied.results())
+    found = studied.results()
+    sheet = asked.sheet(found)
     head, rows, note = sheet.text(most)
-    return Table(title=sheet.title, head=head, rows=rows, note=note)
+    return Table(title=sheet.title, head=head, rows=rows, note=note, warnings=found.warnings)
 
 
 def table_file(studied: Studied, asked: Asked, format: str) -> bytes:
@@ -136,5 +137,4 @@ def case(studied: Studied, number: int) -> Adopted | None:
             key: new for key, new in fields.options.items() if key in result.provenance.options
         },
     )
-    document = zlib.compress(result.model_dump_json(by_alias=True).encode(), 1)
-    return Adopted(result.instance.name, again, replace(row, document=document))
+    return Adopted(result.instance.name, again, replace(row, document=pack(result)))

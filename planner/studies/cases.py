@@ -3,8 +3,12 @@
 import itertools
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
+
+from pydantic import ValidationError
+from pydantic_core import PydanticCustomError
 
 from planner.catalog import get
 from planner.catalog.problem import resolve
@@ -16,6 +20,7 @@ from planner.loading.words import quote, suggest
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.instance import Instance, Origin, digest
 from planner.models.base.sidecar import SidecarContent, SidecarReader
+from planner.models.descriptions.tables import reading
 from planner.studies.axes import Axis, Level
 from planner.studies.values import label_of, meaning
 
@@ -37,7 +42,7 @@ FAULTS = {
     ),
 }
 
-_ABOUT = ("name", "description", "source")
+ABOUT = ("name", "description", "source")
 
 
 @dataclass(eq=False)
@@ -51,6 +56,8 @@ class Base:
     source: str | None
     reader: SidecarReader | None
     sidecars: dict[str, SidecarContent] = field(default_factory=dict)
+    about: Mapping[str, str | None] = field(default_factory=dict)
+    """The fields of `ABOUT`, which are no part of the identity of a case."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Base, (self.data, self.source, None, self.sidecars)
@@ -195,7 +202,8 @@ def identify(
             for finding in error.findings:
                 faulty.setdefault(finding, []).append(variant)
             continue
-        data = {key: value for key, value in instance.data().items() if key not in _ABOUT}
+        data = _identifying_data(instance, bases[variant.base])
+        data = {key: value for key, value in data.items() if key not in ABOUT}
         what = digest([data, instance.sidecar_digests()])
         key, _ = canonical(instance)
         found += [(digest([what, setting(case)]), key) for case in own]
@@ -205,6 +213,24 @@ def identify(
         placed = (_placed(document, *each, varied) for each in faulty.items())
         raise InputError(document.report(placed))
     return found
+
+
+def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
+    """Return data that changes with any figure of the instance, those behind names included.
+
+    Older stores identify a case by its names. That identity is kept for as long as the names mean
+    what they meant then, so that an upgrade solves nothing again without a reason.
+    """
+    expanded = instance.expanded_data()
+    if not instance._named_figures():
+        return expanded
+    named = instance.data()
+    context = {"normalised": instance.is_normalised, "sidecars": base.read}
+    # The errors are those of a name that the frozen tables lack.
+    with reading("frozen"), suppress(ValidationError, PydanticCustomError, KeyError):
+        if instance.model_validate(named, context=context).expanded_data() == expanded:
+            return named
+    return expanded
 
 
 def _check_effect(variant: Variant) -> None:

@@ -2,7 +2,7 @@
 
 import textwrap
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -23,6 +23,7 @@ from planner.pictures.style import (
     styled,
     text,
 )
+from planner.results.shown import measures_of
 from planner.studies import views
 from planner.studies.run import Entry, Series, StudyRun
 
@@ -58,6 +59,13 @@ class Cases:
     def sign(self) -> int:
         """What makes less better."""
         return 1 if self.series.sense == "min" else -1
+
+    def mark_limit(self, draw_line: Callable[..., object]) -> None:
+        """Draw the value above which a plan is overloaded, if the cases come near it."""
+        measure = measures_of(self.run.study.problem.name).get(self.series.name)
+        limit = None if measure is None else measure.limit
+        if limit is not None and np.nanmax(self.values) >= limit / 2:
+            draw_line(limit, color=RED, linestyle="--", linewidth=1, label="100 % of capacity")
 
     def spread(self, seeds: Sequence[Entry]) -> tuple[float, ...]:
         """Return mean, 5th and 95th percentile over the seeds that have a plan."""
@@ -123,6 +131,8 @@ def _caveats(run: StudyRun) -> str:
         for entry in run
         if not views.is_proved(entry)
     )
+    if run.warned:
+        counts["with warnings"] = run.warned
     told = ", ".join(f"{count:,} {what}" for what, count in counts.items())
     return f"; among {counted(len(run), 'case')}: {told}{views.switches(run)}" if told else ""
 
@@ -156,6 +166,7 @@ def _lines(cases: Cases, along: str, others: Sequence[str]) -> Picture | None:
         if len(missing := xs[np.isnan(mean)]):
             (crosses,) = axes.plot(missing, 0 * missing, "x", transform=axes.get_xaxis_transform())
             crosses.set(color=colour(place), markeredgewidth=2, label="no plan", clip_on=False)
+    cases.mark_limit(axes.axhline)
     if "y" not in log:
         charts.from_zero(axes)
     caption, table = _knees(cases, curves, x, others)
@@ -309,6 +320,8 @@ def _bars(
     figure, (axes,) = canvas(rows=len(ties) * max(each.count("\n") + 1 for each in wrapped) + 1)
     charts.bars(axes, names, lengths, scale, colours=[RED if each else BLUE for each in is_worse])
     axes.set_yticks(range(len(ties)), wrapped)
+    if name == "ranking":
+        cases.mark_limit(axes.axvline)
     for words, row, tie in zip(axes.texts, table, ties, strict=False):
         words.set_text(row[scale[0]] + (f" ({len(tie):,} cases)" if len(tie) > 1 else ""))
     if any(len(tie) > 1 for tie in ties):
@@ -349,5 +362,6 @@ def _ranking(cases: Cases) -> Picture:
         for method, own in ties.items()
     }
     charts.sorted_curves(axes, series, "cases, sorted", cases.scale)
+    cases.mark_limit(axes.axhline)
     table = _tie_table(cases.run, _worst(ties), cases.values, cases.scale)
     return Picture("ranking", title, cases.extremes(), figure, table)

@@ -34,11 +34,14 @@ def study_report(run: StudyRun) -> Report:
         Section("How it was made", rows=list(_provenance(run)), listing=command),
     ]
     counts = {"cases": len(run), **run.statuses}
+    if run.warned:
+        counts[f"with warnings {views.WARNED}"] = run.warned
     return page(
         title=study.name,
         kind=f"Study · {study.problem.title}",
         sentences=[study.fields.description, " ".join(_proofs(run))],
         figures=[(name.replace("_", " "), f"{count:,}", "") for name, count in counts.items()],
+        warnings=run.warnings,
         draw=lambda: pictures(run),
         sections=sections,
     )

@@ -12,6 +12,8 @@ from typing import Any, Literal
 from pydantic_core import from_json
 
 from planner.api.compare import baseline_of
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.instance import digest
 from planner.models.base.sidecar import SidecarReader
 from planner.results.document import parse
 from planner.results.figures import relative_gap
@@ -19,6 +21,7 @@ from planner.results.instance import instance_of
 from planner.results.judge import planner_version
 from planner.results.result import Result, absent_keys
 from planner.results.shown import measures_of, metric
+from planner.results.warnings import warnings_of
 
 Outcome = Literal["answered", "late", "crashed", "memory", "refused", "error"]
 Origin = Literal["solved", "offered", "rechecked"]
@@ -78,6 +81,7 @@ class Row:
     finished_at: float = field(default_factory=time.time)
     metrics: Mapping[str, Any] = field(default_factory=dict)
     """Objectives, and the metrics that are a single number or name."""
+    warnings: tuple[PlanWarning, ...] = ()
     document: bytes | None = None
     """The result as JSON, compressed with zlib."""
 
@@ -114,9 +118,20 @@ def filled(row: Row, result: Result) -> Row:
             "sense": first.sense,
             "metrics": _single(result, metrics),
         }
+    return replace(
+        row,
+        outcome=outcome,
+        message=message,
+        warnings=warnings_of(result),
+        document=pack(result),
+        **values,
+    )
+
+
+def pack(result: Result) -> bytes:
+    """Return a result as a store keeps it."""
     text = result.model_dump_json(by_alias=True, exclude=absent_keys(result))
-    document = zlib.compress(text.encode(), 1)
-    return replace(row, outcome=outcome, message=message, document=document, **values)
+    return zlib.compress(text.encode(), 1)
 
 
 def unpack(document: bytes, sidecars: SidecarReader | None) -> Result:
@@ -124,6 +139,26 @@ def unpack(document: bytes, sidecars: SidecarReader | None) -> Result:
     result = parse(from_json(zlib.decompress(document)))
     result._sidecars = sidecars
     return result
+
+
+def relabelled(result: Result, about: Mapping[str, str | None]) -> Result:
+    """Return a reused result under the present name, description and source of its instance."""
+    record = result.instance
+    if all(record.data.get(key) == text for key, text in about.items()):
+        return result
+
+    def updated(values: Mapping[str, Any]) -> dict[str, Any]:
+        merged = {**values, **about}
+        return {key: each for key, each in merged.items() if key not in about or each is not None}
+
+    data = updated(record.data)
+    changed = {
+        "name": data["name"],
+        "data": data,
+        "written": record.written and updated(record.written),
+        "sha256": digest({"data": data, "sidecars": record.sidecars}),
+    }
+    return result.model_copy(update={"instance": record.model_copy(update=changed)}).sealed()
 
 
 def _single(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:

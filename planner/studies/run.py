@@ -3,21 +3,21 @@
 import functools
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.base.evaluation import Objective, Sense
+from planner.models.base.evaluation import Objective, PlanWarning, Sense
 from planner.models.base.measures import Measure, Unit
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.result import Result
-from planner.studies import views
-from planner.studies.cases import Base
-from planner.studies.rows import Row, unpack
+from planner.studies import across_cases, views
+from planner.studies.cases import Base, Variant
+from planner.studies.rows import Row, relabelled, unpack
 from planner.studies.schedule import Tally
 from planner.studies.store import Store
 from planner.studies.values import magnitude
@@ -42,6 +42,14 @@ class Entry:
     row: Row | None = field(repr=False)
     _store: Store = field(repr=False)
     _base: Base = field(repr=False)
+    _variant: Variant = field(repr=False)
+    is_outdated: bool = False
+    """Whether it was solved with named figures or costs that have changed since."""
+
+    @property
+    def warnings(self) -> tuple[PlanWarning, ...]:
+        """Those of its result."""
+        return () if self.row is None else self.row.warnings
 
     @property
     def status(self) -> str:
@@ -64,7 +72,9 @@ class Entry:
         if document is None:
             why = "only its figures were kept; run it --fresh" if self.holds else self.status
             raise CapabilityError(f"case {self.number} has no stored result: {why}.")
-        return unpack(document, self._base.read)
+        changes = dict(self._variant.changes)
+        about = {key: changes.get((key,), text) for key, text in self._base.about.items()}
+        return relabelled(unpack(document, self._base.read), about)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +98,14 @@ class StudyRun:
         store: Store,
         bases: Sequence[Base],
         tally: Tally | None,
+        outdated: Collection[int] = (),
     ) -> None:
+        # A bound for other figures says nothing, so outdated rows share within their version only.
+        variants = [
+            (case.variant, row.version if row and case.number in outdated else None)
+            for case, row in zip(study.cases, rows, strict=True)
+        ]
+        rows = across_cases.with_best_bounds(rows, variants)
         self.study = study
         self.store = store.path
         self.tally = tally
@@ -97,7 +114,15 @@ class StudyRun:
         """The axes that vary, `method` and `seed` among them."""
         self.rows = [row for row in rows if row is not None]
         self._entries = [
-            Entry(case.number, case.labels, row, store, bases[case.variant.base])
+            Entry(
+                case.number,
+                case.labels,
+                row,
+                store,
+                bases[case.variant.base],
+                case.variant,
+                is_outdated=case.number in outdated,
+            )
             for case, row in zip(study.cases, rows, strict=True)
         ]
 
@@ -119,7 +144,7 @@ class StudyRun:
 
         sheet = views.view(self)
         head, lines, left_out = sheet.text()
-        return table(head, lines, f"{self.study.name}: {self.summary}. {left_out}")
+        return table(head, lines, f"{self.study.name}: {self.summary}. {left_out}", self.warnings)
 
     @property
     def statuses(self) -> dict[str, int]:
@@ -130,7 +155,18 @@ class StudyRun:
     def summary(self) -> str:
         """For example `2,049 cases: 2,047 optimal, 2 infeasible`."""
         parts = (f"{count:,} {name.replace('_', ' ')}" for name, count in self.statuses.items())
-        return f"{counted(len(self), 'case')}: {', '.join(parts)}"
+        text = f"{counted(len(self), 'case')}: {', '.join(parts)}"
+        return f"{text}; {self.warned:,} with warnings {views.WARNED}" if self.warned else text
+
+    @property
+    def warned(self) -> int:
+        """How many cases have a warning."""
+        return sum(bool(entry.warnings) for entry in self)
+
+    @property
+    def warnings(self) -> tuple[PlanWarning, ...]:
+        """One warning of each kind, which names the cases that have it."""
+        return tuple(across_cases.warnings(self._entries))
 
     @functools.cached_property
     def metrics(self) -> list[str]:

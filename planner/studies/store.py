@@ -17,6 +17,7 @@ from typing import Any
 from pydantic_core import from_json, to_json
 
 from planner.models.base.errors import refuse
+from planner.models.base.evaluation import PlanWarning
 from planner.studies.rows import Row
 
 FAULTS = {
@@ -43,7 +44,8 @@ FORMAT = 1
 
 _MARK = b"topo"
 """SQLite's application id, in bytes 68 to 71 of the file."""
-_COLUMNS = tuple(each.name for each in fields(Row))
+# Format 1 has no column for warnings: they are kept in the JSON of the metrics.
+_COLUMNS = tuple(each.name for each in fields(Row) if each.name != "warnings")
 # Columns have no types, so that SQLite returns every value as it was given and digests agree.
 _SCHEMA = f"""
 BEGIN IMMEDIATE;
@@ -114,6 +116,8 @@ class Store:
         values = dict(zip(_COLUMNS, found, strict=False))
         values["verified"] = bool(values["verified"])
         values["metrics"] = from_json(values["metrics"])
+        warnings = values["metrics"].pop("warnings", ())
+        values["warnings"] = tuple(map(PlanWarning.model_validate, warnings))
         return Row(**values if with_document else values | {"document": None})
 
     def document(self, identity: str) -> bytes | None:
@@ -125,7 +129,8 @@ class Store:
         """Store a row, in a transaction of its own."""
         values = {name: getattr(row, name) for name in _COLUMNS}
         values["verified"] = int(row.verified)
-        values["metrics"] = to_json(row.metrics).decode()
+        warnings = {"warnings": row.warnings} if row.warnings else {}
+        values["metrics"] = to_json({**row.metrics, **warnings}).decode()
         listed = list(values.values())
         with self.db:
             self.db.execute(_PUT, (*listed, _digest(listed)))
@@ -151,6 +156,11 @@ class Store:
         found = self.db.execute("SELECT sidecars FROM studies WHERE study = ?", (study,)).fetchone()
         query = "SELECT id, key FROM cases WHERE study = ? ORDER BY number"
         return (json.loads(found[0]), list(self.db.execute(query, (study,)))) if found else ([], [])
+
+    def versions(self) -> list[str]:
+        """Return the versions of the planner that have stored rows, the latest first."""
+        query = "SELECT version FROM results GROUP BY version ORDER BY max(finished_at) DESC"
+        return [str(version) for (version,) in self.db.execute(query)]
 
     def _check_head(self, path: Path) -> bool:
         """Return whether the file holds anything; refuse one that is somebody else's."""

@@ -1,6 +1,7 @@
 """`study`: read a study, check it, run it, and look at what is stored of it."""
 
-import hashlib
+import copy
+import functools
 import logging
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -8,8 +9,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-
-from pydantic_core import PydanticCustomError, to_json
 
 from planner.api.request import AUTO, choose_method, find_method
 from planner.catalog import get
@@ -25,9 +24,11 @@ from planner.results.shown import measures_of
 from planner.solvers.contract import Budget
 from planner.studies.axes import read_axis
 from planner.studies.batch import Batch
-from planner.studies.cases import Base, Case, all_cases, identify, labels_by_axis, resolved
+from planner.studies.cases import ABOUT, Base, Case, all_cases, identify, labels_by_axis, resolved
 from planner.studies.fields import Fields
+from planner.studies.inputs import Inputs
 from planner.studies.local import Local
+from planner.studies.registry import Registry
 from planner.studies.rows import build
 from planner.studies.run import OWN_FIGURES, StudyRun
 from planner.studies.schedule import Schedule, Tally, trial
@@ -83,7 +84,9 @@ def study(
             document, path = from_data({"study": 1, "instance": inner}), None
         touched = tuple((key,) for key in keys)
         document = document.changed(document.data | given.data, touched=touched, touched_by="study")
-    return Study(document, path, where=where)
+    found = Study(document, path, where=where)
+    found._reopen = functools.partial(study, source, where=where, **given.data)
+    return found
 
 
 class Study:
@@ -109,6 +112,8 @@ class Study:
         self._bases: dict[str, Base] = {}
         self._findings: list[Finding] = []
         self._memory: Store | None = None
+        self._inputs = Inputs(path)
+        self._reopen: Callable[[], Study] | None = None
         self.instance = self._read_instances(sidecars)
         """The first instance, unchanged."""
         self.problem = get(self.instance.problem)
@@ -132,8 +137,8 @@ class Study:
 
     def check(self) -> list[tuple[str, str | None]]:
         """Return what `identify` does; raises `InputError` with the faults of all variants."""
-        with _without_notes():
-            return identify(self._document, list(self._bases.values()), self.cases, self._setting)
+        self._refresh()
+        return self._identify()
 
     def estimate(self) -> float:
         """Return the seconds of one worker for all cases without offers, from solving three."""
@@ -182,6 +187,7 @@ class Study:
             Where the cluster is lost; what had arrived is stored.
 
         """
+        self._refresh()
         limits, kept = self.fields.limits, self._store(store)
         if cluster is None:
             execute: Any = Local(workers, limits.threads)
@@ -189,26 +195,20 @@ class Study:
             from planner.studies.cluster import Cluster
 
             execute = Cluster(cluster)
-        name = self._digest()
-        with execute, kept.writing(name):
-            identities = self._known(kept, name)
-            if identities is None:
-                identities = self.check()
-                files = [
-                    {file: car.sha256 for file, car in base.sidecars.items()}
-                    for base in self._bases.values()
-                ]
-                kept.register(name, files, identities, (case.labels for case in self.cases))
+        registry = self._registry()
+        with execute, kept.writing(registry.name(build())):
+            identities = registry.register(kept)
             schedule = Schedule(kept, self._batch(), self.cases, identities, self.fields)
             schedule.take_stock(fresh=fresh, retry_failed=retry_failed)
             schedule.work(execute, offers=offers, progress=progress, stop=stop or threading.Event())
-            return self._run(kept, identities, schedule.tally)
+            return self._run(kept, schedule.tally)
 
     def results(self, store: str | Path | None = None) -> StudyRun:
         """Return what is stored of the study, also while it runs; nothing is solved."""
+        self._refresh()
         kept = self._store(store)
         with kept.reading():
-            return self._run(kept, self._known(kept, self._digest()) or self.check(), None)
+            return self._run(kept, None)
 
     def inputs(self) -> list[Path]:
         """Return the files that were read, which no output may replace."""
@@ -218,11 +218,22 @@ class Study:
             found += [file, *(file.parent / name for name in base.sidecars)]
         return found
 
-    def _run(
-        self, store: Store, identities: Sequence[tuple[str, str | None]], tally: Tally | None
-    ) -> StudyRun:
-        rows = [store.row(identity) for identity, _ in identities]
-        return StudyRun(self, rows, store, list(self._bases.values()), tally)
+    def _run(self, store: Store, tally: Tally | None) -> StudyRun:
+        rows, outdated = self._registry().rows(store)
+        # The copy keeps its cases when this study reads edited files again.
+        return StudyRun(copy.copy(self), rows, store, list(self._bases.values()), tally, outdated)
+
+    def _registry(self) -> Registry:
+        return Registry(list(self._bases.values()), self.cases, self._setting, self._identify)
+
+    def _identify(self) -> list[tuple[str, str | None]]:
+        with _without_notes():
+            return identify(self._document, list(self._bases.values()), self.cases, self._setting)
+
+    def _refresh(self) -> None:
+        """Read the study again if one of its files was edited, as happens in a notebook."""
+        if self._reopen is not None and self._inputs.have_changed():
+            vars(self).update(vars(self._reopen()), _memory=self._memory)
 
     def _store(self, path: str | Path | None) -> Store:
         if path is not None:
@@ -242,27 +253,6 @@ class Study:
         limits = self.fields.limits
         return [case.method, self._options[case.method], case.seed or 0, limits.gap, limits.threads]
 
-    def _digest(self) -> str:
-        """Return a name that changes with the identity of any case, side-cars apart."""
-        found = hashlib.sha256(build().encode())
-        found.update(to_json([base.data for base in self._bases.values()]))
-        for case in self.cases:
-            found.update(to_json([case.variant.base, case.variant.changes, self._setting(case)]))
-        return found.hexdigest()
-
-    def _known(self, store: Store, name: str) -> list[tuple[str, str | None]] | None:
-        """Return the identities that an earlier run found, unless a side-car has changed."""
-        files, identities = store.registered(name)
-        try:
-            is_same = all(
-                base.read(file).sha256 == sha256
-                for base, own in zip(self._bases.values(), files, strict=False)
-                for file, sha256 in own.items()
-            )
-        except PydanticCustomError:
-            return None
-        return identities if is_same and len(identities) == len(self) else None
-
     def _read_instances(self, sidecars: SidecarReader | None) -> Instance:
         folder, found = Path() if self.path is None else self.path.parent, list[Instance]()
         for at, given in enumerate(self.fields.instance):
@@ -270,11 +260,12 @@ class Study:
                 if isinstance(given, dict):
                     is_listed = isinstance(self._document.data["instance"], list)
                     document = self._document.part(("instance", at) if is_listed else ("instance",))
-                    base = Base(document.data, None, sidecars or FolderReader(folder))
+                    base = Base(document.data, None, sidecars or self._inputs.reader(folder))
                 elif sidecars is None:
                     file = folder / given.replace("\\", "/")
                     document = load_document(file)
-                    base = Base(document.data, file.name, FolderReader(file.parent))
+                    self._inputs.add(file)
+                    base = Base(document.data, file.name, self._inputs.reader(file.parent))
                 else:
                     message, fix = "no file can be read here", "Write the instance in its place."
                     raise self._document.error("study-instance", ("instance", at), message, fix)
@@ -284,6 +275,7 @@ class Study:
                     message = f"{quote(label)} stands twice, or is no `{found[0].problem}`"
                     fix = "List instances of one problem, each under a name of its own."
                     raise self._document.error("study-instance", ("instance", at), message, fix)
+                base.about = {key: getattr(found[-1], key) for key in ABOUT}
                 self._bases[label] = base
         self._raise()
         return found[0]

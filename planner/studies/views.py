@@ -21,6 +21,8 @@ from planner.studies.sheet import Column, Sheet, cell
 if TYPE_CHECKING:
     from planner.studies.run import Entry, Series, StudyRun
 
+WARNED = "(!)"
+"""Marks a case with a warning."""
 METRICS = 4
 """Metrics beside the objective that a table for people has."""
 
@@ -63,6 +65,7 @@ def everything(run: "StudyRun") -> Sheet:
     first = run.series().name
     columns += [_column(run.series(name)) for name in run.metrics if name != first]
     columns += [_of_rows(run, name) for name in ("origin", "seconds", "version", "message")]
+    columns += [Column("warnings", [_warning_codes(entry) for entry in run])]
     return Sheet("all cases", columns, range(len(run)))
 
 
@@ -203,7 +206,8 @@ def _head(run: "StudyRun") -> list[Column]:
     def status(number: int) -> str:
         row, text = run[number].row, run[number].status.replace("_", " ")
         is_cut = row is not None and row.stopped_by and text == "feasible"
-        return f"{text} ({row.stopped_by})" if row and is_cut else text
+        text = f"{text} ({row.stopped_by})" if row and is_cut else text
+        return f"{text} {WARNED}" if run[number].warnings else text
 
     # `auto` may pick another method next door, and a jump in a curve would look like physics.
     methods = [entry.row.method if entry.row else entry.labels["method"] for entry in run]
@@ -246,6 +250,11 @@ def _columns(
     ]
 
 
+def _warning_codes(entry: "Entry") -> str | None:
+    codes = ["figures-changed"] * entry.is_outdated + [each.code for each in entry.warnings]
+    return " ".join(dict.fromkeys(codes)) or None
+
+
 def proof(entry: "Entry") -> str | None:
     """Return who vouches for the bound of a case, or that it has no plan."""
     row = entry.row
@@ -269,6 +278,7 @@ def _mean(entries: Sequence["Entry"], series: "Series") -> tuple[Any, str]:
         return None, shown.NOTHING if entries and entries[0].holds else why
     values = [series.values[each.number] for each in good]
     mark = "" if all(map(is_proved, good)) else "*"
+    mark += f" {WARNED}" if any(each.warnings for each in good) else ""
     if len(entries) == 1 or isinstance(values[0], str):
         return values[0], ", ".join(
             dict.fromkeys(cell(each, series.unit) for each in values)

@@ -8,6 +8,8 @@ import pytest
 import record
 
 import planner as pl
+from planner.loading import load_document, validate
+from planner.results.instance import instance_of
 
 HERE = Path(__file__).parent
 SURFACES = sorted(HERE.glob("*/surface.json"))
@@ -44,10 +46,13 @@ def marked(path: Path) -> object:
 
 @pytest.mark.parametrize("path", [marked(path) for path in INSTANCES], ids=label)
 def test_old_files_open_and_hold(path: Path) -> None:
-    """An old instance has the same digest, and its old result is verified whole."""
+    """An old instance loads and means the same, and its old result is verified whole."""
     result = path.with_suffix(".json")
     old = pl.Result.load(result)
-    assert pl.load(path).sha256() == old.instance.sha256
+    assert not pl.check(path)
+    assert validate(load_document(path).data, folder=path.parent, edition="frozen") == instance_of(
+        old
+    )
     verification = pl.verify(result)
     if (code := CORRECTED.get(label(path))) is not None:
         assert code in {violation.code for violation in verification.violations}

@@ -17,7 +17,7 @@ from planner.results.document import seal
 
 TRUSTED = {"method", "stopped_by", "deterministic", "provenance", "baselines", "why"}
 """Keys that are sealed but cannot be recomputed."""
-UNSEALED = {"source", "overrides"}
+UNSEALED = {"source", "overrides", "written"}
 
 LEAVES = st.one_of(
     st.none(),

@@ -50,7 +50,7 @@ class Fields(Instance):
     schema_version: Literal[1]
     topology: Topology
     """Nodes with qubits, and the links between them."""
-    hardware: Hardware = Hardware()
+    hardware: Hardware = Field(default_factory=Hardware)
     """Times, memories, and what links can do."""
     protocols: Protocols = Protocols()
     """Which protocols may serve a demand."""

@@ -1,12 +1,15 @@
 """What nodes and links can do: slot length, operations, memories, and how protocols are chosen."""
 
-from typing import Annotated, Literal
+import functools
+from typing import Annotated, Literal, Self
 
-from pydantic import Field
+from pydantic import Field, model_validator
 
+from planner.models.base.faults import fault
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Record
+from planner.models.descriptions.tables import Edition, NamedRecord, table
 from planner.models.entanglement_scheduling.input.topology import Capability, Fidelity
 
 Probability = Annotated[float, Field(ge=1e-6, le=1), SHARE]
@@ -40,7 +43,38 @@ class SingleClick(Record):
     """Attenuation of the fibre; each of the two photons travels half of the length."""
 
 
-class Hardware(Record):
+class LinkProfile(Record):
+    """Rates of single-click links, tabulated by length and bright-state population."""
+
+    length_km: tuple[Annotated[float, Field(gt=0, le=1e5), NUMBER], ...] = Field(min_length=1)
+    """The tabulated lengths, increasing."""
+    emission_us: Annotated[float, Field(gt=0, le=1e9), NUMBER]
+    """From the start of an attempt to the emission of its photon."""
+    bright: tuple[Annotated[float, Field(gt=0, lt=1), SHARE], ...] = Field(min_length=1)
+    """Bright-state population of each setting."""
+    fidelity: tuple[Fidelity, ...]
+    """Fidelity of a fresh pair in each setting."""
+    rate_hz: tuple[tuple[Annotated[float, Field(ge=1e-9, le=1e12), NUMBER], ...], ...]
+    """Mean pairs per second [lengths, settings]."""
+
+    @model_validator(mode="after")
+    def _is_a_table(self) -> Self:
+        widths = {len(row) for row in (self.bright, self.fidelity, *self.rate_hz)}
+        if len(widths) > 1 or len(self.rate_hz) != len(self.length_km):
+            fix = "Give one row of `rate_hz` per length, and one rate and fidelity per `bright`."
+            raise fault("out-of-range", "the lists of the profile differ in length", fix)
+        if list(self.length_km) != sorted(set(self.length_km)):
+            raise fault("out-of-range", "`length_km` does not increase", "Sort the rows by length.")
+        return self
+
+
+@functools.cache
+def published_profile(name: str, edition: Edition = "current") -> LinkProfile:
+    """Return a profile that ships with the planner."""
+    return LinkProfile.model_validate(table("profiles", edition)[name])
+
+
+class Hardware(NamedRecord):
     """Times, memories and links; operations last whole slots."""
 
     slot: Slot = 0.01
@@ -61,11 +95,20 @@ class Hardware(Record):
     """What the other links can do. `nv`: published figures of nitrogen-vacancy centres over 5,
     10, ... 50 km, between and beyond them by the time of an attempt. `single_click`: the model
     below. Settings that take more than a million slots are left out."""
+    nv_profile: LinkProfile | None = None
+    """Your own table for `links: nv`, in place of the published one."""
     single_click: SingleClick = SingleClick()
     """Figures of that model."""
     link_success: Annotated[float, Field(ge=1e-6, lt=1), SHARE] | None = None
     """Probability with which a generation is to succeed in its slots. If not given it gets the mean
     time between pairs, in which it succeeds with 0.63 to 0.78."""
+
+    @property
+    def profile(self) -> LinkProfile | None:
+        """The table for links that list no capabilities; `None` where they follow none."""
+        if self.capabilities is not None or self.links != "nv":
+            return None
+        return self.nv_profile or published_profile("nv", self.edition)
 
 
 class Protocols(Record):

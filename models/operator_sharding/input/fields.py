@@ -11,7 +11,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import Compute, Duration, Rate, Size
 from planner.models.base.record import Count, Name, Record, Share
-from planner.models.hierarchical_sharding.model import ARCHITECTURES
+from planner.models.hierarchical_sharding.model import architectures
 
 Kind = Literal[
     "matmul", "attention", "embedding", "elementwise", "add", "norm", "cross_entropy", "loss",
@@ -137,12 +137,12 @@ def _published(value: object) -> object:
     """Return the shape that a name stands for, so that results do not depend on the table."""
     if not isinstance(value, str):
         return value
-    plain = {re.sub(r"[\W_]", "", name): name for name in ARCHITECTURES}
+    plain = {re.sub(r"[\W_]", "", name): name for name in architectures()}
     name = plain.get(re.sub(r"[\W_]", "", value.lower()))
     if name is None:
-        fix = f"Take one of {', '.join(ARCHITECTURES)}, or give the shape."
+        fix = f"Take one of {', '.join(architectures())}, or give the shape."
         raise fault("architecture-unknown", f"no model `{value[:60]}` is known", fix)
-    known = ARCHITECTURES[name]
+    known = architectures()[name]
     same = known.model_dump(include={"layers", "hidden", "heads", "vocabulary", "gated", "experts"})
     return {**same, "kv_heads": known.key_value_heads, "ffn": known.feed_forward}
 

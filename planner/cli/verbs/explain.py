@@ -48,6 +48,7 @@ def command(
         from planner.cli import result_view
 
         show.wrapped(found.headline)
+        result_view.warnings(found.warnings)
         show.wrapped(found.proof)
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)

@@ -42,6 +42,7 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
         changed = "the same instance" if found.is_same_instance else "a changed instance"
         status = status_words(found.status, found.bound_scope)
         show.line(f"{show.plain(found.name)}: {changed}, {status}")
+        result_view.warnings(found.warnings)
         show.facts(_facts(found))
         result_view.violations(found.violations, "The plan breaks:")
         if found.bound_holds is False and found.bound is None:

@@ -196,6 +196,7 @@ def _case(text: str) -> int | dict[str, str]:
 
 
 def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
+    from planner.cli.result_view import warnings
     from planner.results.shown import quantity
     from planner.results.wording import plans_with
 
@@ -206,6 +207,7 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
                 "name": found.study.name,
                 "cases": len(found),
                 "statuses": found.statuses,
+                "warnings": [each.model_dump() for each in found.warnings],
                 "run": tally and asdict(tally),
                 "versions": versions,
                 "title": sheet.title,
@@ -215,6 +217,7 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
         return
     show.wrapped(found.study.name)
     show.wrapped(found.summary)
+    warnings(found.warnings)
     if tally is not None:
         show.wrapped(f"{_counts(tally)} in {quantity(tally.seconds, 's')}")
     elif versions:

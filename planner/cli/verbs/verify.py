@@ -39,6 +39,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
         colour = "red" if not found.ok else "green" if found.word_of is None else "yellow"
         verdict = click.style(show.plain(found.verdict), fg=colour, bold=True)
         show.line(f"{show.plain(found.name or str(result))}: {verdict}")
+        result_view.warnings(found.warnings)
         show.facts(_facts(found))
         result_view.violations(sorted(found.violations, key=_rank))
     holds = found.ok and not (strict and found.taken_on_trust)

@@ -14,6 +14,7 @@ import {
   Trouble,
   useAction,
   Waiting,
+  Warnings,
   words,
 } from "./parts.js";
 import { Curves, Tiles } from "./solve.js";
@@ -77,12 +78,13 @@ function Answer({ job, view }) {
   const [first] = view.figures;
   const trust = view.on_trust ? "a solver's word" : "re-checked";
   return html`<div class="buttons">
-      <${Status} job=${job} />
+      <${Status} job=${job} warnings=${view.explanation.warnings} />
       ${view.on_trust && html`<span class="badge feasible">proof not re-checked</span>`}
       ${view.verified && !view.on_trust && html`<span class="badge optimal">✓ re-checked without a solver</span>`}
       ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
     </div>
     <h2>${words(view.explanation.headline)}</h2>
+    <${Warnings} list=${view.explanation.warnings} />
     <p>${words(view.explanation.proof)}</p>
     ${
       first &&

@@ -53,10 +53,16 @@ export function Trouble({ error }) {
 
 export const Waiting = ({ children }) => html`<p class="waiting">${children}</p>`;
 
-export function Status({ job }) {
+export const Warnings = ({ list = [] }) =>
+  list.map(({ message, field }) => {
+    const text = message.includes(`\`${field}`) ? message : `${message} See \`${field}\`.`;
+    return html`<p class="warning"><strong>Warning.</strong> ${words(text)}</p>`;
+  });
+
+export function Status({ job, warnings = [] }) {
   const ended = job.status ?? (job.stopped_by ? "stopped" : "finished");
   const name = job.state === "finished" ? ended : job.state;
-  return html`<span class="badge ${name}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;
+  return html`<span class="badge ${name} ${warnings.length ? "warned" : ""}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;
 }
 
 export function FilePicker({ children, primary, attach = false }) {

@@ -2,7 +2,17 @@
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, hasEnded, pathOf, pause } from "./api.js";
 import { go } from "./drafts.js";
-import { capital, counted, Picture, Status, Table, Trouble, useAction, Waiting } from "./parts.js";
+import {
+  capital,
+  counted,
+  Picture,
+  Status,
+  Table,
+  Trouble,
+  useAction,
+  Waiting,
+  Warnings,
+} from "./parts.js";
 import { Stop } from "./solve.js";
 
 export function Study({ job, path }) {
@@ -22,12 +32,13 @@ export function Study({ job, path }) {
   const open = (number) =>
     run(async () => go(pathOf(await api(`${path}/cases/${number}`, { method: "POST" }))));
   const opener = (row) => (row.includes("not run") ? undefined : () => open(row[0]));
+  const warnings = (first.data ?? cases.data)?.warnings;
   const counts =
     job.state === "queued"
       ? "Waiting for earlier studies to end"
       : `${done.toLocaleString("en")} of ${counted(total, "case")}`;
   return html`<section class="panel answer">
-      ${isOver && html`<${Status} job=${job} />`}
+      ${isOver && html`<${Status} job=${job} warnings=${warnings} />`}
       <div class="heading">
         <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? capital(job.headline) : counts}${!isOver && failed > 0 && `, ${failed} without an answer`}</h2>
         ${!isOver && html`<${Stop} job=${job} path=${path}>Stop and keep the cases so far<//>`}
@@ -41,6 +52,7 @@ export function Study({ job, path }) {
         }
       </div>
       ${!isOver && html`<progress max=${total} value=${done} aria-label="Cases done"></progress>`}
+      <${Warnings} list=${warnings} />
       <${Trouble} error=${job.error} />
     </section>
     ${

@@ -1,0 +1,1 @@
+"""Hardware, models and calibrations that ship with the planner, by name."""

@@ -1,0 +1,67 @@
+"""The tables behind names such as `H100-80G`, and which edition of them an instance reads.
+
+An instance file reads the current tables. A stored result must not, or correcting a data sheet
+would refute it: it holds its own figures, or, if it is too old for that, reads the frozen copy.
+"""
+
+import functools
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from importlib import resources
+from typing import Any, Literal
+
+from pydantic import PrivateAttr
+
+from planner.models.base.record import Record
+
+Edition = Literal["current", "frozen", "none"]
+"""`none` has no entries: it is for data that holds every figure itself."""
+
+PACKAGES = {
+    "architectures": "planner.models.hierarchical_sharding",
+    "calibrations": "planner.models.heterogeneous_training",
+    "clusters": "planner.models.topologies",
+    "hardware": "planner.models.topologies",
+    "known_models": "planner.models.expert_placement",
+    "profiles": "planner.models.entanglement_scheduling",
+}
+"""The package that holds the current edition of each table."""
+FROZEN = "planner.models.descriptions.frozen"
+
+_ACTIVE: ContextVar[Edition] = ContextVar("edition", default="current")
+
+
+@contextmanager
+def reading(edition: Edition) -> Iterator[None]:
+    """Make the records that are validated in this block read one edition of the tables."""
+    token = _ACTIVE.set(edition)
+    try:
+        yield
+    finally:
+        _ACTIVE.reset(token)
+
+
+def table(name: str, edition: Edition | None = None) -> Mapping[str, Any]:
+    """Return a table, by default in the edition of the enclosing `reading`. Do not modify it."""
+    return _read(name, edition or _ACTIVE.get())
+
+
+@functools.cache
+def _read(name: str, edition: Edition) -> Mapping[str, Any]:
+    if edition == "none":
+        return {}
+    package = FROZEN if edition == "frozen" else PACKAGES[name]
+    return tomllib.loads((resources.files(package) / f"{name}.toml").read_text(encoding="utf-8"))
+
+
+class NamedRecord(Record):
+    """A record that looks up names after validation, in the edition that it was validated with."""
+
+    _edition: Edition = PrivateAttr(default_factory=lambda: _ACTIVE.get())
+
+    @property
+    def edition(self) -> Edition:
+        """The edition of the tables that this record reads."""
+        return self._edition

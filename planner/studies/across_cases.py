@@ -1,0 +1,91 @@
+"""What the cases of a study say together: the best bound of each variant, and warnings."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from planner.models.base.evaluation import PlanWarning
+from planner.results.figures import relative_gap
+from planner.studies.rows import Row
+
+if TYPE_CHECKING:
+    from planner.studies.run import Entry
+
+WARNINGS = {
+    "figures-changed": (
+        "Cases of a study were solved with named figures or costs that have changed since.",
+        "a corrected data sheet of a GPU",
+        "Run the study again.",
+    ),
+}
+
+LISTED = 5
+"""Cases that a warning lists by number."""
+
+
+def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> list[Row | None]:
+    """Return the rows, each measured against the best bound that any method has for its variant.
+
+    As in `compare`, a verified bound is preferred to a solver-reported one, and a bound for one
+    class of plans applies to that class only.
+    """
+    best: dict[tuple[object, str | None], Row] = {}
+    for variant, row in zip(variants, rows, strict=True):
+        if row is not None and row.bound is not None and row.objective is not None:
+            key = (variant, row.bound_scope)
+            best[key] = max(best.get(key, row), row, key=_preference)
+
+    def measured(variant: object, row: Row | None) -> Row | None:
+        if row is None or row.status != "feasible" or row.objective is None:
+            return row
+        valid = (best.get((variant, scope)) for scope in (None, row.bound_scope))
+        donor = max(filter(None, valid), key=_preference, default=row)
+        if _tightness(donor) <= _tightness(row):
+            return row
+        return replace(
+            row,
+            bound=donor.bound,
+            bound_source=donor.bound_source,
+            bound_scope=donor.bound_scope,
+            gap=relative_gap(row.objective, donor.bound),
+        )
+
+    return list(map(measured, variants, rows))
+
+
+def _tightness(row: Row) -> float:
+    if row.bound is None:
+        return float("-inf")
+    return row.bound if row.sense == "min" else -row.bound
+
+
+def _preference(row: Row) -> tuple[bool, float]:
+    return row.bound_source != "solver", _tightness(row)
+
+
+def warnings(entries: Sequence["Entry"]) -> Iterator[PlanWarning]:
+    """Yield one warning per code, with the cases that have it and the message of the first."""
+    if outdated := [entry.number for entry in entries if entry.is_outdated]:
+        message = (
+            f"{_cases(outdated, len(entries))}: shown as stored, but the built-in figures or costs "
+            "behind the `instance` have changed since. Run the study again to update them."
+        )
+        yield PlanWarning(code="figures-changed", field="instance", message=message)
+    by_code: dict[str, dict[int, PlanWarning]] = {}
+    for entry in entries:
+        for warning in entry.warnings:
+            by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
+    for code, by_case in by_code.items():
+        number, first = next(iter(by_case.items()))
+        example = "" if len(set(by_case.values())) == 1 else f", for example case {number}"
+        message = f"{_cases(list(by_case), len(entries))}{example}: {first.message}"
+        yield PlanWarning(code=code, field=first.field, message=message)
+
+
+def _cases(numbers: Sequence[int], total: int) -> str:
+    if len(numbers) == 1:
+        return f"Case {numbers[0]}"
+    if len(numbers) == total:
+        return f"All {total:,} cases"
+    listed = ", ".join(map(str, numbers[:LISTED])) + (", ..." if len(numbers) > LISTED else "")
+    return f"{len(numbers):,} of {total:,} cases ({listed})"

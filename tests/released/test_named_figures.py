@@ -1,0 +1,128 @@
+"""Correcting a shipped table changes new solves, and nothing that is stored."""
+
+import hashlib
+import re
+import shutil
+from importlib import resources
+from pathlib import Path
+
+import pytest
+
+import planner as pl
+from planner.models.descriptions import tables
+from planner.models.entanglement_scheduling.input.hardware import published_profile
+from planner.results.instance import instance_of
+from planner.studies import registry
+
+OLD = Path(__file__).parent / "7fda8d9"
+NAMED = sorted(OLD.glob("*/named.yaml"))
+TRAINING = OLD / "heterogeneous_training" / "named.yaml"
+each_problem = pytest.mark.parametrize("path", NAMED, ids=lambda path: path.parent.name)
+
+
+def altered(value):
+    """Double every count, and take a tenth off every other figure."""
+    if isinstance(value, dict):
+        return {key: altered(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [altered(each) for each in value]
+    if isinstance(value, str):
+        return re.sub(r"^[\d.]+(?= )", lambda number: str(0.9 * float(number[0])), value)
+    if isinstance(value, bool):
+        return value
+    return 2 * value if isinstance(value, int) else 0.9 * value
+
+
+@pytest.fixture
+def upgrade(monkeypatch):
+    """Return a function that alters every figure of the current tables, again at each call."""
+
+    def change():
+        before = tables._read
+        current = {name: altered(before(name, "current")) for name in tables.PACKAGES}
+        monkeypatch.setattr(
+            tables,
+            "_read",
+            lambda name, edition: current[name] if edition == "current" else before(name, edition),
+        )
+        monkeypatch.setattr(registry, "build", lambda: "later")
+        published_profile.cache_clear()
+
+    yield change
+    published_profile.cache_clear()
+
+
+def test_frozen_tables_are_untouched():
+    files = (resources.files(tables.FROZEN) / f"{name}.toml" for name in sorted(tables.PACKAGES))
+    text = "".join(file.read_text(encoding="utf-8") for file in files)
+    expected = "5e43853c9b0b38ee235c0c33aacf50c0395d57011d58217580f069e901b7a832"
+    assert hashlib.sha256(text.encode()).hexdigest() == expected
+
+
+@each_problem
+def test_old_and_new_results_outlive_the_tables(path, upgrade, tmp_path):
+    old = pl.Result.load(path.with_suffix(".json"))
+    new = pl.evaluate(path, old.plan)
+    new.save(tmp_path / "new.json")
+    upgrade()
+    assert pl.load(path).sha256() != new.instance.sha256
+    assert not pl.recertify(path, old).is_same_instance
+    assert pl.verify(old)
+    assert pl.verify(tmp_path / "new.json")
+    assert instance_of(pl.Result.load(tmp_path / "new.json")).sha256() == new.instance.sha256
+
+
+def test_a_result_of_corrected_tables_reads_neither_edition(upgrade):
+    path = OLD / "hierarchical_sharding" / "named.yaml"
+    old = pl.Result.load(path.with_suffix(".json"))
+    upgrade()
+    result = pl.evaluate(path, old.plan)
+    upgrade()
+    assert result.value != old.value
+    assert pl.verify(result)
+
+
+def test_old_results_are_saved_as_they_were(tmp_path):
+    pl.Result.load(TRAINING.with_suffix(".json")).save(tmp_path / "again.json")
+    assert (tmp_path / "again.json").read_bytes() == TRAINING.with_suffix(".json").read_bytes()
+
+
+def test_data_holds_figures_and_written_holds_names():
+    record = pl.evaluate(TRAINING, TRAINING.with_suffix(".json")).instance
+    assert record.written["model"] == {"architecture": "llama-3-8b", "sequence": 2048}
+    assert record.written["clusters"][0]["gpu"] == "H100-80G"
+    assert record.data["model"]["feed_forward"] == 14336
+    assert record.data["clusters"][0]["calibration"]["name"] == "h100"
+
+
+def test_another_name_has_its_effect_on_a_stored_instance(tmp_path):
+    pl.evaluate(TRAINING, TRAINING.with_suffix(".json")).save(tmp_path / "r.json")
+    stored = instance_of(pl.Result.load(tmp_path / "r.json"))
+    assert pl.replace(stored, "model.architecture", "llama-3-70b").model.layers == 80
+    older = pl.replace(stored, "clusters[0].gpu", "A100-80G").expanded_data()
+    assert older["clusters"][0]["calibration"]["name"] == "a100"
+    assert pl.replace(stored, "clusters[0].gpu.memory", "94 GB").clusters[0].gpu.memory == 94e9
+
+
+@each_problem
+def test_a_result_without_its_figures_is_refuted(path):
+    old = pl.Result.load(path.with_suffix(".json"))
+    record = old.instance.model_copy(update={"written": old.instance.data})
+    assert not pl.verify(old.model_copy(update={"instance": record}).sealed())
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+def test_a_finished_study_shows_what_it_stored(is_old, upgrade, tmp_path):
+    store = tmp_path / "machines.db"
+    if is_old:
+        shutil.copy(OLD / "machines.db", store)
+    else:
+        pl.study(OLD / "machines.yaml").run(1, store=store)
+    before = pl.study(OLD / "machines.yaml").results(store)
+    assert is_old or not any(case.is_outdated for case in before)
+    upgrade()
+    after = pl.study(OLD / "machines.yaml").results(store)
+    assert after.statuses == {"optimal": 2}
+    assert after.series().values == before.series().values
+    assert after.warnings[0].code == "figures-changed"
+    assert all(case.is_outdated and pl.verify(case.result()) for case in after)
