@@ -1,4 +1,4 @@
-"""Run benchmark subjects and print who wins where."""
+"""Run benchmark subjects and print their values, bounds and times."""
 
 import argparse
 import importlib
@@ -11,13 +11,14 @@ import time
 import traceback
 from pathlib import Path
 
-from benchmarks.driver import REPEATS, report
+from benchmarks.driver import REPEATS, ROOT, report
 from planner.solvers.warm import cores
 
-ROOT = Path(__file__).parents[1]
 RESULTS = "benchmarks/results.md"
 MARK = "<!-- benchmarks -->"
-"""Stands before and after the headlines in the README."""
+"""Stands before and after the table in the README."""
+HEADLINE = "external_tools"
+"""The subject whose first table the README shows."""
 
 
 def main() -> None:
@@ -30,12 +31,15 @@ def main() -> None:
     parser.add_argument(
         "--repeats", type=int, default=REPEATS, metavar="N", help="timed runs; 0 for one cold run"
     )
-    parser.add_argument("--record", action="store_true", help=f"write {RESULTS} and the README")
+    parser.add_argument("--record", action="store_true", help=f"write {RESULTS}")
     options = parser.parse_args()
     if unknown := sorted(set(options.subjects) - set(names)):
         parser.error(f"no subject {', '.join(unknown)}; there are {', '.join(names)}")
+    subjects = options.subjects or names
+    if options.record and options.quick and HEADLINE in subjects:
+        parser.error(f"the README shows {HEADLINE}: record it without --quick")
     failed = []
-    for name in options.subjects or names:
+    for name in subjects:
         print(f"## {name}\n", flush=True)
         try:
             text = run(name, options.quick, options.repeats)
@@ -44,40 +48,45 @@ def main() -> None:
             failed.append(name)
             continue
         print(text, end="\n\n", flush=True)
-        if options.record and text:
+        if options.record:
             record(ROOT, name, text)
     if failed:
         sys.exit(f"failed: {', '.join(failed)}")
 
 
 def run(name: str, quick: bool, repeats: int) -> str:
-    """Return the Markdown of a subject, with the command and the machine."""
+    """Return the Markdown of a subject, under its docstring, with command and machine."""
     module, begun = importlib.import_module(f"benchmarks.{name}"), time.monotonic()
     if hasattr(module, "report"):
         text = module.report(quick=quick, repeats=repeats)
     else:
         text = report(module.cases(quick=quick), repeats)
     settings = [
-        f"{x}={os.environ[x]} " for x in ("OPENBLAS_NUM_THREADS", "LIMIT") if x in os.environ
+        f"{x}={os.environ[x]} "
+        for x in ("OPENBLAS_NUM_THREADS", "LIMIT", "WORKERS")
+        if x in os.environ
     ]
-    flags = f"{' --quick' * quick} --repeats {repeats}"
+    settings += [f"{x}=PATH " for x in ("PROJECTS", "TASK_SETS", "DAGS") if x in os.environ]
+    flags = " --quick" * quick + f" --repeats {repeats}" * (repeats != REPEATS)
     command = f"`{''.join(settings)}python -m benchmarks {name}{flags}`"
-    return f"{text}\n\n{command}: {time.monotonic() - begun:.0f} s on {_machine()}." if text else ""
+    footer = f"Run as {command}: {time.monotonic() - begun:.0f} s on {_machine()}."
+    return f"{module.__doc__}\n{text}\n\n{footer}"
 
 
 def record(root: Path, name: str, text: str) -> None:
-    """Replace one subject's section of the results; the README gets the first line of each."""
-    page, readme = root / RESULTS, root / "README.md"
-    parts = re.split(r"(?m)^## (\w+)\n\n", page.read_text("utf-8") if page.exists() else "")
-    sections = dict(zip(parts[1::2], parts[2::2], strict=True)) | {name: re.sub(" +", " ", text)}
-    whole = "# Results\n\nWritten by `python -m benchmarks --record`; see the [rules](README.md).\n"
-    headlines = "| subject | topoplan against the best other of each case |\n|---|---|\n"
-    for subject, body in sorted(sections.items()):
-        whole += f"\n## {subject}\n\n{body.strip()}\n"
-        headlines += f"| [{subject}]({RESULTS}#{subject}) | {body.splitlines()[0]} |\n"
-    page.write_text(whole, "utf-8")
-    before, _, after = readme.read_text("utf-8").split(MARK)
-    readme.write_text(MARK.join((before, f"\n\n{headlines}\n", after)), "utf-8")
+    """Replace one subject's section of the results and, for `HEADLINE`, the README's table."""
+    page = root / RESULTS
+    text = re.sub(" +", " ", text)
+    preamble, *parts = re.split(r"(?m)^## (\w+)\n\n", page.read_text("utf-8"))
+    sections = dict(zip(parts[::2], parts[1::2], strict=True)) | {name: text}
+    order = sorted(sections, key=lambda subject: (subject != HEADLINE, subject))
+    body = "".join(f"\n## {subject}\n\n{sections[subject].strip()}\n" for subject in order)
+    page.write_text(f"{preamble.rstrip()}\n{body}", "utf-8")
+    if name == HEADLINE:
+        readme = root / "README.md"
+        first_table = next(block for block in text.split("\n\n") if block.startswith("|"))
+        before, _, after = readme.read_text("utf-8").split(MARK)
+        readme.write_text(MARK.join((before, f"\n\n{first_table}\n\n", after)), "utf-8")
 
 
 def _machine() -> str:

@@ -1,9 +1,10 @@
-"""Batch overlap: the period of a layer, beside halves in turns, no split, and CP-SAT.
+"""Batch overlap: seconds per layer, on NanoFlow's layer and on synthetic chains.
 
-CP-SAT bisects the period on the usual model, with a whole number for each pair on a resource.
-It has one thread and is told our split; ours has loading and re-check in its time.
+The CP-SAT baseline bisects the period on our own model of the cyclic schedule. It has one thread
+and is given our split. Both searches get `LIMIT` seconds (default 10).
 """
 
+import os
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -18,7 +19,7 @@ from benchmarks.driver import Case, Figure
 from planner.solvers.engines.cp_model import load_cp_model
 
 INSTANCES = Path(__file__).parents[1] / "instances" / "batch_overlap"
-SECONDS = 1.0
+SECONDS = float(os.environ.get("LIMIT", "10"))
 """The time limit of every contender."""
 
 
@@ -31,7 +32,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         plan: Any = pl.solve(data, time_limit=SECONDS).plan
         contenders = {
             "topoplan": partial(_solve, data, "cyclic"),
-            "halves in turns": partial(_solve, data, "halves"),
+            "dual-batch overlap": partial(_solve, data, "halves"),
             "no split": partial(_solve, data, "whole"),
             "CP-SAT": partial(cpsat, pl.load(data), plan.rhythms[0].tokens, 1e-6, SECONDS),
         }

@@ -1,7 +1,7 @@
-"""Checkpoint re-sharding: bytes moved and time, from tens to thousands of devices.
+"""Checkpoint resharding: bytes moved, on synthetic layouts.
 
-Peers: SciPy's assignment solvers on the dense and on the sparse matrix of overlaps, which give a
-placement but neither transfers nor a certificate, and ranks that are simply numbered again.
+topoplan itself calls SciPy to solve the assignment. The SciPy baselines therefore have the same
+value, and show what loading, the list of transfers and verification add to the time.
 """
 
 from collections.abc import Iterator

@@ -1,13 +1,13 @@
-"""Times the contenders of a case one after the other and says who wins, and on what."""
+"""Times the contenders of a case one after the other and tabulates values, bounds and times."""
 
 import contextlib
 import math
 import os
 import statistics
 import time
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 import psutil
@@ -15,14 +15,21 @@ import psutil
 import planner as pl
 from planner.results.figures import CLOSED, relative_gap
 
+ROOT = Path(__file__).parents[1]
+DATA = Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared/data")
+"""Public data that the repository does not ship."""
+
 REPEATS = 5
 """Timed runs of a contender, after one that warms it up."""
 
 PATIENCE = 3.0
 """Seconds of timed runs after which no more are begun. A first run this long is not repeated."""
 
-SAME_VALUE, SAME_GAP, SAME_TIME = 1e-6, 0.01, 0.1
-"""Relative differences that decide nothing."""
+EXTERNAL_TOOLS = ("AMP", "Calculon", "mixingmatrix", "NetGraph", "PyJobShop", "vLLM")
+"""Name prefixes of contenders whose model and algorithm were both written by others.
+
+Everything else but topoplan is a baseline, including our own models on a general-purpose solver.
+"""
 
 
 @dataclass(frozen=True)
@@ -37,13 +44,15 @@ class Figure:
     """A bound that only the contender's solver vouches for."""
     sense: Literal["min", "max"] = "min"
     """A case is maximised if one of its figures says so."""
+    is_timed: bool = True
+    """False where the time of the call means nothing, such as reading published predictions."""
 
     @classmethod
     def of(cls, result: pl.Result, note: str = "") -> "Figure":
         """Return the figures of a result; a plan that breaks limits has no value."""
         sense = result.objective.sense if result.objective else "min"
         if result.violations:
-            return cls(None, note="breaks limits", sense=sense)
+            return cls(None, note="violates constraints", sense=sense)
         if result.bound_verified:
             return cls(result.value, result.bound, note, result.solver_bound, sense)
         return cls(result.value, result.checked_bound, note, result.bound, sense)
@@ -61,7 +70,7 @@ class Figure:
         best, checked = self.gaps
         told = [
             f"{who}: {f'gap {gap:.2%}' if gap else 'optimal'}"
-            for gap, who in {best: "solver's word", checked: "re-checked"}.items()
+            for gap, who in {best: "solver-reported", checked: "verified"}.items()
             if gap < math.inf
         ]
         return "; ".join(told) or "none"
@@ -71,7 +80,7 @@ class Figure:
 class Case:
     """One instance and its contenders; the first one is ours and gives the unit of ratios.
 
-    Later ones whose name begins with "topoplan" are shown, and neither win nor lose.
+    Later ones whose name begins with "topoplan" are other settings of ours.
     """
 
     name: str
@@ -102,66 +111,26 @@ def measure(contender: Callable[[], Figure], repeats: int = REPEATS) -> Timing:
     return first if first.median >= PATIENCE or repeats < 1 else _timed(contender, repeats)
 
 
-def compare(one: Timing, other: Timing, sign: int) -> tuple[bool, str]:
-    """Return whether `one` is ahead, and what decides: value, proof, time, or "" for a tie.
+def compare(figure: Figure, reference: Figure) -> str:
+    """Say how a value compares with the reference: "tie", "better", "worse", or "" without both.
 
-    `sign` is -1 where the objective is maximised. Two contenders without a plan tie.
+    Values within the optimality tolerance tie, whatever their bounds and times.
     """
-
-    def costs(timing: Timing) -> tuple[float, ...]:
-        if timing.figure.objective is None:
-            return (math.inf,) * 4
-        gaps = (min(gap, 1.0) for gap in timing.figure.gaps)
-        return sign * timing.figure.objective, *gaps, timing.processor
-
-    steps = ("value", SAME_VALUE), ("proof", SAME_GAP), ("proof", SAME_GAP), ("time", SAME_TIME)
-    for (what, same), a, b in zip(steps, costs(one), costs(other), strict=True):
-        if not math.isclose(a, b, rel_tol=same):
-            return a < b, what
-    return False, ""
-
-
-@dataclass(frozen=True)
-class Verdict:
-    """Ours against the best of the others in one case."""
-
-    outcome: Literal["won", "tied", "lost"]
-    on: str
-    rival: str
-    time_ratio: float
-    """Our processor time over that of the rival."""
-    faster: str | None
-    """The fastest of the others with our value, if it takes less time than ours."""
-
-    def __str__(self) -> str:
-        return f"{self.outcome}{self.on and f' on {self.on}'} against {self.rival}"
-
-
-def judge(timings: Mapping[str, Timing]) -> Verdict | None:
-    """Return how the first contender fares; `None` where nobody else ran."""
-    (_, ours), *rest = timings.items()
-    others = {name: timing for name, timing in rest if not name.startswith("topoplan")}
-    if not others:
-        return None
-    sign = -1 if any(timing.figure.sense == "max" for timing in timings.values()) else 1
-    rival, faster, least = next(iter(others)), None, ours.processor * (1 - SAME_TIME)
-    for name, timing in others.items():
-        if compare(timing, others[rival], sign)[0]:
-            rival = name
-        if compare(timing, ours, sign)[1] in {"proof", "time"} and timing.processor < least:
-            faster, least = name, timing.processor
-    is_ahead, on = compare(ours, others[rival], sign)
-    ratio = ours.processor / max(others[rival].processor, 1e-6)
-    return Verdict("won" if is_ahead else "lost" if on else "tied", on, rival, ratio, faster)
+    if figure.objective is None or reference.objective is None:
+        return ""
+    if math.isclose(figure.objective, reference.objective, rel_tol=CLOSED):
+        return "tie"
+    is_maximised = "max" in (figure.sense, reference.sense)
+    is_larger = figure.objective > reference.objective
+    return "better" if is_larger == is_maximised else "worse"
 
 
 def report(cases: Iterable[Case], repeats: int = REPEATS) -> str:
-    """Measure every contender of every case; return Markdown whose first line is the summary."""
-    rows: list[Sequence[str]] = []
-    verdicts: list[tuple[str, Verdict]] = []
+    """Measure every contender of every case and return the tables in Markdown."""
+    measured: dict[str, dict[str, Timing]] = {}
     absent: set[str] = set()
     for case in cases:
-        label, timings = f"{case.name}, {case.size}", {}
+        timings = measured[f"{case.name}, {case.size}"] = {}
         for name, contender in case.contenders.items():
             try:
                 timings[name] = measure(contender, repeats)
@@ -169,21 +138,35 @@ def report(cases: Iterable[Case], repeats: int = REPEATS) -> str:
                 if not timings:
                     raise
                 absent.add(name)
-        ours, heads = next(iter(timings.values())), [label]
-        if verdict := judge(timings):
-            verdicts.append((label, verdict))
-            heads.append(f"*{verdict}*")
-        for name, timing in timings.items():
-            rows.append((heads.pop(0) if heads else "", name, *_cells(timing, ours)))
-    columns = "case", "contender", "value", "ratio", "proof", "processor s", "ratio", "wall s"
-    remarks = [
-        f"- {label}: {each if each.outcome == 'lost' else f'{each.faster} has our value sooner'}."
-        for label, each in verdicts
-        if each.outcome == "lost" or each.faster
-    ]
-    remarks += [f"- {name} is not installed." for name in sorted(absent)]
-    summary = _summary([verdict for _, verdict in verdicts])
-    return "\n\n".join(filter(None, (summary, "\n".join(remarks), table((*columns, "note"), rows))))
+    missing = [f"{name} was not installed." for name in sorted(absent)]
+    return "\n\n".join([tables(measured), *missing])
+
+
+def tables(measured: Mapping[str, Mapping[str, Timing]]) -> str:
+    """Tabulate timings by case and contender, keeping external tools apart from baselines."""
+    external_rows: list[Sequence[str]] = []
+    baseline_rows: list[Sequence[str]] = []
+    solo_rows: list[Sequence[str]] = []
+    for label, timings in measured.items():
+        first, *others = timings
+        ours = [first, *(name for name in others if name.startswith("topoplan"))]
+        tools = [name for name in others if name.startswith(EXTERNAL_TOOLS)]
+        baselines = [name for name in others if name not in ours + tools]
+        if tools:
+            external_rows += _rows(label, ours + tools, timings)
+        if baselines:
+            baseline_rows += _rows(label, ([first] if tools else ours) + baselines, timings)
+        if not tools and not baselines:
+            solo_rows += _rows(label, ours, timings)
+    groups = {
+        "External tools": external_rows,
+        "Baselines written in this repository": baseline_rows,
+        "topoplan alone": solo_rows,
+    }
+    columns = "case", "method", "value", "relative to topoplan", "bound", "CPU s", "wall s", "note"
+    return "\n\n".join(
+        f"### {title}\n\n{table(columns, rows)}" for title, rows in groups.items() if rows
+    )
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -196,33 +179,32 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(map(str.ljust, line, widths)).rstrip()} |" for line in lines)
 
 
-def _summary(verdicts: Sequence[Verdict]) -> str:
-    if not verdicts:
-        return "No peer ran."
-    parts = []
-    for outcome in ("won", "tied", "lost"):
-        counts = Counter(each.on for each in verdicts if each.outcome == outcome)
-        why = ", ".join(f"{counts[on]} on {on}" for on in ("value", "proof", "time") if counts[on])
-        parts.append(f"{counts.total()} {outcome}{why and f' ({why})'}")
-    sooner = sum(each.faster is not None for each in verdicts)
-    late = f"; in {sooner} another has our value sooner" if sooner else ""
-    rivals = "; ".join(dict.fromkeys(each.rival for each in verdicts))
-    ratio = statistics.median(each.time_ratio for each in verdicts)
-    cost = f"Our processor time over theirs, median: {ratio:.3g}"
-    return f"{', '.join(parts)}{late}. Best others: {rivals}. {cost}."
+def _rows(
+    label: str, names: Sequence[str], timings: Mapping[str, Timing]
+) -> Iterator[Sequence[str]]:
+    """Yield a row for each named contender of a case; the first is the reference."""
+    reference = timings[names[0]].figure
+    for name in names:
+        timing = timings[name]
+        figure = timing.figure
+        is_first = name == names[0]
+        yield (
+            label if is_first else "",
+            name,
+            "" if figure.objective is None else f"{figure.objective:.8g}",
+            "" if is_first else _relative(figure, reference),
+            figure.proof,
+            f"{timing.processor:.4f}" if figure.is_timed else "",
+            f"{timing.median:.4f}" if figure.is_timed else "",
+            figure.note,
+        )
 
 
-def _cells(timing: Timing, ours: Timing) -> tuple[str, ...]:
-    figure = timing.figure
-    return (
-        "" if figure.objective is None else f"{figure.objective:.8g}",
-        _ratio(figure.objective, ours.figure.objective),
-        figure.proof,
-        f"{timing.processor:.4f}",
-        _ratio(timing.processor, ours.processor),
-        f"{timing.median:.4f}",
-        figure.note,
-    )
+def _relative(figure: Figure, reference: Figure) -> str:
+    outcome = compare(figure, reference)
+    if outcome == "tie" or figure.objective is None or not reference.objective:
+        return outcome
+    return f"{abs(figure.objective / reference.objective - 1):.2%} {outcome}"
 
 
 def _timed(contender: Callable[[], Figure], repeats: int) -> Timing:
@@ -246,7 +228,3 @@ def _descendants_seconds() -> float:
             used = child.cpu_times()
             seconds += used.user + used.system + used.children_user + used.children_system
     return seconds
-
-
-def _ratio(value: float | None, base: float | None) -> str:
-    return "" if value is None or not base else f"{value / base:.3f}"

@@ -1,8 +1,9 @@
-"""Entanglement scheduling beside a plain CP-SAT model and the schedulers of arXiv 2111.13124.
+"""Entanglement scheduling: admitted pairs per second on overloaded networks.
 
-The demands drawn here ask for more than the networks can do. Set `TASK_SETS` to a folder with task
-sets (.json, the format `rigid-tasks`) and quantum networks (.gml) to run those instead, and `LIMIT`
-to the seconds of each search. The published schedulers admit in the order of arrival.
+The baselines are our own CP-SAT model and our reimplementations of the schedulers of arXiv
+2111.13124, which admit demands in order of arrival while topoplan chooses among them. Demands are
+random, unless `TASK_SETS` names a folder of task sets (.json, format `rigid-tasks`) or networks
+(.gml). Each search gets `LIMIT` seconds.
 """
 
 import os

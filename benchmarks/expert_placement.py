@@ -1,7 +1,12 @@
-"""Expert placement beside EPLB, ExFlow's programme and METIS, on synthetic routing.
+"""Expert placement: peak GPU load, or token hops, summed over the layers, on synthetic routing.
 
-vLLM's balancer is taken from an installed `vllm`, or from the wheel that `VLLM_WHEEL` names
-(`pip download --no-deps vllm`); only its numpy code is run.
+Values are measured on the tokens planned for, with replicas sharing tokens evenly. A lead over EPLB
+that is smaller than the sampling noise does not carry over: on held-out independent top-1 tokens
+the two tie.
+
+Only the NumPy code of vLLM's EPLB is run, from an installed `vllm` or the wheel that `VLLM_WHEEL`
+names. `eplb` is our reimplementation; like the original it may put two replicas on one GPU, which
+these instances forbid. The repair step after METIS is ours.
 """
 
 import ast
@@ -78,7 +83,9 @@ def cases(*, quick: bool) -> Iterator[Case]:
             yield Case(f"{name} load{', groups' * (nodes > 1)}", size, contenders)
         contenders = {
             "topoplan": functools.partial(_solve, chain, "auto", SHORT if quick else None),
-            "ExFlow": functools.partial(_solve, chain, "exflow", SHORT if quick else LIMIT),
+            "ExFlow (reimplemented)": functools.partial(
+                _solve, chain, "exflow", SHORT if quick else LIMIT
+            ),
             "METIS + repair": functools.partial(_metis, chain),
         }
         yield Case(f"{name} affinity", size, contenders | _methods(chain, "contiguous", "random"))
@@ -98,7 +105,7 @@ def _solve(instance: Any, method: str, limit: float | None = None) -> Figure:
 def _figure(result: pl.Result) -> Figure:
     note = f"peak / mean {result.metrics['peak_to_average']:.4f}"
     if unseen := result.metrics.get("evaluation_hops_per_token"):
-        note = f"hops {result.metrics['hops_per_token']:.2f}, held back {unseen:.2f}"
+        note = f"hops {result.metrics['hops_per_token']:.2f}, held out {unseen:.2f}"
     return Figure.of(result, note)
 
 

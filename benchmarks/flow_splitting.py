@@ -1,12 +1,12 @@
-"""Flow splitting: growth with size, and peers on the same instances.
+"""Flow splitting: completion time on synthetic fabrics, peak link load on SNDlib networks.
 
-Peers: ECMP and Ethereal as published (our implementations), scipy's HiGHS on the flow LP as it
-stands (by its interior-point method, the fastest here), CP-SAT for whole flows on
-fat-trees, and NetGraph 0.24.1 (`ngraph`, extra `benchmarks`) on SNDlib networks.
+NetGraph 0.24.1 simulates routing policies and does not claim an optimum; its time here includes
+writing and parsing its scenario. ECMP, WCMP and Ethereal are our implementations. The LP (HiGHS,
+interior point) and the CP-SAT model (one thread, no presolve) are our own formulations.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -67,7 +67,7 @@ def _collective(operation: str, algorithm: str, leaves: int, hosts: int, spines:
     contenders = {"topoplan": partial(solve, data)}
     if leaves * hosts <= 4096 and algorithm != "direct":
         contenders["ECMP"] = partial(solve, data, "ecmp")
-        contenders["Ethereal"] = partial(solve, data, "ethereal")
+        contenders["Ethereal (reimplemented)"] = partial(solve, data, "ethereal")
     return Case(f"{operation}, {algorithm}", f"{leaves * hosts} hosts", contenders)
 
 
@@ -82,7 +82,10 @@ def _irregular(leaves: int, spines: int) -> Case:
     del topology["hosts_per_leaf"]
     data = instance("irregular", topology, demands={"matrix": demand.tolist()})
     data["units"] = "normalised"
-    contenders = {"topoplan": partial(solve, data), "Ethereal": partial(solve, data, "ethereal")}
+    contenders = {
+        "topoplan": partial(solve, data),
+        "Ethereal (reimplemented)": partial(solve, data, "ethereal"),
+    }
     contenders["WCMP, 4,096 entries"] = partial(solve, data, "wcmp")
     if leaves <= 32:
         contenders["plain LP (scipy, HiGHS)"] = partial(_plain_lp, demand, down, spines)
@@ -210,7 +213,14 @@ def _backbone(name: str) -> Case:
 
 
 def _netgraph(data: dict[str, Any], optimum: float, policy: str) -> Figure:
-    """Return optimum / multiplier: with capacity at the optimum, a multiplier of 1 is perfect."""
+    return netgraph_search(data, optimum, policy)()
+
+
+def netgraph_search(data: dict[str, Any], optimum: float, policy: str) -> Callable[[], Figure]:
+    """Build a NetGraph scenario; return the call that searches for its largest demand multiplier.
+
+    Every link gets the capacity `optimum`, so the peak link load is optimum / multiplier.
+    """
     from ngraph.scenario import Scenario
 
     topology, pairs = data["topology"], data["workload"]["demands"]["pairs"]
@@ -234,6 +244,10 @@ def _netgraph(data: dict[str, Any], optimum: float, policy: str) -> Figure:
         "workflow": [{**step, "resolution": 1e-3}],
     }
     run = Scenario.from_yaml(yaml.dump(scenario, Dumper=yaml.CSafeDumper))
-    run.run()
-    multiplier = run.results.to_dict()["steps"]["msd"]["data"]["alpha_star"]
-    return Figure(optimum / multiplier, None, f"multiplier {multiplier:.3f}")
+
+    def search() -> Figure:
+        run.run()
+        multiplier = run.results.to_dict()["steps"]["msd"]["data"]["alpha_star"]
+        return Figure(optimum / multiplier, None, f"multiplier {multiplier:.3f}")
+
+    return search

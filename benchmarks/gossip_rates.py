@@ -1,10 +1,8 @@
-"""Gossip rates: certified gap and time from 10 to 100,000 workers, and peers on the same networks.
+"""Gossip rates: the objective that each case names, on SNDlib and synthetic graphs.
 
-Peers: mixingmatrix 0.2.0 (fastest mixing Markov chains and averaging), CVXPY with
-Clarabel and with SCS on the semidefinite programme with sparse data, MATCHA's programme over
-the probabilities of fixed matchings, and equal rates. The bound of a peer is recomputed from its
-dual by our check; where it gives no dual, the objective alone is told. Large networks
-stand beside rates by rule and mixingmatrix, spanning trees beside a star whose leaves are moved.
+On Markov chains mixingmatrix 0.2.0 solves the same problem. On Delaunay graphs its weights are
+converted to rates and scored by an objective that it does not optimise. `--quick` limits both tools
+to 4 s. The CVXPY model is our own formulation, and `matcha` our reimplementation.
 """
 
 import json
@@ -76,7 +74,7 @@ def _family(name: str, size: list[int]) -> dict[str, Any]:
 def _mixing(name: str, data: dict[str, Any]) -> Case:
     asked = {**data, "objective": "fastest_mixing"}
     contenders = {"topoplan": partial(solve, asked), "uniform": partial(solve, asked, "uniform")}
-    contenders["MATCHA"] = partial(solve, asked, "matcha")
+    contenders["MATCHA (reimplemented)"] = partial(solve, asked, "matcha")
     for backend in ("CLARABEL", "SCS"):
         contenders[f"CVXPY, {backend}"] = partial(_cvxpy, asked, backend)
     return Case(f"fastest mixing, {name}", _size(asked), contenders)
@@ -236,11 +234,15 @@ def _cvxpy(data: dict[str, Any], backend: str) -> Figure:
 
 
 def _mixingmatrix(data: dict[str, Any], method: str, limit: float) -> Figure:
-    """Run a method of mixingmatrix; the radius is that of its weights."""
+    view = pl.load(data).view  # type: ignore[attr-defined]
+    return mixingmatrix_chain(view, method, limit)
+
+
+def mixingmatrix_chain(view: Any, method: str, limit: float) -> Figure:
+    """Run a method of mixingmatrix on a loaded graph; recompute the radius from its weights."""
     import mixingmatrix
     import networkx as nx
 
-    view = pl.load(data).view  # type: ignore[attr-defined]
     graph = nx.Graph(view.ends.tolist())
     found = mixingmatrix.solve(graph, method, time_limit=limit)
     matrix = found.weights.toarray()

@@ -1,7 +1,7 @@
-"""Gradient compression: made-up layers whose errors fall as a power of the rank.
+"""Gradient compression: bytes or seconds, on synthetic layers with power-law errors.
 
-Peers: one rank everywhere, our implementation of L-GreCo's dynamic programme, and HiGHS on the
-plain integer programme. Each starts from the loaded instance.
+The baselines are one rank everywhere, our reimplementation of L-GreCo (which minimises size, also
+in the `finish_time` case) and our own integer program on HiGHS. Times exclude loading.
 """
 
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
     for layers, ranks, objective in sizes[:1] if quick else sizes:
         instance = pl.load(table(layers, ranks) | {"objective": objective})
         methods = {"topoplan": "auto", "topoplan, prices": "prices"}
-        methods |= {"L-GreCo": "l_greco", "uniform": "uniform"}
+        methods |= {"L-GreCo (reimplemented)": "l_greco", "uniform": "uniform"}
         contenders = {name: partial(_solve, instance, method) for name, method in methods.items()}
         if objective == "size" and layers < 100:
             contenders["HiGHS"] = partial(_highs, instance)

@@ -1,12 +1,14 @@
-"""Training over unlike clusters: plans timed per second, search by size, errors of prediction.
+"""Heterogeneous training: evaluation speed, predicted seconds per iteration, prediction error.
 
-The peer is Calculon (github.com/calculon-ai/calculon): put a checkout on `PYTHONPATH`.
+On AMP's trials (arXiv 2210.07297) the value is the mean error in % against the measured times.
+AMP is not run: its published predictions are read, so it has no time. Calculon runs from a checkout
+on `PYTHONPATH`. The baselines, including our reimplementation `holmes`, are scored by topoplan's
+own cost model.
 """
 
 import csv
 import json
 import logging
-import os
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -19,17 +21,14 @@ import numpy as np
 from scipy.stats import spearmanr
 
 import planner as pl
-from benchmarks.driver import Case, Figure
+from benchmarks.driver import DATA, Case, Figure
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.heterogeneous_training.chains.chain import Chains
 from planner.solvers.heterogeneous_training.chains.labels import promising
 
-ROOT = Path(__file__).parents[1]
-DATA = (
-    Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared/data") / "heterogeneous_training"
-)
+RUNS = DATA / "heterogeneous_training"
 CLASSES = (
     ("H100-80G", "NDR", 8),
     ("A100-80G", "HDR", 4),
@@ -87,17 +86,19 @@ def cases(*, quick: bool) -> Iterator[Case]:
         "topoplan, from ready tables": partial(_ours, 8192),
         "Calculon": _calculon,
     }
-    yield Case("plans per second", "175B, 8 stages, 64 micro-batches", contenders)
+    yield Case("evaluation speed", "175B, 8 stages, 64 micro-batches", contenders)
     for size in SIZES[: 1 if quick else None]:
         values = site(*size)
         methods = {"topoplan": "chain"} | {x: x for x in BASELINES}
         contenders = {name: partial(_solve, values, x) for name, x in methods.items()}
         yield Case(size[1], values["name"], contenders)
-    for name in AMP_NODES if DATA.is_dir() else ():
+    for name in AMP_NODES if RUNS.is_dir() else ():
         yield Case(
-            "AMP's trials", name, {x: partial(_ranking, name, x) for x in ("topoplan", "AMP")}
+            "AMP's trials",
+            name,
+            {x: partial(amp_error, name, x) for x in ("topoplan", "AMP")},
         )
-    if DATA.is_dir() and not quick:
+    if RUNS.is_dir() and not quick:
         for rows in ("multi", "single"):
             yield Case("vTrain", f"{rows}-node", {"fit": partial(_fit, rows)})
 
@@ -108,13 +109,13 @@ def _solve(values: dict[str, Any], method: str) -> Figure:
 
 
 def _fit(rows: str) -> Figure:
-    instance = pl.import_("training-runs", DATA / f"vtrain/measured_{rows}_calibration.csv")
+    instance = pl.import_("training-runs", RUNS / f"vtrain/measured_{rows}_calibration.csv")
     return Figure(None, note=instance["description"])
 
 
 def amp_site(name: str) -> dict[str, Any]:
     """Return AMP's GPT-2; as there, times grow with the micro-batch and memory is not known."""
-    times = json.loads((DATA / "amp/gpt2_24layer_forward_profile.json").read_text())["forward_s"]
+    times = json.loads((RUNS / "amp/gpt2_24layer_forward_profile.json").read_text())["forward_s"]
     weights = [52_256 * 1024, 0, *[12 * 1024**2] * 24, 0, 0, 52_256 * 1024, 0]
     widths = [1024] * 28 + [52_256] * 2
     return {
@@ -156,11 +157,11 @@ def amp_site(name: str) -> dict[str, Any]:
     }
 
 
-def _ranking(name: str, who: str) -> Figure:
-    """Return the rank correlation of predicted and measured times; stages fill nodes in order."""
+def amp_error(name: str, who: str) -> Figure:
+    """Return the mean relative error of the predictions in %; stages fill nodes in order."""
     instance = pl.load(amp_site(name))
     gpus = [x.name for x in instance.clusters for _ in range(x.gpus)]
-    lines = (DATA / f"amp/{name}_calibration.csv").read_text().splitlines()
+    lines = (RUNS / f"amp/{name}_calibration.csv").read_text().splitlines()
     rows = [row for row in csv.DictReader(lines) if row["measured_s"] != "inf"]
 
     def ours(row: dict[str, str]) -> float:
@@ -182,8 +183,9 @@ def _ranking(name: str, who: str) -> Figure:
     real = np.array([float(row["measured_s"]) for row in rows])
     told = np.array([ours(x) if who == "topoplan" else float(x["amp_predicted_s"]) for x in rows])
     lost, error = real[told.argmin()] / real.min() - 1, np.abs(told / real - 1).mean()
-    note = f"Spearman of {len(rows)}; mean error {error:.0%}; first choice {lost:.1%} behind"
-    return Figure(round(float(spearmanr(told, real).statistic), 3), note=note, sense="max")
+    correlation = spearmanr(told, real).statistic
+    note = f"{len(rows)} trials; Spearman {correlation:.3f}; first choice {lost:.1%} behind"
+    return Figure(round(100 * float(error)), note=note, is_timed=who == "topoplan")
 
 
 def _per_second(work: Any, plans: int) -> Figure:
@@ -191,7 +193,8 @@ def _per_second(work: Any, plans: int) -> Figure:
     while time.process_time() - start < 0.3:
         work()
         calls += 1
-    return Figure(round(calls * plans / (time.process_time() - start)), sense="max")
+    rate = calls * plans / (time.process_time() - start)
+    return Figure(None, note=f"{rate:.0f} plans per CPU second", is_timed=False)
 
 
 def _ours(plans: int) -> Figure:
@@ -205,25 +208,27 @@ def _ours(plans: int) -> Figure:
     return _per_second(lambda: chain.paths.times(chain.ending(trail), lambda: None), plans)
 
 
-def _calculon() -> Figure:
+def calculon_file(name: str) -> dict[str, Any]:
+    """Read a JSON file of the Calculon checkout; `name` is its path without the suffix."""
     import calculon
+
+    return json.loads((Path(calculon.__file__).parents[1] / f"{name}.json").read_text("utf-8"))
+
+
+def calculon_time(model: dict[str, Any], system: dict[str, Any], plan: dict[str, Any]) -> float:
+    """Return the seconds per iteration that Calculon predicts from the data of its three files."""
+    from calculon import System
     from calculon.llm import Llm
 
-    def read(name: str) -> Any:
-        return json.loads((Path(calculon.__file__).parents[1] / f"{name}.json").read_text())
+    machine = System(system)
+    run = Llm(Llm.Application(model), logging.getLogger("calculon"))
+    run.compile(machine, Llm.Execution.from_json(plan))
+    run.run(machine)
+    return run.get_total_time()
 
-    model, system = (
-        Llm.Application(read("models/gpt3-175B")),
-        calculon.System(read("systems/a100_80g")),
-    )
-    plan = Llm.Execution.from_json(
-        read("validation/seqsel/tab5/gpt3-175B_full") | {"pipeline_interleaving": 1}
-    )
 
-    def once() -> float:
-        run = Llm(model, logging.getLogger("calculon"))
-        run.compile(system, plan)
-        run.run(system)
-        return run.get_total_time()
-
-    return _per_second(once, 1)
+def _calculon() -> Figure:
+    model = calculon_file("models/gpt3-175B")
+    system = calculon_file("systems/a100_80g")
+    plan = calculon_file("validation/seqsel/tab5/gpt3-175B_full") | {"pipeline_interleaving": 1}
+    return _per_second(partial(calculon_time, model, system, plan), 1)

@@ -1,7 +1,7 @@
-"""Hierarchical sharding: all plans looked at, against plain Python, CBC and CP-SAT.
+"""Hierarchical sharding: predicted seconds per step.
 
-Peers: a loop over every plan as one would write it down first, and integer programmes of the mixed
-plans solved by CBC and by CP-SAT.
+The baselines are a plain Python loop over all plans, and our own integer program for mixed plans on
+CBC and CP-SAT. All are exact, so only the times can differ.
 """
 
 import itertools

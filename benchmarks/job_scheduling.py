@@ -1,6 +1,7 @@
-"""Job scheduling: mean completion time and the fewest executors, beside Spark's FIFO and FAIR.
+"""Job scheduling: mean job completion time in seconds, or the number of executors.
 
-Jobs are made up, or drawn from the JSON file that `DAGS` in the environment names:
+FIFO and fair share are our implementations in our own simulator; Spark is not run.
+Jobs are synthetic, or drawn from the JSON file that `DAGS` in the environment names:
 `{"jobs": [{"edges": [[0, 1]], "stages": [{"tasks": 12, "mean_ms": 4244.8}, ...]}]}`.
 """
 

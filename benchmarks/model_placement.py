@@ -1,7 +1,7 @@
-"""Model placement: mean waiting for loads, beside keeping the popular models and beside LRU.
+"""Model placement: mean cold-start latency in seconds, on a synthetic fleet.
 
-`planned` is the objective, which has a bound. `replayed` sends the same requests through all three
-and counts every eviction.
+`planned` is the objective, which has a bound. `replayed` sends the same requests through our
+simulator under each policy and counts every eviction.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
-"""Device and cloud: made-up residual towers that meet in one head.
+"""Device and cloud: seconds per inference, on synthetic residual towers that meet in one head.
 
-Peers: the best single cut of the list of layers, and all layers on one side.
+The baselines are the best single cut of the list of layers, and all layers on one side.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
-"""Operator sharding: elimination against the integer programme of Alpa and AutoParallel.
+"""Operator sharding: predicted seconds per step of LLaMA 3.
 
-Their form on our graph and costs: one-hot signatures, a column for every combination of
-neighbouring signatures, built in PuLP and solved by CBC or HiGHS. Ours includes the re-check.
+The baseline is our reimplementation of the integer program of Alpa and AutoParallel, on our graph
+and costs; neither tool is run. Its time includes building the model in PuLP.
 """
 
 from collections import defaultdict

@@ -1,4 +1,8 @@
-"""Passing orders: mean arrival beside first come, first served and the order that was planned."""
+"""Passing orders: mean arrival time in seconds, in a synthetic warehouse.
+
+The baselines are first come, first served and the order planned before the delays. The search gets
+1 s.
+"""
 
 from collections.abc import Iterator
 from functools import partial

@@ -1,8 +1,11 @@
-"""Project scheduling beside PyJobShop 0.0.9: whole commands, one after the other, at three limits.
+"""Project scheduling: makespan against the external tool PyJobShop 0.0.9, at three time limits.
 
-`PROJECTS` names a folder whose files of PSPLIB (.sm), Patterson (.rcp) and ProGen/max (.sch) are
-run besides the drawn projects. Our limit includes loading and the re-check, that of PyJobShop only
-its search. Whoever has closed a project is not run on it again with a longer limit.
+Each tool runs once as a whole command, and times are CPU seconds including start-up. Both use
+CP-SAT. Our limit includes loading and verification, PyJobShop's only its search. A tool that has
+closed a project is not run on it again with a longer limit.
+
+"drawn" projects come from our own generator. `PROJECTS` names a folder with further files of PSPLIB
+(.sm), Patterson (.rcp) and ProGen/max (.sch).
 """
 
 import compileall
@@ -27,8 +30,6 @@ from planner.solvers.warm import cores
 LIMITS = (5, 20, 60)
 WORKERS = int(os.environ.get("WORKERS", cores()))
 """Of PyJobShop: one per core, which is its default, or `WORKERS` of the environment."""
-EASY = 3.0
-"""Processor seconds within which PyJobShop closes what counts as an easy project."""
 _FORMATS = {".sm": "psplib", ".rcp": "patterson", ".sch": "progen-max"}
 
 
@@ -49,7 +50,7 @@ class Outcome:
 
     def __str__(self) -> str:
         value = "no plan" if self.value is None else f"{self.value:g}"
-        proof = "re-checked" if self.is_checked else "word"
+        proof = "verified" if self.is_checked else "solver-reported"
         proof = proof if self.is_closed else f"≥ {self.bound or 0:g}"
         return f"{value} ({proof}) {self.seconds:.1f} s"
 
@@ -124,39 +125,27 @@ def _cells(pairs: Sequence[Pair]) -> list[str]:
 
 
 def _summary(limits: Sequence[int], runs: Sequence[Sequence[Pair]]) -> str:
-    """Return a sentence and a table; means are over the projects for which both have a plan."""
+    """Return a row per limit and tool; means are over the projects for which both have a plan."""
     rows = []
     for (step, limit), (side, who) in itertools.product(
         enumerate(limits), enumerate(("topoplan", "PyJobShop"))
     ):
-        mine, gaps, above, shorter = [pairs[step][side] for pairs in runs], [], [], 0
+        mine = [pairs[step][side] for pairs in runs]
+        gaps, above = [], []
         for pairs in runs:
             value, other = pairs[step][side].value, pairs[step][1 - side].value
             every = [each for pair in pairs for each in pair]
             if value and other:
                 gaps.append(value / max(each.bound or 1 for each in every) - 1)
                 above.append(value / min(each.value or value for each in every) - 1)
-                shorter += value < other
         counts = (
             sum(each.is_closed for each in mine),
             sum(each.is_closed and each.is_checked for each in mine),
-            shorter,
             sum(each.value is None and not each.is_closed for each in mine),
             round(sum(each.seconds for each in mine)),
         )
         means = (f"{100 * statistics.mean(each):.2f} %" for each in (gaps, above))
         rows.append((f"{limit} s", who, *means, *map(str, counts)))
-    easy = [pairs[0] for pairs in runs if pairs[0][1].is_closed and pairs[0][1].seconds <= EASY]
-    ratio = sum(one.seconds for one, _ in easy) / (sum(other.seconds for _, other in easy) or 1)
-    told = "; ".join(
-        f"in {one[0]} mean gap {one[2]} against {other[2]} and {one[4]} proofs against {other[4]}"
-        for one, other in zip(rows[::2], rows[1::2], strict=True)
-    )
-    slower = sum(one.seconds > other.seconds for one, other in easy)
-    columns = ("limit", "contender", "gap to the run's best bound", "above the run's best plan")
-    more = ("proofs", "re-checked", "shorter plans", "no answer", "processor s")
-    return (
-        f"{len(runs)} projects beside PyJobShop: {told}. On {len(easy)} easy ones {ratio:.2f} "
-        f"times its processor time in all, more on {slower}.\n\n"
-        f"{table((*columns, *more), rows)}"
-    )
+    columns = ("limit", "tool", "gap to the run's best bound", "above the run's best plan")
+    more = ("closed", "of these verified", "no answer", "CPU s")
+    return table((*columns, *more), rows)

@@ -1,7 +1,8 @@
-"""Projects with modes, budgets and breaks: makespan, proof and time beside PyJobShop.
+"""Projects with modes, budgets and breaks: makespan, on projects from our own generator.
 
-Set `PROJECTS` to a folder with files of PSPLIB or MMLIB (.mm) to run them as well.
-Peer: PyJobShop with CP-SAT, with a worker per core (its default) and with eight.
+PyJobShop 0.0.9 runs with a worker per core (its default) and with eight. Each tool gets `LIMIT`
+seconds (default 3), so the larger cases compare early solutions only. `PROJECTS` names a folder
+with further files of PSPLIB or MMLIB (.mm).
 """
 
 import os
@@ -69,7 +70,7 @@ def solve(data: dict[str, Any]) -> Figure:
     return Figure.of(pl.solve(data, time_limit=LIMIT))
 
 
-def pyjobshop(data: dict[str, Any], workers: int | None = None) -> Figure:
+def pyjobshop(data: dict[str, Any], workers: int | None = None, limit: float = LIMIT) -> Figure:
     from pyjobshop import Model
 
     model, resources, tasks = Model(), {}, {}
@@ -94,6 +95,6 @@ def pyjobshop(data: dict[str, Any], workers: int | None = None) -> Figure:
     for each in data["activities"]:
         for later in each.get("successors", []):
             model.add_end_before_start(tasks[each["name"]], tasks[later])
-    found = model.solve(solver="ortools", time_limit=LIMIT, display=False, num_workers=workers)
+    found = model.solve(solver="ortools", time_limit=limit, display=False, num_workers=workers)
     has_plan = found.status.value in {"Optimal", "Feasible"}
     return Figure(float(found.objective), word=found.lower_bound) if has_plan else Figure(None)

@@ -1,4 +1,4 @@
-"""Fifty people at one `planner serve` on two cores, over loopback.
+"""Load test: concurrent clients of one `planner serve` on two cores, over loopback.
 
 Each checks a text three times, 1 to 3 s apart; solves it, follows the events, stops every fourth
 solve, and fetches the result. A job is lost if its states come in a wrong order, if it ends without

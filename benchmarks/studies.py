@@ -1,4 +1,7 @@
-"""Studies beside a plain loop over `solve`, and beside a fresh worker for each case."""
+"""Studies: the time to solve many variants; the value is their mean objective.
+
+The baselines call `planner.solve` in a sequential loop, while a study uses every core.
+"""
 
 import statistics
 import tempfile

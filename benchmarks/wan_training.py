@@ -1,7 +1,7 @@
-"""Training over wide-area links: variants simulated per second, against plain event simulation.
+"""Training over wide-area links: required bandwidth, or compute utilisation.
 
-Peers: the same schedules played node by node in plain Python, one bandwidth after the other, as
-one would write them down first. For rings: the sites as listed, and a short tour by networkx.
+The baselines are the same simulation in plain Python and, for rings, the sites as listed and a
+Christofides tour from networkx, which minimises the sum of the transfer times, not the slowest.
 """
 
 from collections.abc import Iterator

@@ -1,50 +1,96 @@
-"""The driver of the benchmarks names the right winner, and hides no loss."""
+"""Benchmark tables call equal values ties, show losses and keep baselines apart from tools."""
 
+import numpy as np
 import pytest
 
-from benchmarks.__main__ import MARK, RESULTS, record
-from benchmarks.driver import Case, Figure, Timing, judge, report
+from benchmarks.__main__ import HEADLINE, MARK, RESULTS, main, record
+from benchmarks._comparisons import Comparison, Pair, even_balance
+from benchmarks.driver import Case, Figure, Timing, compare, report
+from benchmarks.external_tools import tabulate
+
+
+def rows_of(text):
+    lines = [line for line in text.splitlines() if line.startswith("|")]
+    return [[cell.strip() for cell in line[1:-1].split("|")] for line in lines[2:]]
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "seconds", "expected"),
+    ("ours", "theirs", "expected"),
     [
-        (Figure(9), Figure(10, 9), 0.1, ("won", "value", None)),
-        (Figure(9, sense="max"), Figure(10), 5, ("lost", "value", None)),
-        (Figure(None), Figure(10), 5, ("lost", "value", None)),
-        (Figure(None), Figure(None), 5, ("tied", "", None)),
-        (Figure(9, 9), Figure(9 - 1e-9, word=9), 0.1, ("won", "proof", "peer")),
-        (Figure(9, 8), Figure(9, word=9), 5, ("lost", "proof", None)),
-        (Figure(9, 9), Figure(9, 9 - 1e-7), 0.5, ("lost", "time", "peer")),
-        (Figure(9, 1), Figure(9), 0.5, ("lost", "time", "peer")),
-        (Figure(0, 0), Figure(0, 0), 0.95, ("tied", "", None)),
+        (Figure(9), Figure(10, 9), "better"),
+        (Figure(9, sense="max"), Figure(10), "worse"),
+        (Figure(10), Figure(9, sense="max"), "better"),
+        (Figure(9, 9), Figure(9), "tie"),
+        (Figure(9, 8), Figure(9, word=9), "tie"),
+        (Figure(0.77910175), Figure(0.77910263), "tie"),
+        (Figure(1.001e-9), Figure(1e-9), "worse"),
+        (Figure(0), Figure(0), "tie"),
+        (Figure(None), Figure(10), ""),
     ],
 )
-def test_value_decides_then_proof_then_time(ours, theirs, seconds, expected):
-    verdict = judge({"topoplan": Timing(ours, (1,), 1), "peer": Timing(theirs, (1,), seconds)})
-    assert (verdict.outcome, verdict.on, verdict.faster) == expected
+def test_only_values_are_compared(ours, theirs, expected):
+    assert compare(ours, theirs) == expected
 
 
-def test_a_report_names_losses_to_the_best_peer_and_absent_peers():
+def test_a_report_keeps_baselines_apart_and_names_absent_tools():
     contenders = {
         "topoplan": lambda: Figure(10, 5, word=8),
-        "topoplan, longer": lambda: Figure(8),
-        "weak": lambda: Figure(11),
-        "strong": lambda: Figure(9),
-        "absent": lambda: __import__("no_such_peer"),
+        "FIFO": lambda: Figure(11),
+        "PyJobShop, 8 workers": lambda: Figure(9),
+        "plain CP-SAT": lambda: Figure(10),
+        "NetGraph": lambda: __import__("no_such_peer"),
     }
     text = report([Case("ring", "4 nodes", contenders)], 0)
-    assert text.startswith("0 won, 0 tied, 1 lost (1 on value). Best others: strong. ")
-    assert "- ring, 4 nodes: lost on value against strong.\n- absent is not installed." in text
-    assert "solver's word: gap 25.00%; re-checked: gap 100.00%" in text
+    tools, baselines = text.split("### Baselines")
+    assert tools.startswith("### External tools")
+    assert [row[1:5] for row in rows_of(tools)] == [
+        ["topoplan", "10", "", "solver-reported: gap 25.00%; verified: gap 100.00%"],
+        ["PyJobShop, 8 workers", "9", "10.00% better", "none"],
+    ]
+    assert [row[1:4] for row in rows_of(baselines)] == [
+        ["topoplan", "10", ""],
+        ["FIFO", "11", "10.00% worse"],
+        ["plain CP-SAT", "10", "tie"],
+    ]
+    assert text.endswith("NetGraph was not installed.")
 
 
-def test_recording_a_subject_keeps_the_others(tmp_path):
+def test_the_headline_is_the_median_on_the_largest_instance_even_if_it_is_a_loss(monkeypatch):
+    def runs(values, seconds):
+        timings = (Timing(Figure(v), (s,), s) for v, s in zip(values, seconds, strict=True))
+        return lambda: next(timings)
+
+    monkeypatch.setattr("benchmarks.external_tools.measure", lambda run, repeats: run())
+    small = Pair("small", runs([1, 1, 1], [1, 1, 1]), runs([2, 2, 2], [2, 2, 2]))
+    large = Pair("large", runs([12, None, 8], [9, 1, 4]), runs([10, 10, 10], [7, 2, 2]))
+    text = tabulate([Comparison("Tool", "makespan", "Settings.", [small, large])])
+    headline, details = text.split("### Tool")
+    assert rows_of(headline) == [
+        ["Tool", "large", "makespan", "10 in 2 s", "12 in 4 s", "worse, slower"]
+    ]
+    assert len(rows_of(details)) == 4
+
+
+def test_replicas_of_an_external_map_share_tokens_evenly():
+    # The GPUs take 30 + 30 and 30 + 10 tokens, 50 on average.
+    assert even_balance(np.array([[60, 30, 10]]), np.array([[0, 1, 0, 2]]), 2) == 1.2
+
+
+def test_recording_keeps_other_sections_and_only_the_headline_reaches_the_readme(tmp_path):
     (tmp_path / "benchmarks").mkdir()
-    (tmp_path / "README.md").write_text(f"above{MARK}{MARK}below")
-    for name, text in ("b", "old\n\nrows"), ("a", "kept\n\nrows"), ("b", "new\n\nothers"):
-        record(tmp_path, name, text)
-    assert (tmp_path / RESULTS).read_text().endswith("kept\n\nrows\n\n## b\n\nnew\n\nothers\n")
-    readme = (tmp_path / "README.md").read_text()
-    assert readme.startswith(f"above{MARK}")
-    assert readme.endswith(f"#a) | kept |\n| [b]({RESULTS}#b) | new |\n\n{MARK}below")
+    (tmp_path / RESULTS).write_text("# Results\n\n## a\n\nkept\n\n### part\n\n## b\n\nold\n")
+    (tmp_path / "README.md").write_text(f"above{MARK}stale{MARK}below")
+    record(tmp_path, HEADLINE, "how\n\n| first |\n\n| second |")
+    record(tmp_path, "b", "| new |")
+    assert (tmp_path / RESULTS).read_text() == (
+        f"# Results\n\n## {HEADLINE}\n\nhow\n\n| first |\n\n| second |\n\n"
+        "## a\n\nkept\n\n### part\n\n## b\n\n| new |\n"
+    )
+    assert (tmp_path / "README.md").read_text() == f"above{MARK}\n\n| first |\n\n{MARK}below"
+
+
+def test_a_quick_run_cannot_be_recorded_in_the_readme(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["benchmarks", HEADLINE, "--quick", "--record"])
+    with pytest.raises(SystemExit):
+        main()
+    assert "without --quick" in capsys.readouterr().err
