@@ -44,7 +44,22 @@ class Finding:
         return f"{where}[{self.code}] {path}{self.message}. {self.fix}"
 
 
-class PlannerError(Exception):
+class PicklableError(Exception):
+    """Base of every exception with its own constructor, so that it survives `pickle` and `copy`.
+
+    By default both call the constructor with `args`, which holds the message, not its parameters.
+    """
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Restore `args` and the attributes without calling the constructor."""
+        return _restored, (type(self), self.args), vars(self)
+
+
+def _restored(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)
+
+
+class PlannerError(PicklableError):
     """The root of every error this package raises on purpose."""
 
 

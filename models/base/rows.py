@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from pydantic import TypeAdapter, ValidationError, ValidationInfo, WrapValidator
 from pydantic_core import PydanticCustomError
 
-from planner.models.base.errors import Issue
+from planner.models.base.errors import Issue, PicklableError
 from planner.models.base.quantities import LARGEST, SIZE, SMALLEST, Dimension, Quantity, factor_of
 from planner.models.base.record import Record
 from planner.models.base.sidecar import Sidecar
@@ -27,7 +27,7 @@ OR_FILE = WrapValidator(_file_or_rows)
 """Marks a field `tuple[Row, ...] | Sidecar`, which then takes the bare name of a file too."""
 
 
-class RowError(Exception):
+class RowError(PicklableError):
     """A row or a column is at fault; `issue` says how."""
 
     def __init__(self, issue: Issue) -> None:

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import ValidationInfo, WrapValidator
 
-from planner.models.base.errors import Issue
+from planner.models.base.errors import Issue, PicklableError
 from planner.models.base.faults import fault
 from planner.models.base.record import Text
 from planner.models.base.sidecar import Sidecar, SidecarContent, no_number
@@ -43,7 +43,7 @@ class ArrayFile(Sidecar):
     """Its name in an `.npz` with several, by default that of the field; a list is stacked."""
 
 
-class UnfitError(Exception):
+class UnfitError(PicklableError):
     """A field does not fit the others; `issue` says how."""
 
     def __init__(self, code: str, path: str, message: str, fix: str) -> None:

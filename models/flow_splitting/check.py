@@ -2,6 +2,7 @@
 
 import math
 
+from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import CheckedBound, Violation
 from planner.models.base.refusals import certificate_fault, compare_values
 from planner.models.base.rounding import agrees, lower
@@ -39,7 +40,7 @@ CLAIMS = {
 }
 
 
-class ProofError(ValueError):
+class ProofError(PicklableError, ValueError):
     """A proof that says nothing about this instance; `violation` says why."""
 
     def __init__(self, code: str, where: str) -> None:

@@ -9,6 +9,7 @@ import numpy as np
 from pydantic import Field
 
 from planner.models.base.artefacts import Plan
+from planner.models.base.errors import PicklableError
 from planner.models.base.evaluation import Violation
 from planner.models.base.record import Name
 from planner.models.passing_order.view import Arc, View
@@ -31,7 +32,7 @@ class OrdersPlan(Plan):
 PLANS = (OrdersPlan,)
 
 
-class BlockedError(Exception):
+class BlockedError(PicklableError):
     """The orders cannot be driven."""
 
     def __init__(self, code: str, where: str) -> None:

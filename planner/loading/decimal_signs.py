@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from planner.loading.words import quote
+from planner.models.base.errors import PicklableError
 
 _GAP = re.compile(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))")
 _DOUBTFUL = re.compile(r"\d[\s'\u2019]\d|,|\..*\.")
@@ -13,7 +14,7 @@ _GROUPED = re.compile(r"\d{1,3}(?:([.,])\d{3})(?:\1\d{3})*(?:(?!\1)([.,])\d+)?")
 _OPEN = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
 
 
-class TableError(ValueError):
+class TableError(PicklableError, ValueError):
     """A text that is not the table asked for: what is wrong, in which line, and the way out."""
 
     def __init__(self, message: str, fix: str, line: int) -> None:

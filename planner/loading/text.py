@@ -4,6 +4,8 @@ import codecs
 import re
 import unicodedata
 
+from planner.models.base.errors import PicklableError
+
 _MARKS = (
     (codecs.BOM_UTF8, "utf_8"),
     (codecs.BOM_UTF16_LE, "utf_16_le"),
@@ -40,7 +42,7 @@ def _unclear() -> re.Pattern[bytes]:
 _UNCLEAR = _unclear()
 
 
-class TextError(ValueError):
+class TextError(PicklableError, ValueError):
     """Bytes that cannot be read as text: what is wrong, in which line, and the way out."""
 
     def __init__(self, message: str, fix: str, line: int) -> None:

@@ -5,7 +5,13 @@ import secrets
 from collections.abc import Iterable
 from http import HTTPStatus
 
-from planner.models.base.errors import AuditError, CapabilityError, Finding, InputError
+from planner.models.base.errors import (
+    AuditError,
+    CapabilityError,
+    Finding,
+    InputError,
+    PicklableError,
+)
 from planner.service.bodies import Trouble
 
 FAULTS = {
@@ -26,7 +32,7 @@ log = logging.getLogger(__name__)
 MEDIA_TYPE = "application/problem+json"
 
 
-class Refusal(Exception):
+class Refusal(PicklableError):
     """Ends a request with a status of 400 or more."""
 
     def __init__(

@@ -9,7 +9,7 @@ import numpy as np
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.errors import Issue
+from planner.models.base.errors import Issue, PicklableError
 from planner.models.base.quantities import LARGEST, SIZE, SMALLEST, factor_of, parse
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar, no_number
@@ -29,7 +29,7 @@ class Rows:
     size: FloatArray
 
 
-class TableError(ValueError):
+class TableError(PicklableError, ValueError):
     """A side-car that cannot be used; `issue` says why."""
 
     def __init__(self, loc: Loc, code: str, message: str, fix: str) -> None:

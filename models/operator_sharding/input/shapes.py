@@ -5,7 +5,7 @@ import fnmatch
 import math
 from collections.abc import Collection
 
-from planner.models.base.errors import Issue
+from planner.models.base.errors import Issue, PicklableError
 from planner.models.operator_sharding.graph import Form, Node, Tensor
 from planner.models.operator_sharding.input.fields import Model, Operator, Training
 
@@ -19,7 +19,7 @@ _EXAMPLES = {
 _SAVE_NOTHING = ("add", "dispatch", "combine", "aggregate")
 
 
-class GraphError(ValueError):
+class GraphError(PicklableError, ValueError):
     """Faults of the input that leave no graph to plan."""
 
     def __init__(self, *issues: Issue) -> None:

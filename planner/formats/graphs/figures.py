@@ -14,6 +14,7 @@ from typing import Literal
 
 from pydantic_core import PydanticCustomError
 
+from planner.models.base.errors import PicklableError
 from planner.models.base.quantities import DURATION, LENGTH, LINK_RATE, Dimension, parse
 
 Kind = Literal["length", "rate", "latency", "cost"]
@@ -36,7 +37,7 @@ LEAST, MOST = 1e-18, 1e18
 FIX = f"Write a number from {LEAST:g} to {MOST:g}; 0, or nothing, where it is not known."
 
 
-class FigureError(ValueError):
+class FigureError(PicklableError, ValueError):
     """A value that no link can have, and the way out."""
 
     def __init__(self, message: str, fix: str = FIX) -> None:
