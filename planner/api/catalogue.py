@@ -1,5 +1,6 @@
 """`problems`, `methods` and `new`: what can be planned, how, and where to begin."""
 
+import os
 from pathlib import Path
 
 from planner.catalog import Problem, get
@@ -39,13 +40,12 @@ def new(problem: str, path: str | Path | None = None) -> str:
     """
     text = get(problem).template()
     if path is not None:
+        from planner.loading.output import unwritable, write_file
+
+        if os.path.lexists(path):
+            raise refuse("file-exists", f"`{path}` exists already", "Choose another name.")
         try:
-            with Path(path).open("x", encoding="utf-8", newline="\n") as file:
-                file.write(text)
-        except FileExistsError:
-            message = f"`{path}` exists already"
-            raise refuse("file-exists", message, "Choose another name.") from None
+            write_file(Path(path), text)
         except OSError as error:
-            message = f"`{path}` cannot be written: {error.strerror}"
-            raise refuse("file-unwritable", message, "Choose another place.") from None
+            raise unwritable(Path(path), error) from None
     return text

@@ -1,21 +1,21 @@
 """Files the command writes: refused before the work, not after it."""
 
-import errno
 import os
-import stat
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from planner.cli import show
 from planner.models.base.errors import InputError, refuse
 
+if TYPE_CHECKING:
+    from planner.loading.output import Content
+
 STDOUT = Path("-")
 """As an output it means the standard output."""
-FULL = (errno.ENOSPC, errno.EDQUOT)
-"""What the system says when there is no room left."""
 
 
 def is_stdout(path: Path | None) -> bool:
@@ -33,14 +33,18 @@ def check_output(path: Path | None, inputs: Sequence[Path] = (), *, with_npz: bo
     if path is None or is_stdout(path):
         return
     from planner.api.exchange import keep_inputs
+    from planner.loading.output import is_stream
 
     keep_inputs(path, inputs, with_npz=with_npz)
-    if _is_stream(path):
+    if is_stream(path):
         return
     if path.exists() and not path.is_file():
         message = f"`{path}` is no regular file"
         raise refuse("file-unwritable", message, "Choose another name.", path=str(path))
-    folder = path.resolve().parent
+    if path.exists() and not os.access(path, os.W_OK):
+        fix = "Choose another name, or make it writable."
+        raise refuse("file-unwritable", f"`{path}` is read-only", fix, path=str(path))
+    folder = Path(os.path.realpath(path)).parent
     if not folder.is_dir():
         fix = f"Make the folder first: mkdir -p {folder}"
         raise refuse("file-unwritable", f"there is no folder `{folder}`", fix, path=str(path))
@@ -51,22 +55,29 @@ def check_output(path: Path | None, inputs: Sequence[Path] = (), *, with_npz: bo
 
 def check_new(path: Path) -> None:
     """Refuse to overwrite a file; raises `InputError` (`file-exists`, `file-unwritable`)."""
+    from planner.loading.output import is_stream
+
     check_output(path)
-    if path.exists() and not _is_stream(path):
+    if path.exists() and not is_stream(path):
         fix = "Choose another name, or give --force to replace it."
         raise refuse("file-exists", f"`{path}` exists already", fix, path=str(path))
 
 
 def hand_over(
-    text: str, output: Path | None, document: Mapping[str, Any] | None, *, following: str
+    text: str,
+    output: Path | None,
+    document: Mapping[str, Any] | None,
+    *,
+    following: str,
+    beside: "Mapping[Path, Content] | None" = None,
 ) -> None:
-    """Write an instance to a file, and show what was asked for on stdout.
+    """Write an instance and the files `beside` it, and show what was asked for on stdout.
 
     That is the `document` if there is one (`--json`); else the text where there is no file; else
     the verb `following`, to go on with.
     """
     if output is not None:
-        write_text(output, text)
+        save(output, text, beside)
     if document is not None:
         show.document(document)
     elif output is None:
@@ -83,19 +94,22 @@ def say_written(path: Path, *, as_json: bool) -> None:
         show.line(f"wrote {path}")
 
 
-def write_text(path: Path, text: str) -> None:
-    """Write a text file; raises `InputError` (`file-unwritable`)."""
+def save(path: Path, text: str, beside: "Mapping[Path, Content] | None" = None) -> None:
+    """Write a text file and the files `beside` it; raises `InputError` (`file-unwritable`)."""
+    from planner.loading.output import write_files
+
     try:
-        path.write_text(text, encoding="utf-8", newline="\n")
+        write_files({path: text, **(beside or {})})
     except OSError as error:
         raise unwritable(path, error) from None
 
 
 def unwritable(path: Path, error: OSError) -> InputError:
-    """Return the error for a file that cannot be written."""
-    message = f"`{path}` cannot be written: {error.strerror}"
-    code = "disk-full" if error.errno in FULL else "file-unwritable"
-    return refuse(code, message, "Choose another place.", path=str(path))
+    """Return the error for a file that cannot be written, with the output as its `path`."""
+    from planner.loading import output
+
+    findings = output.unwritable(path, error).findings
+    return InputError(replace(each, path=str(path)) for each in findings)
 
 
 def result_name(instance: Path, previous: Path | None = None) -> Path:
@@ -108,12 +122,3 @@ def result_name(instance: Path, previous: Path | None = None) -> Path:
         number += 1
         name = Path(f"{instance.stem}.{number}.result.json")
     return name
-
-
-def _is_stream(path: Path) -> bool:
-    """Return whether a path is a character device or a pipe."""
-    try:
-        mode = path.stat().st_mode
-    except OSError:
-        return False
-    return stat.S_ISCHR(mode) or stat.S_ISFIFO(mode)

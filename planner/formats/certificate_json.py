@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -42,5 +43,4 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "why": [reason.model_dump(mode="json") for reason in result.why],
     }
     text = json.dumps(values, indent=1, ensure_ascii=False, allow_nan=False)
-    path.write_text(text + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, text + "\n")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.timelines import PROBLEMS, timeline_of
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -27,8 +28,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write a thread per lane and an event per bar; raises `CapabilityError` without a schedule."""
     events = _events(timeline_of(result, instance), instance.name)
     lines = ",\n".join(json.dumps({"pid": 1, **event}) for event in events)
-    path.write_text(f'{{"traceEvents": [\n{lines}\n]}}\n', encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, f'{{"traceEvents": [\n{lines}\n]}}\n')
 
 
 def _events(bars: "Timeline", name: str) -> Iterator[dict[str, Any]]:

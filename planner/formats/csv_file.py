@@ -1,10 +1,12 @@
 """Tables as CSV files that spreadsheets and programs read alike."""
 
+import codecs
 import csv
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
+from planner.loading.output import write_file
 from planner.loading.tables import as_text_cell
 
 
@@ -14,11 +16,13 @@ def write_csv(path: Path, head: Iterable[str], rows: Iterable[Iterable[Any]]) ->
     Numbers are exact, truths `true` or `false`, and `None` is an empty cell. Texts that a
     spreadsheet would run as formulas are guarded, see `as_text_cell`.
     """
-    with path.open("w", encoding="utf-8", newline="") as file:
-        table = csv.writer(file, lineterminator="\n")
+
+    def fill(file: IO[bytes]) -> None:
+        table = csv.writer(codecs.getwriter("utf-8")(file), lineterminator="\n")
         table.writerow(map(_cell, head))
         table.writerows(map(_cell, row) for row in rows)
-    return [path]
+
+    return write_file(path, fill)
 
 
 def _cell(value: Any) -> Any:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.timelines import PROBLEMS, timeline_of
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -35,5 +36,4 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         figure, (axes,) = canvas(rows=min(len(bars.lanes), NAMED_LANES), width=10)
         gantt(axes, bars)
     title = options.text("title", f"{result.instance.name}: {result.method}")
-    path.write_bytes(Picture("gantt", title, "", figure).file("svg"))
-    return [path]
+    return write_file(path, Picture("gantt", title, "", figure).file("svg"))

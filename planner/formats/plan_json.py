@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from planner.formats.format import Format
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
+from planner.loading.output import write_file, write_files
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -40,12 +41,12 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     report = columns.take_out(_report(result, instance), "report", arrays)
     rows += [f'"report": {json_text(report, 1)}'] if report else []
     text = "{\n " + ",\n ".join(rows) + "\n}\n"
-    path.write_text(text, encoding="utf-8", newline="\n")
     if not arrays:
-        return [path]
-    with path.with_suffix(".npz").open("wb") as file:
-        columns.write(arrays, file)
-    return [path, path.with_suffix(".npz")]
+        return write_file(path, text)
+    npz = path.with_suffix(".npz")
+    if npz == path:
+        raise CapabilityError(f"`{path}` is the name for the plan's arrays; end it in `.json`")
+    return write_files({path: text, npz: lambda file: columns.write(arrays, file)})
 
 
 def _report(result: "Result", instance: "Instance") -> Mapping[str, Any]:

@@ -1,13 +1,15 @@
 """The plan as a table, one line per row, with names in place of numbers."""
 
+import codecs
 import csv
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import numpy as np
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.loading.tables import as_text_cell
 
 if TYPE_CHECKING:
@@ -36,15 +38,17 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     table = plan_table(result, instance)
     table = table.head(options.whole("rows", len(table), least=1, most=LONGEST))
     check_length(table)
-    with path.open("w", encoding="utf-8", newline="") as file:
-        lines = csv.writer(file, lineterminator="\n")
+
+    def fill(file: IO[bytes]) -> None:
+        lines = csv.writer(codecs.getwriter("utf-8")(file), lineterminator="\n")
         for begin in range(0, max(1, len(table)), CHUNK):
             columns = table.make(np.arange(begin, min(begin + CHUNK, len(table))))
             if not begin:
                 lines.writerow(_text(heading(column)) for column in columns)
             values = [column.values.tolist() for column in columns]
             lines.writerows(map(_text, row) for row in zip(*values, strict=True))
-    return [path]
+
+    return write_file(path, fill)
 
 
 def _text(cell: Any) -> Any:

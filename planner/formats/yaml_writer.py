@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import yaml
 
+from planner.loading.output import Content, write_files
 from planner.loading.words import printable
 
 FIRST = ("problem", "schema_version", "name", "description", "source", "units")
@@ -57,9 +58,14 @@ def instance_text(data: Mapping[str, Any]) -> str:
 def write_instance(data: Mapping[str, Any], path: Path) -> None:
     """Write an instance file, in UTF-8 with Unix line ends; numpy arrays go to `arrays_file`."""
     plain, arrays = split_arrays(data, arrays_file(path).name)
-    if arrays:
-        np.savez_compressed(arrays_file(path), **arrays)
-    path.write_text(instance_text(plain), encoding="utf-8", newline="\n")
+    write_files({path: instance_text(plain), **arrays_output(path, arrays)})
+
+
+def arrays_output(instance: Path, arrays: Mapping[str, Any]) -> dict[Path, Content]:
+    """Return the `.npz` of an instance file for `write_files`; empty if there are no arrays."""
+    if not arrays:
+        return {}
+    return {arrays_file(instance): lambda file: np.savez_compressed(file, **arrays)}
 
 
 def arrays_file(instance: Path) -> Path:

@@ -2,13 +2,14 @@
 
 from pathlib import Path
 
+from planner.loading.output import write_file
 from planner.reference.pages import pages
 
 
 def main() -> None:
     """Write every page anew."""
     for path, text in pages(Path(__file__).parents[2]):
-        path.write_text(text, encoding="utf-8")
+        write_file(path, text)
 
 
 if __name__ == "__main__":

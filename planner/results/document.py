@@ -1,22 +1,18 @@
 """Result files: JSON with a seal, read and written."""
 
-import contextlib
-import errno
 import json
-import os
-import secrets
-import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
-from typing import IO, Any, TypeVar
+from typing import Any, TypeVar
 
 from numpy.typing import NDArray
 from pydantic import BaseModel, ValidationError
 
 from planner.loading.files import read_text
 from planner.loading.json_reader import read_json
+from planner.loading.output import Content, is_stream, unwritable, write_files
 from planner.loading.paths import format_path
 from planner.loading.sidecars import FolderReader
 from planner.loading.values import check_values
@@ -57,8 +53,6 @@ FAULTS = {
 MOST_BYTES = 2**28
 """A result file above this size is not read; long arrays live beside it."""
 MOST_FINDINGS = 50
-FULL = (errno.ENOSPC, errno.EDQUOT)
-"""What the system says when there is no room left."""
 UNREADABLE = {
     *("file-missing", "file-unreadable", "file-too-large", "file-encoding"),
     *("json-syntax", "too-deep", "too-many-values", "result-none"),
@@ -96,10 +90,8 @@ def write(result: Result, path: Path) -> list[Path]:
     else's `.npz` stands in their place.
     """
     if is_stream(path):
-        _write_whole(path, lambda file: file.write((_layout(result.data()) + "\n").encode()))
-        return [path]
+        return _write(path, result.data(), {})
     values, arrays = document(result)
-    written = [path]
     if path.name in result.instance.sidecars:
         message = f"`{path}` has the name of a file of the instance"
         raise refuse("result-unwritable", message, "Choose another name for the result.")
@@ -108,12 +100,8 @@ def write(result: Result, path: Path) -> list[Path]:
         message = f"`{path}` is the name for the long arrays of the result"
         raise refuse("result-unwritable", message, "Choose a name that ends in `.json`.")
     if arrays and (npz.name in result.instance.sidecars or not columns.may_replace(npz)):
-        values = result.data()
-    elif arrays:
-        written.append(npz)
-        _write_whole(npz, lambda file: columns.write(arrays, file))
-    _write_whole(path, lambda file: file.write((_layout(values) + "\n").encode()))
-    return written
+        return _write(path, result.data(), {})
+    return _write(path, values, {npz: lambda file: columns.write(arrays, file)} if arrays else {})
 
 
 @dataclass(frozen=True)
@@ -260,45 +248,8 @@ def _plain(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, allow_nan=False)
 
 
-def is_stream(path: Path) -> bool:
-    """Return whether a path is a device or a pipe, such as `/dev/null`, which takes bytes only."""
+def _write(path: Path, values: dict[str, Any], beside: Mapping[Path, Content]) -> list[Path]:
     try:
-        mode = path.stat().st_mode
-    except OSError:
-        return False
-    return stat.S_ISCHR(mode) or stat.S_ISFIFO(mode)
-
-
-def _write_whole(path: Path, write_to: Callable[[IO[bytes]], object]) -> None:
-    """Write under a temporary name in the same folder, then rename.
-
-    A link stays: the file it points to is replaced. A device or pipe is written to directly, and
-    nothing else that is no regular file is touched.
-    """
-    try:
-        if is_stream(path):
-            with path.open("wb") as file:
-                write_to(file)
-        elif path.exists() and not path.is_file():
-            raise refuse(
-                "result-unwritable", f"`{path}` is no regular file", "Choose another name."
-            )
-        else:
-            _replace(path.resolve(), write_to)
+        return write_files({path: _layout(values) + "\n", **beside})
     except OSError as error:
-        code = "disk-full" if error.errno in FULL else "result-unwritable"
-        message = f"`{path}` cannot be written: {error.strerror or error}"
-        raise refuse(code, message, "Choose another place for the result.") from None
-
-
-def _replace(path: Path, write_to: Callable[[IO[bytes]], object]) -> None:
-    partial = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
-    try:
-        with partial.open("xb") as file:
-            write_to(file)
-            file.flush()
-            os.fsync(file.fileno())
-        partial.replace(path)
-    finally:
-        with contextlib.suppress(OSError):
-            partial.unlink(missing_ok=True)
+        raise unwritable(path, error, "result-unwritable") from None

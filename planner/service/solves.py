@@ -22,6 +22,7 @@ from planner.catalog import get
 from planner.formats.registry import get_format
 from planner.formats.yaml_writer import instance_text
 from planner.loading import override
+from planner.loading.output import write_file
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, PlannerError, refuse
 from planner.models.base.measures import Measure
@@ -249,7 +250,7 @@ def _laid_out(body: ResultBody) -> Iterator[Path]:
             with contextlib.suppress(OSError, ValueError):
                 if (target := Path(name).resolve()).is_relative_to(Path.cwd()):
                     target.parent.mkdir(parents=True, exist_ok=True)
-                    target.write_bytes(content)
+                    write_file(target, content)
         yield path
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from planner.api.exchange import keep_inputs
 from planner.api.sources import stored_result
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError, refuse
 from planner.pictures import pictures_of
 from planner.results.instance import instance_of
@@ -67,7 +68,7 @@ def plot(
     if isinstance(picture, Undrawn):
         raise CapabilityError(picture.caption)
     if path is not None:
-        Path(path).write_bytes(picture.file(kind))
+        write_file(Path(path), picture.file(kind))
     return picture.figure
 
 
@@ -84,7 +85,7 @@ def report(
     found = opened(source, path, data_dir)
     text = result_report(found) if isinstance(found, Result) else study_report(found)
     if path is not None:
-        Path(path).write_text(text, encoding="utf-8", newline="\n")
+        write_file(Path(path), text)
     return text
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.csv_file import write_csv
-from planner.models.base.errors import CapabilityError, refuse
+from planner.loading.output import unwritable, write_file
+from planner.models.base.errors import CapabilityError
 from planner.models.base.measures import Unit, unit_name
 from planner.results import shown
 
@@ -97,13 +98,12 @@ class Sheet:
                 write_csv(path, self.names(), self.lines())
             elif kind == ".json":
                 rows = (json.dumps(each, ensure_ascii=False) for each in self.records())
-                path.write_text("[\n" + ",\n".join(rows) + "\n]\n", encoding="utf-8")
+                write_file(path, "[\n" + ",\n".join(rows) + "\n]\n")
             elif kind == ".parquet":
-                self.frame().to_parquet(path, index=False)
+                write_file(path, self.frame().to_parquet(index=False))
             else:
                 raise CapabilityError(f"`{path}` ends in none of .csv, .json and .parquet.")
         except ImportError:
             raise CapabilityError("Parquet needs pyarrow: install the extra `parquet`.") from None
         except OSError as error:
-            message = f"`{path}` cannot be written: {error.strerror or error}"
-            raise refuse("file-unwritable", message, "Choose another place.") from None
+            raise unwritable(path, error) from None

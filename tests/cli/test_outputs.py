@@ -150,7 +150,7 @@ def test_full_disk_while_saving_is_1(planner, instance: Path, monkeypatch) -> No
     def full(number: int) -> None:
         raise OSError(failures.UNWRITABLE[0], "No space left on device")
 
-    monkeypatch.setattr("planner.results.document.os.fsync", full)
+    monkeypatch.setattr("os.fsync", full)
     done = planner("solve", instance)
     assert done.exit_code == 1
     assert done.stderr.splitlines()[-1].startswith("error: [disk-full] ")

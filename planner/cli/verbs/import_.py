@@ -2,13 +2,16 @@
 
 import json
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from planner.cli import complete, files
 from planner.cli.options import force_option, output_option, own_options, set_option, verb
 from planner.cli.values import named_values
+
+if TYPE_CHECKING:
+    from planner.loading.output import Content
 
 
 @verb(
@@ -55,13 +58,12 @@ def command(
         if not force:
             files.check_new(output)
     text, data, arrays = _read(format, source, options, overrides, output)
-    if arrays:
-        _save(arrays, output, Path(source), force=force)
+    beside = _arrays_output(arrays, output, Path(source), force=force) if arrays else None
     if output is not None and output.suffix.lower() == ".json":
         text = json.dumps(data, indent=1, ensure_ascii=False, default=str) + "\n"
     file = None if output is None else str(output)
     document = {"format": format, "file": file, "data": data} if as_json else None
-    files.hand_over(text, output, document, following="check")
+    files.hand_over(text, output, document, following="check", beside=beside)
 
 
 def _read(
@@ -83,11 +85,11 @@ def _read(
     return text, data, arrays
 
 
-def _save(arrays: dict[str, Any], output: Path | None, source: Path, *, force: bool) -> None:
-    """Write long arrays beside the instance."""
-    import numpy as np
-
-    from planner.formats.yaml_writer import arrays_file
+def _arrays_output(
+    arrays: dict[str, Any], output: Path | None, source: Path, *, force: bool
+) -> "dict[Path, Content]":
+    """Return the file of long arrays that goes beside the instance, if it may be written."""
+    from planner.formats.yaml_writer import arrays_file, arrays_output
 
     if output is None or (output.exists() and not output.is_file()):
         raise click.UsageError("The arrays of this source go beside the instance: give `-o FILE`.")
@@ -95,7 +97,4 @@ def _save(arrays: dict[str, Any], output: Path | None, source: Path, *, force: b
     files.check_output(path, [source])
     if not force:
         files.check_new(path)
-    try:
-        np.savez_compressed(path, **arrays)
-    except OSError as error:
-        raise files.unwritable(path, error) from None
+    return arrays_output(output, arrays)

@@ -35,5 +35,5 @@ def command(
     if files.is_stdout(output):
         click.echo(text.encode())
     else:
-        files.write_text(output, text)
+        files.save(output, text)
         files.say_written(output, as_json=as_json)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -53,5 +54,4 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
         flags = ["--enable-two-batch-overlap"]
     else:
         log.warning("No flags: halves win only from %s tokens; set `batch` to your sizes.", least)
-    path.write_text(" ".join(flags) + "\n", encoding="utf-8")
-    return [path]
+    return write_file(path, " ".join(flags) + "\n")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.formats.entanglement_scheduling.quantum.events import Event
@@ -43,8 +44,7 @@ def write(
             raise options.refuse("node", f"there is no node `{node}`", f"Nodes: {known} ...")
         listed = [each for each in listed if each.node == node]
     if path.suffix == ".json":
-        path.write_text(json.dumps(_values(found, listed), indent=1) + "\n", encoding="utf-8")
-        return [path]
+        return write_file(path, json.dumps(_values(found, listed), indent=1) + "\n")
     head = ("node", "start_slot", "end_slot", "start_s", "end_s", "operation", "partner", "qubits",
             "demand", "repetition", "offset", "fidelity", "rate_hz")  # fmt: skip
     listed.sort(key=lambda event: event.node)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.base.arrays import IntArray
@@ -63,8 +64,7 @@ def write(
         "topology": _router_network(found.view.network, memories),
         "requests": requests(found.view, windows, times),
     }
-    path.write_text(json.dumps(values, indent=1) + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, json.dumps(values, indent=1) + "\n")
 
 
 def _router_network(network: "Network", memories: "IntArray") -> dict[str, Any]:

@@ -11,6 +11,7 @@ import numpy as np
 from planner.formats.expert_placement.files import read_bytes, read_values, reading
 from planner.formats.options import Options
 from planner.loading.npz import read_npy
+from planner.loading.output import write_file
 from planner.loading.text import decode
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import AuditError, CapabilityError
@@ -89,7 +90,7 @@ def save(
     )
     with tempfile.TemporaryDirectory() as folder:
         draft = Path(folder) / "placement"
-        draft.write_bytes(raw)
+        write_file(draft, raw)
         back = Placement(experts=read(draft))
     if (
         any(malformations(view, back))
@@ -97,7 +98,7 @@ def save(
         or not agrees(total_cost(view, back.by_gpu(view)), total_cost(view, placed))
     ):
         raise AuditError(f"`{path}` would not read back as the plan, and was not written")
-    path.write_bytes(raw)
+    write_file(path, raw)
     if result.plan.shares is not None:
         log.warning("The file holds no shares: the engine must dispatch by linear programme.")
     return [path]

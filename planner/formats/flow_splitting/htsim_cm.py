@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -59,5 +60,4 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
         f"trigger id {at} barrier count {len(sent)}" for at, sent in enumerate(rounds[:-1], 1)
     ]
     head = f"Nodes {len(fabric.host_leaf)}\nConnections {count}\nTriggers {len(rounds) - 1}\n"
-    path.write_text(head + "\n".join(lines) + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, head + "\n".join(lines) + "\n")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -56,5 +57,4 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
         f"export NCCL_IB_QPS_PER_CONNECTION={max(most, 1)}",
         f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(split)}",
     ]
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, "\n".join(lines) + "\n")

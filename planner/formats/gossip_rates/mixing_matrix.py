@@ -6,10 +6,11 @@ sparse matrix by rows, and in any case `nodes` (the names) and `step` (h).
 """
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.gossip_rates.instance import GossipRates
@@ -38,10 +39,12 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     step = step_of(found, options)
     matrix = averaging(found, step)
     names = np.array(found.names)
-    with path.open("wb") as file:
+
+    def fill(file: IO[bytes]) -> None:
         if found.view.nodes <= DENSE:
             np.savez_compressed(file, matrix=matrix.toarray(), nodes=names, step=step)
         else:
             parts = {"data": matrix.data, "indices": matrix.indices, "indptr": matrix.indptr}
             np.savez_compressed(file, nodes=names, step=step, shape=matrix.shape, **parts)
-    return [path]
+
+    return write_file(path, fill)

@@ -7,6 +7,7 @@ from typing import Any
 from planner.formats.format import Format
 from planner.formats.gradient_compression.layer_settings import settings
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
@@ -38,5 +39,4 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
         bits[layer] = 32 if setting["method"] == "dense" else setting.get("bits")
         if bits[layer] not in (*range(1, 9), 32):
             raise CapabilityError(f"`{layer}` has {setting}; for CGX offer 1 to 8 bits and `dense`")
-    path.write_text(_MODULE.format(bits=pformat(bits, sort_dicts=False)), encoding="utf-8")
-    return [path]
+    return write_file(path, _MODULE.format(bits=pformat(bits, sort_dicts=False)))

@@ -7,6 +7,7 @@ from typing import Any
 from planner.formats.format import Format
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
@@ -55,5 +56,4 @@ def settings(result: Any, numbers: str) -> dict[str, dict[str, Any]]:
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the settings."""
     found = settings(result, options.text("numbers", ""))
-    path.write_text(json_text(found) + "\n", encoding="utf-8")
-    return [path]
+    return write_file(path, json_text(found) + "\n")

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.options import Options
+from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -199,6 +200,4 @@ def arguments(settings: dict[str, object]) -> str:
 def save(path: Path, text: str, **beside: str) -> list[Path]:
     """Write a file, and others whose names are its own with a further ending."""
     files = {path: text} | {path.with_name(f"{path.name}.{end}"): x for end, x in beside.items()}
-    for file, content in files.items():
-        file.write_text(content, encoding="utf-8", newline="\n")
-    return list(files)
+    return write_files(files)

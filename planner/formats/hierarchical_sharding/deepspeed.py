@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from planner.formats.format import Format
 from planner.formats.hierarchical_sharding import frameworks
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -108,8 +109,7 @@ def write(
         values["communication_data_type"] = "fp16"
     values["zero_optimization"] = zero
     text = json.dumps(values, indent=2) + "\n"
-    path.write_text(text, encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, text)
 
 
 def zero_settings(view: "View", sharding: "Sharding", node: int) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.hierarchical_sharding import frameworks
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -57,8 +58,7 @@ def write(
     ]
     if plan != result.plan:
         about.append("This is the nearest plan that FSDP2 can run, not the plan itself.")
-    path.write_text(script(view, plan, device, about), encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, script(view, plan, device, about))
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.hierarchical_sharding.pareto_csv import chosen_of, front_of
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -32,5 +33,4 @@ def write(
     with styled():
         picture = pareto(instance.view, front, (chosen.memory, chosen.time) if chosen else None)
     picture.title = options.text("title", f"{result.instance.name}: {result.method}")
-    path.write_bytes(picture.file("svg"))
-    return [path]
+    return write_file(path, picture.file("svg"))

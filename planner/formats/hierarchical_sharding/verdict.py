@@ -9,6 +9,7 @@ from planner.formats.format import Format
 from planner.formats.hierarchical_sharding import frameworks
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
+from planner.loading.output import write_file
 
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -42,8 +43,7 @@ def write(
     if options.choice("form", ("json", "csv"), by_name) == "csv":
         return write_csv(path, _HEAD, map(_cells, rows))
     text = json_text(_document(result, instance, rows)) + "\n"
-    path.write_text(text, encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, text)
 
 
 def _document(

@@ -5,6 +5,7 @@ from typing import Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
@@ -32,5 +33,4 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     ]
     if plan.rule == "fair":
         lines.append("# Give each job its own spark.scheduler.pool: within a pool it is FIFO.")
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, "\n".join(lines) + "\n")

@@ -9,6 +9,7 @@ import yaml
 from planner.formats.format import Format
 from planner.formats.model_placement.servers import Server, servers
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 from planner.models.model_placement.instance import Model
 
@@ -46,8 +47,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     }
     keys = {"matrix": matrix, "hooks": {"on_startup": {"preload": preload}}}
     head = "\n# In place of `groups`, `matrix`, `routing.router` and `hooks`. Costs are in 0.1 s.\n"
-    path.write_text(head + yaml.safe_dump(keys, sort_keys=False), encoding="utf-8")
-    return [path]
+    return write_file(path, head + yaml.safe_dump(keys, sort_keys=False))
 
 
 def _beside(server: Server, guest: Model) -> list[Model]:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 from planner.models.model_placement.instance import Model, Node
 
@@ -48,5 +49,4 @@ def write_flags(
     lines = []
     for name, server in found.items():
         lines += [f"# {name}", *(shlex.join(map(str, words)) for words in flags(server))]
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8")
-    return [path]
+    return write_file(path, "\n".join(lines) + "\n")

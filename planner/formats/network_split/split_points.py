@@ -8,6 +8,7 @@ import numpy as np
 from planner.formats.format import Format
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
@@ -40,5 +41,4 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     found = by_bandwidth(instance) if is_wanted else []
     cuts = [{"from_bit_per_s": 8 * rate, **sides(local)} for rate, local in found] or None
     data = sides(result.plan.local(view)) | {"by_bandwidth": cuts}
-    path.write_text(json_text(data) + "\n", encoding="utf-8")
-    return [path]
+    return write_file(path, json_text(data) + "\n")

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -93,5 +94,4 @@ def table(name: str, comment: str, rows: Mapping[str, object]) -> str:
 
 def write_script(path: Path, parts: Iterable[str]) -> list[Path]:
     """Write the parts of a file, each on a new line."""
-    path.write_text("\n".join(parts), encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, "\n".join(parts))

@@ -14,6 +14,7 @@ from planner.formats.rcpsp.projects import Job, project
 from planner.formats.source import Source, whole
 from planner.formats.timelines import timeline_of
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -80,8 +81,7 @@ def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> 
         columns["mode"] = plan.mode + 1
     lines = [f"makespan {int(end.max())}", " ".join(["job", *columns])]
     lines += [" ".join(map(str, row)) for row in zip(view.names, *columns.values(), strict=True)]
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, "\n".join(lines) + "\n")
 
 
 def _sections(file: Source) -> dict[str, list[tuple[int, list[str]]]]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from planner.loading.output import write_file
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.gossip_rates.evaluation.figures import matching_rates
@@ -79,8 +80,7 @@ def planned(result: "Result", instance: "GossipRates", *, rates: bool = False) -
 def write_json(path: Path, values: dict[str, Any]) -> list[Path]:
     """Write an object, long lists one entry per line; return the file written."""
     rows = [f"{json.dumps(key)}: {_value(value)}" for key, value in values.items()]
-    path.write_text("{\n " + ",\n ".join(rows) + "\n}\n", encoding="utf-8", newline="\n")
-    return [path]
+    return write_file(path, "{\n " + ",\n ".join(rows) + "\n}\n")
 
 
 def _value(value: Any) -> str:

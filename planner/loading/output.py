@@ -1,0 +1,119 @@
+"""The one writer of output files: a failed write leaves the previous files as they were."""
+
+import errno
+import os
+import secrets
+import stat
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+from planner.models.base.errors import InputError, refuse
+
+Content = str | bytes | Callable[[IO[bytes]], object]
+"""Text (written as UTF-8, line ends unchanged), bytes, or a function that fills a binary file."""
+
+NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
+
+_DESCRIPTORS = ("/dev/stdout", "/dev/stderr", "/dev/fd/*", "/proc/*/fd/*")
+
+
+def write_files(files: Mapping[Path, Content]) -> list[Path]:
+    """Write files that belong together, the main one first; return their paths.
+
+    All are written under temporary names before any is renamed into place. A replaced file keeps
+    its permissions, a symbolic link keeps pointing at it, and devices and pipes are written to
+    directly. Raises `OSError`, whose `filename` is the path that failed.
+    """
+    streams = [path for path in files if is_stream(path)]
+    targets = {path: Path(os.path.realpath(path)) for path in files if path not in streams}
+    # The target's name is not part of the draft's: it may already have the maximum length.
+    drafts = {
+        path: target.parent / f".planner-{secrets.token_hex(8)}" for path, target in targets.items()
+    }
+    try:
+        for path, draft in drafts.items():
+            with _reported_as(path):
+                _stage(draft, targets[path], files[path])
+        for path in streams:
+            with _reported_as(path), path.open("wb") as file:
+                _fill(file, files[path])
+        # The main file appears last, so that its readers find the files that it refers to.
+        for path in reversed(drafts):
+            with _reported_as(path):
+                drafts[path].replace(targets[path])
+    finally:
+        for draft in drafts.values():
+            with suppress(OSError):
+                draft.unlink()
+    return list(files)
+
+
+def write_file(path: Path, content: Content) -> list[Path]:
+    """Call `write_files` for a single file."""
+    return write_files({path: content})
+
+
+def is_stream(path: Path) -> bool:
+    """Return whether a path is a device, a pipe or an open descriptor, which cannot be replaced."""
+    try:
+        mode = path.stat().st_mode
+    except OSError:
+        return False
+    return stat.S_ISCHR(mode) or stat.S_ISFIFO(mode) or any(map(path.match, _DESCRIPTORS))
+
+
+def unwritable(path: Path, error: OSError, code: str = "file-unwritable") -> InputError:
+    """Return the error to show for a failed write: `disk-full`, or else `code`."""
+    message = f"`{error.filename or path}` cannot be written: {error.strerror or error}"
+    if error.errno in NO_SPACE:
+        return refuse("disk-full", message, "Free disk space, or choose another place.")
+    return refuse(code, message, "Choose another place.")
+
+
+def _stage(draft: Path, target: Path, content: Content) -> None:
+    """Write `draft` to disk, with the owner and permissions of `target` if that exists."""
+    old = _replaceable(target)
+    with draft.open("xb") as file:
+        if old is not None and os.name == "posix":
+            # Separately: anyone may choose among their groups, but only root may set the owner.
+            with suppress(OSError):
+                os.fchown(file.fileno(), -1, old.st_gid)
+            with suppress(OSError):
+                os.fchown(file.fileno(), old.st_uid, -1)
+            with suppress(OSError):  # Some file systems have no permissions.
+                os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        _fill(file, content)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _replaceable(target: Path) -> os.stat_result | None:
+    """Return the status of the file to replace, if any; raise `OSError` if it has to stay."""
+    try:
+        status = target.stat()
+    except FileNotFoundError:
+        return None
+    if not stat.S_ISREG(status.st_mode):
+        number = errno.EISDIR if stat.S_ISDIR(status.st_mode) else errno.EINVAL
+        raise OSError(number, "it is not a regular file")
+    if not os.access(target, os.W_OK):  # A rename would ignore the write protection.
+        raise OSError(errno.EACCES, "it is read-only")
+    return status
+
+
+def _fill(file: IO[bytes], content: Content) -> None:
+    if callable(content):
+        content(file)
+    else:
+        file.write(content.encode() if isinstance(content, str) else content)
+
+
+@contextmanager
+def _reported_as(path: Path) -> Iterator[None]:
+    """Make errors name the user's path instead of a temporary file."""
+    try:
+        yield
+    except OSError as error:
+        raise OSError(error.errno, error.strerror or str(error), str(path)) from error
