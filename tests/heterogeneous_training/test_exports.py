@@ -21,7 +21,7 @@ def result(shipped):
             "ib_roce_7b5",
             *SMALL,
             "clusters[1].speed=0.5",
-            "clusters[1].nics[0].devices=[mlx5_0, $(x)]",
+            "clusters[1].nics[0].devices=[mlx5_0, 'mlx5_1:1']",
         )
     )
 
@@ -100,7 +100,7 @@ def test_nccl_groups(result, export):
     told = subprocess.check_output(
         ["sh", "-c", f'CLUSTER=roce\n{script}echo "$NCCL_IB_HCA $NCCL_IB_GID_INDEX"'], text=True
     )
-    assert told == "=mlx5_0,$(x) 3\n"
+    assert told == "=mlx5_0,mlx5_1:1 3\n"
 
 
 def test_holmes_flagscale_and_galvatron(result, export):

@@ -34,6 +34,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write both; each node adds `--hetero-current-device-type` with the name of its cluster."""
     launch = Launch(result, instance, "Holmes")
     launch.allow_only("selective")
+    launch.check_cluster_names()
     layers, names = launch.layers(options), [x.hosts[0].cluster for x in launch.plan.stages]
     runs = [
         (name, [layers[at] for at in own])

@@ -6,6 +6,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from planner.formats.heterogeneous_training.names import check_word, host_name
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
@@ -127,16 +128,26 @@ class Launch:
 
     def ranks(self) -> Iterator[Rank]:
         """Yield the GPUs in Megatron's order: by stage, then replica, then tensor rank."""
+        nodes: dict[str, tuple[int, int]] = {}
         for stage, (tensor, parts) in enumerate(self.costs.places):
             gpus = (
-                (self.view.clusters[at], gpu)
+                (at, gpu)
                 for at, first, count in parts
                 for gpu in range(first, first + count * tensor)
             )
-            for number, (cluster, gpu) in enumerate(gpus):
+            for number, (at, gpu) in enumerate(gpus):
+                cluster = self.view.clusters[at]
                 node, local = divmod(gpu, cluster.gpus_per_node)
-                host = cluster.hosts[node] if cluster.hosts else f"{cluster.name}-{node}"
+                host = host_name(cluster, at, node)
+                if nodes.setdefault(host.lower(), (at, node)) != (at, node):
+                    fix = f"give each its own name in `clusters[{at}].hosts`"
+                    raise self.refusal(f"two nodes called `{host}`", fix)
                 yield Rank(cluster.name, host, local, stage, *divmod(number, tensor))
+
+    def check_cluster_names(self) -> None:
+        """Refuse the names of the plan's clusters unless they can stand in a shell command."""
+        for at in self.members:
+            check_word(self.view.clusters[at].name, f"`clusters[{at}].name`")
 
     def hostfile(self, *, with_types: bool = False) -> str:
         """Return a line per node, in the order of its ranks."""
@@ -146,6 +157,8 @@ class Launch:
                 "a node whose ranks are not consecutive",
                 "start each rank by `rank-table`, or solve with `--set search.mixed_stages=false`",
             )
+        if with_types:
+            self.check_cluster_names()
         return "".join(
             f"{host} slots={slots}" + with_types * f" type={name}" + "\n"
             for name, host, slots in nodes
@@ -182,6 +195,8 @@ def nccl_variables(nic: "Nic | None") -> dict[str, str]:
     """Return the variables with which NCCL picks these cards; `=` asks for exact names."""
     found = {"NCCL_IB_GID_INDEX": "3"} if nic and nic.protocol == "roce" else {}
     if nic and nic.devices:
+        for device in nic.devices:
+            check_word(device, f"`devices` of the NIC on fabric `{nic.fabric}`")
         found["NCCL_SOCKET_IFNAME" if nic.protocol == "tcp" else "NCCL_IB_HCA"] = "=" + ",".join(
             nic.devices
         )

@@ -75,6 +75,7 @@ def _network(launch: Launch, groups: list[tuple[int, ...]]) -> str | None:
 
 
 def _environment(launch: Launch) -> str:
+    launch.check_cluster_names()
     lines = ["# On each node: CLUSTER=name; . this file", "unset NCCL_NET", 'case "$CLUSTER" in']
     for at in launch.members:
         found = nccl_variables(launch.nic(at, launch.members)) | nccl_variables(
