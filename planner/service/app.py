@@ -34,12 +34,13 @@ _ERRORS = {
     403: "The request comes from a foreign page.",
     404: "There is no such thing.",
     409: "The job is not in a state for this, or the key was used for another request.",
+    410: "This part of the job was lost when the store was damaged.",
     413: "The body is too large.",
     415: "The body is not `application/json`.",
     422: "The request has faults; `findings` lists them.",
     429: "The queue is full, or too many streams are open.",
     500: "The planner failed; the log has more.",
-    503: "The server shuts down.",
+    503: "The server shuts down, or its store cannot be used.",
 }
 
 

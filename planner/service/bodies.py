@@ -279,3 +279,5 @@ class Health(Record):
     streams: int
     max_time: float
     max_body: int
+    error: Trouble | None = None
+    """`store-unusable` while jobs cannot be stored."""

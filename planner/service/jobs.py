@@ -1,19 +1,22 @@
 """Jobs and their events in the store. A change and its event are one transaction."""
 
 import json
+import logging
 import secrets
+import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from planner.loading.words import quote
-from planner.service.bodies import Job, Kind
+from planner.service import tables
+from planner.service.bodies import Job, Kind, Trouble
 from planner.service.settings import Settings
-from planner.service.troubles import Refusal
+from planner.service.troubles import Refusal, store_unusable
 from planner.studies.rows import Row
 from planner.studies.store import Store
 
@@ -33,6 +36,11 @@ FAULTS = {
         "it was stopped in the queue",
         "Solve again.",
     ),
+    "data-lost": (
+        "The request or result of a job was in a damaged part of the store (HTTP 410).",
+        "a bad disk block",
+        "Send the job again.",
+    ),
     "key-reused": (
         "An `Idempotency-Key` comes with another request than before (HTTP 409).",
         "one key for all solves",
@@ -45,14 +53,10 @@ FAULTS = {
     ),
 }
 
-# Requests and incumbents stand apart: SQLite writes a row anew when one of its values changes.
-_SCHEMA = """
-CREATE TABLE IF NOT EXISTS jobs(id PRIMARY KEY, kind, state, pinned, bytes, key UNIQUE, record);
-CREATE INDEX IF NOT EXISTS jobs_by_state ON jobs(state, id);
-CREATE TABLE IF NOT EXISTS requests(id PRIMARY KEY, request, previous);
-CREATE TABLE IF NOT EXISTS incumbents(id PRIMARY KEY, incumbent);
-CREATE TABLE IF NOT EXISTS events(id, seq, kind, data, PRIMARY KEY(id, seq)) WITHOUT ROWID;
-"""
+log = logging.getLogger(__name__)
+
+_PROBE_BYTES = 2**18
+"""A store that has failed counts as usable again once it takes this much."""
 
 
 def new_job(**values: Any) -> Job:
@@ -69,7 +73,12 @@ class Jobs:
         """Held around every use of the store; notified when a job changes its state."""
         self._store, self._db, self._settings = store, store.db, settings
         self._watchers: dict[Callable[[], object], str] = {}
-        self._db.executescript(_SCHEMA)
+        self._held: dict[str, tuple[Job, Row | None]] = {}
+        """Jobs that have ended, with their results, until the store takes them."""
+        self._error: Trouble | None = None
+        # Every request waits for the lock, so do not wait long for another process.
+        self._db.execute("PRAGMA busy_timeout = 1000")
+        tables.reconcile(self._db, settings.data)
 
     def add(
         self,
@@ -86,17 +95,18 @@ class Jobs:
                 return known
             if row is None:
                 self.check_room()
-            else:
-                self._store.put(replace(row, id=job.id))
             size = len(request) + len(previous or (row and row.document) or b"")
-            with self._db:
+            with self._transaction():
                 query = "INSERT INTO jobs(id, kind, bytes, key) VALUES (?, ?, ?, ?)"
                 self._db.execute(query, (job.id, job.kind, size, key))
                 self._db.execute(
                     "INSERT INTO requests VALUES (?, ?, ?)", (job.id, request, previous)
                 )
                 self._write(job, "state")
-            self._prune(job.id)
+                if row is not None:
+                    self._store.put(replace(row, id=job.id))  # Last, because it commits.
+            with suppress(Refusal):  # The job is stored; the next one prunes again.
+                self._prune(job.id)
             return job
 
     def known(self, key: str | None, request: str) -> Job | None:
@@ -116,8 +126,9 @@ class Jobs:
             raise Refusal(429, "queue-full", detail, "Try again in a while.")
 
     def count(self, state: str) -> int:
-        """Return how many jobs are in a state."""
-        return int(self._rows("SELECT count(*) FROM jobs WHERE state = ?", state)[0][0])
+        """Return how many unfinished jobs are in a state."""
+        found = self._rows("SELECT id FROM jobs WHERE state = ?", state)
+        return sum(identity not in self._held for (identity,) in found)
 
     def get(self, identity: str, kind: Kind | None = None) -> Job:
         """Return a job, which has to be of `kind` if that is given."""
@@ -135,20 +146,23 @@ class Jobs:
 
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""
-        return self._jobs("state IN ('queued', 'running', 'stopping') ORDER BY id")
+        found = self._jobs("state IN ('queued', 'running', 'stopping') ORDER BY id")
+        return [job for job in found if not job.has_ended]
 
     def request(self, identity: str) -> str:
         """Return the body that a job was made with."""
         with self.lock:
             self.get(identity)
-            return str(self._rows("SELECT request FROM requests WHERE id = ?", identity)[0][0])
+            for (request,) in self._rows("SELECT request FROM requests WHERE id = ?", identity):
+                return str(request)
+        raise _lost("request")
 
     def starts(self, identity: str) -> tuple[bytes | None, bytes | None]:
         """Return the result that a solve was given as `previous`, and its last incumbent."""
         query = (
             "SELECT previous, incumbent FROM requests LEFT JOIN incumbents USING (id) WHERE id=?"
         )
-        ((previous, incumbent),) = self._rows(query, identity)
+        ((previous, incumbent),) = self._rows(query, identity) or [(None, None)]
         return previous, incumbent
 
     def document(self, identity: str) -> bytes:
@@ -157,47 +171,94 @@ class Jobs:
             job = self.get(identity, "solve")
             if not job.has_ended:
                 raise _not_finished(job)
-            if (found := self._store.document(identity)) is None:
+            _, row = self._held.get(identity, (None, None))
+            with self._store_errors():
+                found = row.document if row else self._store.document(identity)
+            if found is None and job.has_result:
+                raise _lost("result")
+            if found is None:
                 detail = f"the solve has no result: {job.headline}"
                 raise Refusal(409, "no-result", detail, "Solve again.")
             return found
 
     def study_file(self, identity: str) -> Path:
         """Return where the cases of a study are stored; the file goes with its job."""
-        return self._settings.data / f"{identity}.results.db"
+        return self._settings.data / f"{identity}{tables.STUDY_SUFFIX}"
 
     def change(self, identity: str, **values: Any) -> Job:
         """Give a job other values; a new `state`, `progress` or `cases` is an event."""
-        with self.lock, self._db:
+        with self.lock:
+            if identity in self._held:
+                self.store_held()
             job = self.get(identity).model_copy(update=values)
-            self._write(job, *(key for key in ("progress", "cases", "state") if values.get(key)))
+            with self._transaction():
+                self._write(
+                    job, *(key for key in ("progress", "cases", "state") if values.get(key))
+                )
             return job
 
     def keep_incumbent(self, identity: str, incumbent: bytes) -> None:
         """Store the best plan of a running solve."""
-        with self.lock, self._db:
+        with self._transaction():
             self._db.execute("REPLACE INTO incumbents VALUES (?, ?)", (identity, incumbent))
 
     def end(self, identity: str, row: Row | None = None, **values: Any) -> Job:
-        """End a job, `finished` unless `values` say otherwise."""
+        """End a job, `finished` unless `values` say otherwise.
+
+        If that cannot be stored, job and result are served from memory until `store_held` succeeds.
+        """
         with self.lock:
-            file = self.study_file(identity)
-            size = file.stat().st_size if file.exists() else len((row and row.document) or b"")
-            if row is not None:
-                self._store.put(row)
-            self._db.execute("DELETE FROM incumbents WHERE id = ?", (identity,))
-            self._db.execute("UPDATE jobs SET bytes = bytes + ? WHERE id = ?", (size, identity))
-            job = self.change(identity, **{"state": "finished", "ended": time.time()} | values)
-            self._prune(identity)
+            values = {"state": "finished", "ended": time.time()} | values
+            job = self.get(identity).model_copy(update=values)
+            self._held[identity] = (job, row)
+            self.lock.notify_all()
+            with suppress(Refusal):
+                self.store_held()
             return job
+
+    def store_held(self) -> None:
+        """Store the jobs whose end is only in memory."""
+        with self.lock:
+            for job, row in list(self._held.values()):
+                file = self.study_file(job.id)
+                size = file.stat().st_size if file.exists() else len((row and row.document) or b"")
+                with self._transaction():
+                    self._db.execute("DELETE FROM incumbents WHERE id = ?", (job.id,))
+                    self._db.execute(
+                        "UPDATE jobs SET bytes = bytes + ? WHERE id = ?", (size, job.id)
+                    )
+                    if job.progress is not None and job.progress.phase == "end":
+                        self._write(job, "progress")
+                    self._write(job, "state")
+                    if row is not None:
+                        self._store.put(row)  # Last, because it commits.
+                del self._held[job.id]
+                self._prune(job.id)
+
+    def store_error(self) -> Trouble | None:
+        """Return why the store is unusable, if it has failed and a trial write fails too."""
+        with self.lock:
+            if self._error is not None:
+                with suppress(Refusal):
+                    self.store_held()
+                    for size in (_PROBE_BYTES, 0):
+                        with self._transaction():
+                            self._db.execute(
+                                "REPLACE INTO meta VALUES ('probe', ?)", (bytes(size),)
+                            )
+                    self._error = None
+            return self._error
 
     def delete(self, identity: str) -> None:
         """Remove a job that is not running, with all that belongs to it."""
-        with self.lock, self._db:
+        with self.lock:
             if (job := self.get(identity)).state in ("running", "stopping"):
                 raise _not_finished(job)
-            for table in ("jobs", "requests", "incumbents", "events", "results"):
-                self._db.execute(f"DELETE FROM {table} WHERE id = ?", (identity,))
+            with self._transaction():
+                for table in ("jobs", "requests", "incumbents", "events", "results"):
+                    self._db.execute(f"DELETE FROM {table} WHERE id = ?", (identity,))
+            self._held.pop(identity, None)
+            # After the commit: a job that could not be deleted keeps its cases.
             if job.kind == "study":
                 for file in self._settings.data.glob(f"*{self.study_file(identity).name}*"):
                     file.unlink(missing_ok=True)
@@ -207,6 +268,8 @@ class Jobs:
         query = "SELECT seq, kind, data FROM events WHERE id = ? AND seq > ? ORDER BY seq LIMIT 500"
         with self.lock:
             found = self._rows(query, identity, after)
+            if identity in self._held:  # Its event `end` comes when it is stored.
+                return found
             is_over = not found and all(job.has_ended for job in self._jobs("id = ?", identity))
         return None if is_over else found
 
@@ -220,6 +283,25 @@ class Jobs:
         finally:
             with self.lock:
                 del self._watchers[wake]
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        with self.lock, self._store_errors(), self._db:
+            yield
+
+    @contextmanager
+    def _store_errors(self) -> Iterator[None]:
+        """Turn a failure of the disk or the file into a `Refusal`, and remember it."""
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            if type(error) not in (sqlite3.OperationalError, sqlite3.DatabaseError):
+                raise  # The other kinds are errors in our statements.
+            refusal = store_unusable(error)
+            if self._error is None:
+                log.error("%s. %s", refusal, refusal.trouble.fix)
+            self._error = refusal.trouble
+            raise refusal from error
 
     def _write(self, job: Job, *events: str) -> None:
         record = job.model_dump_json()
@@ -253,12 +335,19 @@ class Jobs:
             self.delete(self._rows(query, spared)[0][0])
 
     def _jobs(self, where: str, *values: object) -> list[Job]:
-        found = self._rows(f"SELECT record FROM jobs WHERE {where}", *values)
-        return [Job.model_validate_json(record) for (record,) in found]
+        with self.lock:
+            found = self._rows(f"SELECT id, record FROM jobs WHERE {where}", *values)
+            held = {job.id: job for job, _ in self._held.values()}
+        return [held.get(identity) or Job.model_validate_json(record) for identity, record in found]
 
     def _rows(self, query: str, *values: object) -> list[Any]:
-        with self.lock:
+        with self.lock, self._store_errors():
             return self._db.execute(query, values).fetchall()
+
+
+def _lost(part: str) -> Refusal:
+    detail = f"the {part} of this job was in a damaged part of the store"
+    return Refusal(410, "data-lost", detail, "Send the job again.")
 
 
 def _not_finished(job: Job) -> Refusal:

@@ -15,12 +15,12 @@ from planner.models.base.readable import natural_unit
 from planner.results import shown
 from planner.results.wording import status_words
 from planner.service import intake, solves
-from planner.service.bodies import Cases, Job, Kind, Progress, Scale, SolveBody
+from planner.service.bodies import Cases, Job, Kind, Progress, Scale, SolveBody, Trouble
 from planner.service.errands import errand
 from planner.service.jobs import Jobs
 from planner.service.settings import Settings
 from planner.service.studies import Studied
-from planner.service.troubles import Refusal, trouble_of
+from planner.service.troubles import Refusal, is_storage_error, trouble_of
 from planner.solvers import contract
 from planner.solvers.contract import Answer, Budget, Run
 from planner.solvers.isolation import ask, crashed, failed
@@ -46,6 +46,10 @@ KEEP = 1.0
 """Seconds between two incumbents that are stored."""
 TO_CLOSE = 5.0
 """Seconds for running jobs to hand in what they have when the server shuts down."""
+RETRY = 1.0
+"""Seconds between two attempts to use a store that has failed."""
+RETRY_STUDY = 5.0
+"""The same for the store of a study, where each attempt starts a worker."""
 
 _PHASES = {BEGUN: "start", ENDED: "re-check"}
 
@@ -55,6 +59,8 @@ class Runner:
 
     def __init__(self, jobs: Jobs, settings: Settings) -> None:
         self.is_closing = False
+        self.study_error: Trouble | None = None
+        """Set while the running study cannot store its cases."""
         self._jobs, self._settings = jobs, settings
         self._stops: dict[str, threading.Event] = {}
 
@@ -74,8 +80,12 @@ class Runner:
                 for stop in self._stops.values():
                     stop.set()
                 self._jobs.lock.wait_for(lambda: not self._stops, TO_CLOSE)
-                for identity in self._stops:
-                    self._put_back(identity)
+                try:
+                    self._jobs.store_held()
+                    for identity in self._stops:
+                        self._put_back(identity)
+                except Refusal as refusal:
+                    log.error("%s. Jobs that were not stored run again after a restart.", refusal)
 
     def stop(self, identity: str) -> Job:
         """End a job with the best that it has; one that has ended stays as it is."""
@@ -85,7 +95,10 @@ class Runner:
                 return job
             if identity in self._stops:
                 self._stops[identity].set()
-            elif self._jobs.starts(identity)[1] is None:
+                with suppress(Refusal):  # It stops, whether or not that can be stored.
+                    self._jobs.change(identity, state="stopping")
+                return job.model_copy(update={"state": "stopping"})
+            if self._jobs.starts(identity)[1] is None:
                 return self._jobs.end(identity, **_stopped(job))
             return self._jobs.change(identity, state="stopping")
 
@@ -96,21 +109,25 @@ class Runner:
                 fix = "Send it again, unless it is what fills the memory of the machine."
                 self._jobs.end(job.id, **_failure(Refusal(500, "server-died", detail, fix)))
             elif job.state == "running":
-                self._jobs.change(job.id, state="queued")
+                with suppress(Refusal):  # `_take` finds it in either state.
+                    self._jobs.change(job.id, state="queued")
 
     def _serve(self, kind: Kind) -> None:
         while not self.is_closing:
             try:
                 if job := self._take(kind):
                     self._attend(job)
-            except Exception:  # The store cannot be written; its disk may have room again later.
-                log.exception("a %s cannot be stored, and is tried again", kind)
+            except Refusal:  # The store cannot be written; its disk may have space again later.
+                time.sleep(RETRY)
+            except Exception:
+                log.exception("a %s could not be run, and is tried again", kind)
                 time.sleep(TO_CLOSE)
 
     def _take(self, kind: Kind) -> Job | None:
         with self._jobs.lock:
             if self.is_closing:
                 return None
+            self._jobs.store_held()
             for job in self._jobs.unfinished():
                 if job.kind == kind and job.id not in self._stops:
                     state = {"state": "running"} if job.state == "queued" else {}
@@ -158,6 +175,21 @@ class Runner:
         return _stopped(job) if row is None else {"row": row, **outcome(row)}
 
     def _study(self, job: Job, stop: threading.Event) -> dict[str, Any]:
+        """Run a study; while its store cannot be written, wait and go on from the stored cases."""
+        try:
+            while True:
+                try:
+                    return self._run_study(job, stop)
+                except (PlannerError, OSError) as error:
+                    if not is_storage_error(error):
+                        raise
+                    self.study_error = self.study_error or trouble_of(error)
+                if stop.wait(RETRY_STUDY):
+                    return _stopped(job)
+        finally:
+            self.study_error = None
+
+    def _run_study(self, job: Job, stop: threading.Event) -> dict[str, Any]:
         studied = Studied(self._jobs.request(job.id), self._jobs.study_file(job.id), self._settings)
         values, deadline = _stopped(job), math.inf
         with worker(fresh=True) as child:
@@ -165,9 +197,13 @@ class Runner:
             while time.monotonic() < deadline:
                 message = child.next_message(PAUSE)
                 if isinstance(message, Part) and isinstance(message.value, Cases):
-                    self._jobs.change(job.id, cases=message.value)
+                    if "cases" in values and message.value.done > values["cases"].done:
+                        self.study_error = None
+                    values["cases"] = message.value
+                    with suppress(Refusal):  # The counts are stored with the job's end, too.
+                        self._jobs.change(job.id, cases=message.value)
                 elif isinstance(message, Part):
-                    values = dict(zip(("headline", "stopped_by"), message.value, strict=True))
+                    values |= dict(zip(("headline", "stopped_by"), message.value, strict=True))
                     break
                 elif message is not None:
                     child.end()
@@ -221,15 +257,17 @@ class _Recorder:
         while not is_over:
             is_over = self._is_over.wait(PAUSE)
             heard, answer = (self._progress, self._scale), self._answer
-            if answer is not None and answer is not kept and (is_over or time.monotonic() > due):
-                self._jobs.keep_incumbent(self._id, solves.packed(answer))
-                if kept is None and not is_over:
-                    plan = solves.packed(Answer(plan=answer.plan))
-                    threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
-                kept, due = answer, time.monotonic() + KEEP
-            if heard[0] is not None and heard != told and not is_over:
-                self._jobs.change(self._id, progress=_progress(heard[0], heard[1]))
-                told = heard
+            with suppress(Refusal):  # What the store does not take is tried again next time.
+                is_due = is_over or time.monotonic() > due
+                if answer is not None and answer is not kept and is_due:
+                    self._jobs.keep_incumbent(self._id, solves.packed(answer))
+                    if kept is None and not is_over:
+                        plan = solves.packed(Answer(plan=answer.plan))
+                        threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
+                    kept, due = answer, time.monotonic() + KEEP
+                if heard[0] is not None and heard != told and not is_over:
+                    self._jobs.change(self._id, progress=_progress(heard[0], heard[1]))
+                    told = heard
 
     def _find_scale(self, incumbent: bytes) -> None:
         """Learn name and unit of the objective, which only the evaluation of a plan tells."""

@@ -11,6 +11,7 @@ from types import FrameType
 import uvicorn
 
 from planner.models.base.errors import CapabilityError, InputError, PlannerError, refuse
+from planner.service import tables
 from planner.service.app import application
 from planner.service.errands import errand, warm_up
 from planner.service.guard import LOOPBACK
@@ -97,7 +98,8 @@ def opened(settings: Settings) -> Iterator[Server]:
 
 @contextmanager
 def _store(settings: Settings) -> Iterator[Store]:
-    store, fix = Store(settings.data / "jobs.db"), "Name another folder with --data."
+    store = Store(settings.data / "jobs.db", tables.SCHEMA, tables.CHECKS)
+    fix = "Name another folder with --data."
     with ExitStack() as stack:
         try:
             settings.data.mkdir(mode=0o700, parents=True, exist_ok=True)

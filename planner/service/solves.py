@@ -22,7 +22,7 @@ from planner.catalog import get
 from planner.formats.registry import get_format
 from planner.formats.yaml_writer import instance_text
 from planner.loading import override
-from planner.loading.output import write_file
+from planner.loading.output import NO_SPACE, unwritable, write_file
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, PlannerError, refuse
 from planner.models.base.measures import Measure
@@ -228,8 +228,13 @@ def _gathered() -> tuple[str, bytes]:
 @contextlib.contextmanager
 def empty_folder() -> Iterator[None]:
     """Work in a folder of its own, so that no message shows a path of the machine."""
-    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
-        yield
+    try:
+        with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
+            yield
+    except OSError as error:
+        if error.errno in NO_SPACE:
+            raise unwritable(Path(), error) from None
+        raise
 
 
 @contextlib.contextmanager
@@ -246,11 +251,14 @@ def _laid_out(body: ResultBody) -> Iterator[Path]:
                 files.setdefault("result.npz", Sent(body.files).content(name))
     with empty_folder():
         for name, content in (files | {path.name: text.encode()}).items():
-            # What cannot lie there is missed by `verify`, which says so.
-            with contextlib.suppress(OSError, ValueError):
+            try:
                 if (target := Path(name).resolve()).is_relative_to(Path.cwd()):
                     target.parent.mkdir(parents=True, exist_ok=True)
                     write_file(target, content)
+            except (OSError, ValueError) as error:
+                # A file with an impossible name is reported as missing by `verify`.
+                if getattr(error, "errno", None) in NO_SPACE:
+                    raise
         yield path
 
 

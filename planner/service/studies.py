@@ -1,5 +1,6 @@
 """Errands about a study: run it, and look at what is stored of it so far."""
 
+import os
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -11,17 +12,20 @@ from planner.formats.yaml_writer import instance_text
 from planner.loading.paths import format_path
 from planner.loading.text import decode
 from planner.loading.validate import validate_record
+from planner.models.base.errors import InputError
 from planner.service.bodies import Cases, Drawing, SolveBody, StudyBody, Table
 from planner.service.fields import text_of
 from planner.service.intake import Sent, is_file_name, study_document, study_of
 from planner.service.settings import Settings
 from planner.service.solves import Adopted, drawings, empty_folder
+from planner.service.troubles import is_storage_error
 from planner.solvers.contract import Run, StopReason
 from planner.studies import present, views
 from planner.studies.fields import Fields
 from planner.studies.run import StudyRun
 from planner.studies.schedule import Tally
 from planner.studies.sheet import Sheet
+from planner.studies.store import Store
 
 Which = Literal["all", "show", "cases", "failed"]
 
@@ -33,6 +37,7 @@ class Studied:
     request: str
     store: Path
     settings: Settings
+    has_ended: bool = False
 
     @property
     def body(self) -> StudyBody:
@@ -41,7 +46,15 @@ class Studied:
 
     def results(self) -> StudyRun:
         """Return what is stored so far."""
-        return study_of(self.body, self.settings).results(self.store)
+        study = study_of(self.body, self.settings)
+        try:
+            return study.results(self.store)
+        except InputError as error:
+            if not (self.has_ended and is_storage_error(error)):
+                raise
+        # No run will open this store again, so repair it here.
+        with Store(self.store).writing(f"repair{os.getpid()}"):
+            return study.results(self.store)
 
 
 @dataclass(frozen=True, slots=True)

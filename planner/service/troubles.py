@@ -5,6 +5,7 @@ import secrets
 from collections.abc import Iterable
 from http import HTTPStatus
 
+from planner.loading.output import NO_SPACE
 from planner.models.base.errors import (
     AuditError,
     CapabilityError,
@@ -22,7 +23,7 @@ FAULTS = {
     ),
     "server-error": (
         "The server or one of its workers failed (HTTP 500).",
-        "a full disk",
+        "a lack of memory",
         "Look up the id of the message in the server's log.",
     ),
 }
@@ -45,10 +46,26 @@ class Refusal(PicklableError):
         )
 
 
+def store_unusable(cause: object) -> Refusal:
+    """Return the answer to a request that the server's disk cannot serve now."""
+    fix = "Free space on the server's disk and try again; a restart repairs a damaged store."
+    return Refusal(503, "store-unusable", f"the server cannot use its store: {cause}", fix)
+
+
+def is_storage_error(error: Exception) -> bool:
+    """Return whether the server's disk is the cause of an error, rather than the request."""
+    if isinstance(error, InputError):
+        return error.findings[0].code in ("store-unusable", "disk-full")
+    return isinstance(error, OSError) and error.errno in NO_SPACE
+
+
 def trouble_of(error: Exception) -> Trouble:
     """Return what a client is told of an error; what is not its fault goes to the log."""
     if isinstance(error, Refusal):
         return error.trouble
+    if is_storage_error(error):
+        log.error("%s", error)  # It names paths of the server, which clients are not shown.
+        return store_unusable("a file cannot be written or read").trouble
     if isinstance(error, InputError):
         first = error.findings[0]
         return Refusal(422, first.code, first.message, first.fix, error.findings).trouble

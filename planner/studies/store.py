@@ -1,12 +1,11 @@
 """The store: one SQLite file with a row for each case, which survives any end of the process."""
 
 import hashlib
-import itertools
 import json
-import logging
 import os
 import socket
 import sqlite3
+import threading
 import weakref
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -18,6 +17,7 @@ from pydantic_core import from_json, to_json
 
 from planner.models.base.errors import refuse
 from planner.studies.rows import Row
+from planner.studies.salvage import salvage
 
 FAULTS = {
     "store-busy": (
@@ -31,13 +31,11 @@ FAULTS = {
         "Name another file, or upgrade topoplan.",
     ),
     "store-unusable": (
-        "The store cannot be written, locked or read.",
-        "a network disk",
-        "Put the store on a local disk; `planner study run` repairs a damaged one.",
+        "The store cannot be written, locked or read (HTTP 503 from a server).",
+        "a full disk, a network disk",
+        "Use a local disk with free space; `planner study run` repairs a damaged one.",
     ),
 }
-
-log = logging.getLogger(__name__)
 
 FORMAT = 1
 
@@ -57,21 +55,35 @@ COMMIT;
 """
 _MARKS = ", ".join("?" * (len(_COLUMNS) + 1))
 _PUT = f"INSERT OR REPLACE INTO results VALUES ({_MARKS})"
+_CHECKS = {"studies": "is_json(sidecars)", "cases": "is_json(labels)"}
+# Not checked on opening, where it would hash the whole file: `row` checks each result it reads.
+_RESULT_CHECK = {"results": f"sha256 = digest({', '.join(_COLUMNS)})"}
 _LOCAL = "Put the store on a local disk that has room, with --store."
 
 
 class Store:
     """Rows by the identity of their case, in a file or (without a path) in memory.
 
-    It is open within `writing` and `reading`, for one thread. Both raise `InputError`.
+    It is open within `writing` and `reading`, which both raise `InputError`. Any number of threads
+    may read at once. `schema` creates further tables, and `checks` has the SQL condition that an
+    intact row of each meets; a repair keeps those rows.
     """
 
-    def __init__(self, path: Path | None) -> None:
+    def __init__(
+        self, path: Path | None, schema: str = "", checks: Mapping[str, str] | None = None
+    ) -> None:
         self.path = None if path is None else path.absolute()
+        self._schema = _SCHEMA + schema
+        self._checks = {**(checks or {}), **_CHECKS}
+        self._readers: dict[int, sqlite3.Connection] = {}
         if path is None:
-            self.db = _connect(":memory:")
-            self.db.executescript(_SCHEMA)
-            weakref.finalize(self, self.db.close)
+            self._shared = self._create(":memory:")
+            weakref.finalize(self, self._shared.close)
+
+    @property
+    def db(self) -> sqlite3.Connection:
+        """The calling thread's own connection within `reading`; otherwise that of the writer."""
+        return self._readers.get(threading.get_ident()) or self._shared
 
     @contextmanager
     def writing(self, who: str) -> Iterator[None]:
@@ -82,11 +94,9 @@ class Store:
                     self._check_head(self.path)
                     stack.enter_context(_locked(self.path, who))
                     with _locked(self.path, "opening", wait=True):
-                        if not _is_intact(self.path):
-                            _salvage(self.path)
-                        self.db = stack.enter_context(closing(_connect(self.path)))
-                        self._check_format()
-                        self.db.executescript(_SCHEMA)
+                        if not self._is_intact(self.path):
+                            salvage(self.path.resolve(), self._create, self._checks | _RESULT_CHECK)
+                        self._shared = stack.enter_context(closing(self._create(self.path)))
                         if self.db.execute("PRAGMA journal_mode = WAL").fetchone() != ("wal",):
                             raise OSError("its disk keeps no write-ahead log")
                         self.db.execute("PRAGMA synchronous = NORMAL")
@@ -95,15 +105,15 @@ class Store:
     @contextmanager
     def reading(self) -> Iterator[None]:
         """Open the store beside any writer; one that is not there is empty."""
+        thread = threading.get_ident()
         with self._errors(sqlite3.DatabaseError), ExitStack() as stack:
-            if self.path is not None:
+            if self.path is not None and thread not in self._readers:
                 with self._errors(OSError):
                     is_there = self._check_head(self.path)
-                    self.db = _connect(self.path if is_there else ":memory:")
-                    stack.callback(self.db.close)
-                    if not is_there:
-                        self.db.executescript(_SCHEMA)
-                    self._check_format()
+                    db = _connect(self.path) if is_there else self._create(":memory:")
+                    self._readers[thread] = stack.enter_context(closing(db))
+                    stack.callback(self._readers.pop, thread)
+                    self._check_format(db)
             yield
 
     def row(self, identity: str, *, with_document: bool = False) -> Row | None:
@@ -166,12 +176,42 @@ class Store:
             raise refuse("store-format", f"`{path}` is no store of results", "Name another file.")
         return True
 
-    def _check_format(self) -> None:
-        if self.db.execute("SELECT 1 FROM sqlite_master WHERE name = 'meta'").fetchone():
-            (found,) = self.db.execute("SELECT value FROM meta WHERE key = 'format'").fetchone()
-            if found != FORMAT:
+    def _check_format(self, db: sqlite3.Connection) -> None:
+        if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'meta'").fetchone():
+            query = "SELECT value FROM meta WHERE key = 'format' AND value != ?"
+            for (found,) in db.execute(query, (FORMAT,)).fetchall():
                 message = f"`{self.path}` has format {found}, and this planner reads {FORMAT}"
                 raise refuse("store-format", message, "Upgrade topoplan, or name another store.")
+
+    def _create(self, path: Path | str) -> sqlite3.Connection:
+        """Connect, and create the tables that are missing."""
+        db = _connect(path)
+        try:
+            db.executescript(self._schema)
+        except sqlite3.Error:
+            db.close()
+            raise
+        return db
+
+    def _is_intact(self, path: Path) -> bool:
+        try:
+            with closing(_connect(path)) as db:
+                self._check_format(db)  # A repair would drop the rows of a newer format.
+                if db.execute("PRAGMA integrity_check").fetchall() != [("ok",)]:
+                    return False
+                # SQLite checks its own structure, but not the content of long values.
+                tables = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
+                return not any(
+                    db.execute(f"SELECT 1 FROM {table} WHERE NOT ({check})").fetchone()
+                    for table, check in self._checks.items()
+                    if table in tables
+                )
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
+                raise  # Locked or out of reach, which is no damage.
+            return False
+        except (sqlite3.DatabaseError, UnicodeDecodeError):  # A message may quote damaged text.
+            return False
 
     @contextmanager
     def _errors(self, kind: type[Exception]) -> Iterator[None]:
@@ -186,9 +226,27 @@ class Store:
 
 
 def _connect(path: Path | str) -> sqlite3.Connection:
-    db = sqlite3.connect(path, timeout=30, isolation_level="IMMEDIATE", check_same_thread=False)
+    # Threads share the connection of a store in memory, and must not share its statements.
+    cached = 0 if path == ":memory:" else 128
+    db = sqlite3.connect(
+        path,
+        timeout=30,
+        isolation_level="IMMEDIATE",
+        check_same_thread=False,
+        cached_statements=cached,
+    )
     db.text_factory = lambda raw: raw.decode(errors="replace")  # Damage fails the digest instead.
+    db.create_function("digest", len(_COLUMNS), lambda *values: _digest(values))
+    db.create_function("is_json", 1, _is_json)
     return db
+
+
+def _is_json(value: Any) -> bool:
+    try:
+        from_json(value)
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 def _digest(values: Sequence[Any]) -> str:
@@ -221,45 +279,3 @@ def _locked(store: Path, who: str, *, wait: bool = False) -> Iterator[None]:
             finally:
                 path.unlink(missing_ok=True)
             return
-
-
-def _is_intact(path: Path) -> bool:
-    try:
-        with closing(_connect(path)) as db:
-            return bool(db.execute("PRAGMA quick_check").fetchall() == [("ok",)])
-    except sqlite3.OperationalError:  # Locked or out of reach, which is no damage.
-        raise
-    except sqlite3.DatabaseError:
-        return False
-
-
-def _salvage(path: Path) -> None:
-    """Move the rows whose digest holds to a new file; the old one stays as `.damaged`."""
-    names = (Path(f"{path}.damaged{count or ''}") for count in itertools.count())
-    aside = next(name for name in names if not name.exists())
-    for tail in ("", "-wal", "-shm"):
-        with suppress(FileNotFoundError):
-            Path(f"{path}{tail}").rename(f"{aside}{tail}")
-    with closing(_connect(aside)) as old, closing(_connect(path)) as new:
-        new.executescript(_SCHEMA)
-        # No row is smaller than 256 bytes.
-        with new:
-            kept = new.executemany(_PUT, _readable(old, aside.stat().st_size // 256)).rowcount
-    log.warning("`%s` was damaged and is kept as `%s`; %d results were saved", path, aside, kept)
-
-
-def _readable(db: sqlite3.Connection, most_misses: int) -> Iterator[Sequence[Any]]:
-    """Yield the intact rows, stepping over pages that cannot be read."""
-    with suppress(sqlite3.DatabaseError):
-        # Lets SQLite open a file that is shorter than its header says.
-        db.execute("PRAGMA writable_schema = ON")
-    place = 0
-    for _ in range(most_misses):
-        with suppress(sqlite3.DatabaseError):
-            query = "SELECT rowid, * FROM results WHERE rowid > ? LIMIT 1"
-            while found := db.execute(query, (place,)).fetchone():
-                place = max(place + 1, found[0])
-                if _digest(found[1:-1]) == found[-1]:
-                    yield found[1:]
-            return
-        place += 1

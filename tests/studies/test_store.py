@@ -1,8 +1,10 @@
 """What a store keeps, reuses, repairs and refuses."""
 
+import json
 import shutil
 import sqlite3
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -112,3 +114,13 @@ def test_an_error_of_the_caller_is_not_blamed_on_the_store(write, tmp_path):
         pl.study(write([1])).run(1, progress=lambda tally: (tmp_path / "no" / "log").touch())
     with pytest.raises(pl.InputError, match="Make its folder"):
         pl.study(write([1])).run(store=tmp_path / "no" / "s.db")
+
+
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_every_thread_gets_its_result(write, in_memory):
+    file = write(range(4))
+    run = pl.study(json.loads(file.read_text()) if in_memory else file).run(1)
+    assert (run.store is None) == in_memory
+    with ThreadPoolExecutor(4) as pool:
+        values = list(pool.map(lambda case: case.result().value, list(run) * 40))
+    assert values == [50, 51, 52, 53] * 40

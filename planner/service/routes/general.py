@@ -21,8 +21,8 @@ Name = Annotated[str, Path(examples=["rcpsp"])]
 
 
 @router.get("/health")
-async def health(service: Served) -> bodies.Health:
-    """Tell the version, and how busy the server is."""
+def health(service: Served) -> bodies.Health:
+    """Tell the version, how busy the server is, and whether it can store jobs."""
     jobs, settings = service.jobs, service.settings
     return bodies.Health(
         version=planner_version(),
@@ -32,6 +32,7 @@ async def health(service: Served) -> bodies.Health:
         streams=service.streams,
         max_time=settings.max_time,
         max_body=settings.body,
+        error=jobs.store_error() or service.runner.study_error,
     )
 
 

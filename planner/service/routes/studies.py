@@ -82,5 +82,6 @@ async def open_case(
 
 def _studied(service: Service, identity: str) -> studies.Studied:
     jobs = service.jobs
-    request = jobs.request(jobs.get(identity, "study").id)
-    return studies.Studied(request, jobs.study_file(identity), service.settings)
+    job = jobs.get(identity, "study")
+    request = jobs.request(identity)
+    return studies.Studied(request, jobs.study_file(identity), service.settings, job.has_ended)
