@@ -50,15 +50,21 @@ def reconcile(db: sqlite3.Connection, folder: Path) -> None:
 
 
 def _restore_jobs(db: sqlite3.Connection) -> None:
-    """Restore each job as of its last change of state, pinned: no event tells whether it was."""
-    query = """SELECT data, max(seq) FROM events
-        WHERE kind IN ('state', 'end') AND id NOT IN (SELECT id FROM jobs) GROUP BY id"""
+    """Restore missing or garbled jobs from their events, pinned in case they were before."""
+    readable = set()
+    for identity, record in db.execute("SELECT id, record FROM jobs").fetchall():
+        with suppress(ValidationError):
+            if Job.model_validate_json(record).id == identity:
+                readable.add(identity)
+    query = "SELECT id, data, max(seq) FROM events WHERE kind IN ('state', 'end') GROUP BY id"
     restored = 0
-    for record, _seq in db.execute(query).fetchall():
+    for identity, record, _seq in db.execute(query).fetchall():
+        if identity in readable or str(identity) not in str(record):  # A garbled event.
+            continue
         with suppress(ValidationError):
             job = Job.model_validate_json(record).model_copy(update={"pinned": True})
             restored += db.execute(
-                """INSERT OR IGNORE INTO jobs(id, kind, state, pinned, bytes, record)
+                """REPLACE INTO jobs(id, kind, state, pinned, bytes, record)
                 SELECT :id, :kind, :state, 1, total(length(document)), :record
                 FROM results WHERE id = :id""",
                 {

@@ -136,6 +136,14 @@ def test_a_job_outlives_the_loss_of_any_one_of_its_rows(tmp_path, finished, name
             assert client.get(f"{job}/{part}").status_code == (410 if name == f"{part}s" else 200)
 
 
+def test_a_garbled_job_is_restored(tmp_path, finished):
+    folder, job = finished
+    with closing(sqlite3.connect(shutil.copy(folder / "jobs.db", tmp_path))) as db, db:
+        db.execute("UPDATE jobs SET record = replace(record, 'has_result', 'was_result')")
+    with served(tmp_path) as client:
+        assert client.get(job).json()["has_result"]
+
+
 def test_a_result_is_held_until_it_can_be_stored(tmp_path, monkeypatch):
     with served(tmp_path) as client:
         jobs = client.service.jobs
