@@ -18,7 +18,7 @@ def write_csv(path: Path, head: Iterable[str], rows: Iterable[Iterable[Any]]) ->
     """
 
     def fill(file: IO[bytes]) -> None:
-        table = csv.writer(codecs.getwriter("utf-8")(file), lineterminator="\n")
+        table = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
         table.writerow(map(_cell, head))
         table.writerows(map(_cell, row) for row in rows)
 

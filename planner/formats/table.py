@@ -40,7 +40,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     check_length(table)
 
     def fill(file: IO[bytes]) -> None:
-        lines = csv.writer(codecs.getwriter("utf-8")(file), lineterminator="\n")
+        lines = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
         for begin in range(0, max(1, len(table)), CHUNK):
             columns = table.make(np.arange(begin, min(begin + CHUNK, len(table))))
             if not begin:
