@@ -25,7 +25,7 @@ def salvage(
     draft = path.with_name(f".{path.name}.repair")
     names = (Path(f"{path}.damaged{count or ''}") for count in itertools.count())
     aside = next(name for name in names if not name.exists())
-    wal = Path(f"{path}-wal")
+    wal = path.with_name(path.name + "-wal")
     try:
         draft.unlink(missing_ok=True)  # An earlier repair may have been killed.
         with closing(create(draft)) as new, new, path.open("rb") as file:
