@@ -1,14 +1,22 @@
 """Records that are listed in the instance, or are the rows of a table beside it."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 from pydantic import TypeAdapter, ValidationError, ValidationInfo, WrapValidator
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.errors import Issue
-from planner.models.base.quantities import LARGEST, SIZE, SMALLEST, Dimension, Quantity, factor_of
+from planner.models.base.quantities import (
+    DURATION,
+    LARGEST,
+    SIZE,
+    SMALLEST,
+    Dimension,
+    Quantity,
+    factor_of,
+)
 from planner.models.base.record import Record
 from planner.models.base.sidecar import Sidecar
 
@@ -40,7 +48,7 @@ class Rows:
 
     A table has a column per field. Units stand in its cells or end its headings (`device_ms`,
     `Output (kB)`); that of sizes may be the `unit` of the side-car, else it is `size_unit` where
-    no cell names one.
+    no cell names one. `headings` gives the column of fields that the caller has looked up.
     """
 
     def __init__(
@@ -49,7 +57,9 @@ class Rows:
         record: type[Record],
         field: str,
         size_unit: str | None = None,
+        headings: Mapping[str, str] | None = None,
     ) -> None:
+        self._headings = headings or {}
         self._source, self._field = source, field
         if isinstance(source, Sidecar):
             self.columns = dict(self._read(source, record, size_unit))
@@ -80,7 +90,7 @@ class Rows:
         arrays, length = car.content.arrays, 0
         for name, field in record.model_fields.items():
             measures = next((m.dimension for m in field.metadata if isinstance(m, Quantity)), None)
-            found = list(_headings(car, name, measures))
+            found = list(find_headings(car, self._headings.get(name, name), measures))
             if not found and not field.is_required():
                 yield name, [field.default] * length
                 continue
@@ -123,7 +133,9 @@ class Rows:
                 if cell == "" and not field.is_required():
                     continue
                 first = error.errors()[0]
-                why, fix = first["msg"], first.get("ctx", {}).get("fix", "Mend the cell.")
+                context = first.get("ctx", {})
+                why = context.get("message", first["msg"])
+                fix = context.get("fix", "Correct the cell.")
                 if first["type"] == "quantity-unit-missing":
                     fix = _NAME_UNIT
                 elif first["type"] == "string_pattern_mismatch":
@@ -134,7 +146,7 @@ class Rows:
         return [values[cell] for cell in cells]
 
 
-def _headings(
+def find_headings(
     car: Sidecar, name: str, measures: Dimension | None
 ) -> Iterator[tuple[str, str | None]]:
     """Yield the headings that stand for a field, each with the unit that it names."""
@@ -143,9 +155,13 @@ def _headings(
             yield name, None
         return
     stem = name.removesuffix("_time")
-    pattern = rf"{stem}(?:[_ ]?(?:time|latency|size))?(?:[_ /(\[]+(\w+)[)\]]?)?"
+    # The unit follows a sign, or begins with a capital as in `deviceMs`.
+    before_unit = r"(?:[-_ ]in[-_ ]|[-_ /(\[]+|(?-i:(?<=[a-z])(?=[A-Z])))"
+    pattern = rf"{stem}(?:[-_ ]?(?:time|latency|size))?(?:{before_unit}(\w+)[)\]]?)?"
     matches = [re.fullmatch(pattern, heading, re.IGNORECASE) for heading in car.content.arrays]
     found = [(match[0], match[1]) for match in matches if match]
+    if measures is DURATION:  # Headings get capitalised, and none means megaseconds.
+        found = [(heading, unit and unit.lower()) for heading, unit in found]
     # `output_shape` beside `output_kB` is another column; alone, its unit is refused by name.
     with_unit = [each for each in found if _factor(each[1], measures)]
     yield from with_unit or [each for each in found if not each[1]] or found

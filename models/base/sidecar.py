@@ -44,6 +44,38 @@ FAULTS = {
 
 
 @dataclass(frozen=True, slots=True)
+class AmbiguousPoints:
+    """Numbers such as `6.100`, in a table where nothing shows whether that is 6100 or 6.1."""
+
+    first: str
+    line: int
+    """Line of the first."""
+    count: int
+
+    @property
+    def message(self) -> str:
+        """Both readings of the first number."""
+        return (
+            f"`{self.first}` may stand for {self.first.replace('.', '')} or {float(self.first):g}"
+        )
+
+    @property
+    def fix(self) -> str:
+        """How to make the table clear."""
+        return f"Remove thousands separators; for decimals write `{self.first}0` once."
+
+    def may_affect(self, values: NDArray[Any]) -> bool:
+        """Return whether some of these numbers may be among values taken from the table."""
+        return bool(((values == float(self.first)) | (values != values.round())).any())
+
+    def note(self, file: str) -> str:
+        """Return what to tell where the points are read as decimal points."""
+        return (
+            f"Line {self.line} of `{file}`: {self.message}; a point is a decimal point by default."
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class SidecarContent:
     """What a side-car holds: its digest (hex SHA-256 of the bytes) and its arrays by name."""
 
@@ -53,6 +85,8 @@ class SidecarContent:
     """In which line of the file each row begins; empty for arrays in binary form."""
     written: Callable[[str], Sequence[str]] | None = field(default=None, compare=False, repr=False)
     """Reads a column of a table again, as text: the name `1.10` is not the number 1.1."""
+    ambiguous: AmbiguousPoints | None = field(default=None, compare=False)
+    """Numbers of a table that were read as decimals and may have thousands separators."""
 
     def place(self, row: int) -> str:
         """Return where a row stands, for messages."""

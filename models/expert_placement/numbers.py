@@ -1,5 +1,6 @@
 """An array of an instance: nested lists in place, or a side-car."""
 
+import itertools
 import math
 import re
 from collections.abc import Mapping
@@ -13,6 +14,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.faults import fault
 from planner.models.base.record import Text
 from planner.models.base.sidecar import Sidecar, SidecarContent, no_number
+from planner.models.expert_placement import labels
 
 FAULTS = {
     "routing-shape": (
@@ -29,6 +31,10 @@ FAULTS = {
 
 _LARGEST = 2**26
 """Entries of an array that is made from the rows of a table."""
+_KEYS = ("token", "step", "layer", "gpu")
+_COUNTS = ("count", "load", "tokens")
+_ROW_LABELS = ("", "unnamed: 0", "index", "from", "source", "src")
+_LAYOUTS = "Give `token, layer, expert`, or `layer, expert, count`, or a row of the array a line."
 
 
 class ArrayFile(Sidecar):
@@ -36,7 +42,8 @@ class ArrayFile(Sidecar):
 
     A table has a header, and either one row of the array per line, or the columns `token, layer,
     expert` (a trace; more lines or `expert_1`, ... for top-k) or `step, layer, expert, count`
-    (loads; `step` may be missing).
+    (loads; `step` may be missing). Numbers in the headers (`e0`, `e1`, ...) give the order of the
+    columns; other columns, such as `total`, are left out with a note.
     """
 
     array: Text | tuple[Text, ...] | None = None
@@ -103,35 +110,165 @@ def from_archive(
 
 
 def from_table(content: SidecarContent, path: str, experts: int | None) -> NDArray[Any]:
-    """Return the array that a table holds in one of the layouts of `ArrayFile`."""
+    """Return the array that a table holds in one of the layouts of `ArrayFile`.
+
+    Only the columns that are used are looked up, so that the loader can name the others.
+    """
     if "corner" in content.arrays and "matrix" in content.arrays:
-        return content.arrays["matrix"]
-    columns = {}
-    for name, column in content.arrays.items():
-        if column.dtype.kind not in "iuf" or not len(column):
-            message = f"the column `{name}` is not of numbers: {no_number(content, name)}"
-            raise UnfitError("routing-value", path, message, "Mend or remove it.")
-        columns[re.sub(r"[_ ](id|idx|index)$", "", name.lower())] = column
-    names = list(columns)
-    keys = [name for name in ("token", "step", "layer", "gpu") if name in columns]
-    values = [columns[name] for name in names if name not in (*keys, "expert")]
-    places = [np.unique(columns[name], return_inverse=True)[1] for name in keys]
-    chosen = [columns[name] for name in names if re.fullmatch(r"(expert|e|top)_?\d*", name)]
+        names = content.arrays["from"].astype(str).tolist()
+        _refuse_summary_row(names, path)
+        order = _column_order(names, path)
+        return _unambiguous(content, content.arrays["matrix"][np.ix_(order, order)], path)
+    headings: dict[str, str] = {}
+    for heading in content.arrays:
+        name = re.sub(r"(?<=\w{3})[-_ ]?(id|idx|index)$", "", heading.lower())
+        # Beside `token_idx`, a `token_id` is that of the vocabulary.
+        if not headings.get(name, "").lower().endswith(("idx", "index")):
+            headings[name] = heading
+    keys = {name: _ranks(content, headings[name], path) for name in _KEYS if name in headings}
+    others = [headings[name] for name in headings if name not in (*keys, "expert")]
     is_trace = path.endswith("trace")
-    if is_trace and keys == ["token", "layer"] and chosen:
-        return _long_trace(places[0], places[1], np.column_stack(chosen), path)
-    if not is_trace and "expert" in columns and len(values) == 1:
-        expert = ids_of(columns["expert"], path, experts or 4096, least=0)
-        return _summed([*places, expert], values[0], path, experts or 0)
-    if "expert" in columns or not values or (is_trace and keys not in ([], ["token"])):
-        fix = (
-            "Give `token, layer, expert`, or `layer, expert, count`, or a row of the array a line."
+    chosen = [headings[name] for name in headings if re.fullmatch(r"(expert|e|top)[-_ ]?\d*", name)]
+    if is_trace and list(keys) == ["token", "layer"] and chosen:
+        ids = [_ids(content, chosen[at], path) for at in labels.order_of(chosen)]
+        return _long_trace(keys["token"], keys["layer"], np.column_stack(ids), path)
+    counts = [name for name in others if name.lower() in _COUNTS] or others
+    if path.endswith("loads") and "expert" in headings and len(counts) == 1:
+        expert = ids_of(_ids(content, headings["expert"], path), path, experts or 4096, least=0)
+        tokens = _unambiguous(content, _numbers(content, counts[0], path), path)
+        return _summed([*_load_axes(keys), expert], tokens, path, experts or 0)
+    if "expert" in headings or not others or (is_trace and set(keys) - {"token"}):
+        message = f"the columns are {', '.join(list(headings)[:9])}"
+        raise UnfitError("sidecar-array", path, message, _LAYOUTS)
+    return _wide(content, others, keys, path, experts)
+
+
+def _wide(
+    content: SidecarContent,
+    headings: list[str],
+    keys: dict[str, NDArray[Any]],
+    path: str,
+    experts: int | None,
+) -> NDArray[Any]:
+    """Return the array of a table with a column per expert, layer, slot or GPU.
+
+    `keys` holds each row's rank by `step`, `layer` and the like; `headings` are the other columns.
+    """
+    is_square = path.endswith(("transitions", "distance"))
+    unlabelled = [name for name in headings if name.lower() not in _ROW_LABELS]
+    names = labels.array_columns(unlabelled, len(content.lines) if is_square else experts)
+    if not names:
+        raise UnfitError(
+            "sidecar-array", path, f"the columns are {', '.join(headings[:9])}", _LAYOUTS
         )
-        raise UnfitError("sidecar-array", path, f"the columns are {', '.join(names[:9])}", fix)
-    rows = np.column_stack(values)
+    order = _column_order(names, path)
+    rows = np.column_stack([_numbers(content, names[at], path) for at in order])
+    if path.endswith("trace"):
+        return rows
+    rows = _unambiguous(content, rows, path)
     if keys and path.endswith("loads"):
-        return _summed([*(at[:, None] for at in places), np.arange(len(values))], rows, path, 0)
-    return rows[np.argsort(places[0], kind="stable")] if keys and not is_trace else rows
+        axes = [at[:, None] for at in _load_axes(keys) or [np.zeros(len(rows), dtype=int)]]
+        return _summed([*axes, np.arange(len(names))], rows, path, 0)
+    if keys:
+        return rows[np.argsort(next(iter(keys.values())), kind="stable")]
+    if is_square and content.arrays[headings[0]].tolist() == names:
+        return rows[order]
+    if headings[0] not in names and not labels.is_summary(headings[0]):
+        return rows[_row_order(content, headings[0], path)]
+    if is_square and order != sorted(order):
+        message = "the columns are not in the order of their numbers, and the rows have no labels"
+        raise UnfitError("sidecar-array", path, message, "Label the rows in a first column `from`.")
+    return rows
+
+
+def _column_order(names: list[str], path: str) -> list[int]:
+    """Return the order of the columns of a wide table; refuse those that are not its axis."""
+    if path.endswith("distance") and not labels.is_index(names[0]) and names != sorted(names):
+        return list(range(len(names)))  # Host names, in the user's order of ranks.
+    is_of_experts = path.endswith(("loads", "transitions"))
+    if is_of_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
+        message = f"`{names[0]}` names a layer, and the columns have to be experts"
+        raise UnfitError("sidecar-array", path, message, "Transpose the table.")
+    has_layers = labels.form_of(names[0]).startswith(("l#", "layer#"))
+    if has_layers and len(labels.counters(names)) > 1:
+        message = f"`{names[0]}` to `{names[-1]}` put two axes side by side"
+        raise UnfitError("sidecar-array", path, message, _LAYOUTS)
+    order = labels.order_of(names)
+    if numbers := labels.numbers_of(names):
+        for left, right in itertools.pairwise(order):
+            both = f"`{names[left]}` and `{names[right]}`"
+            if numbers[left] == numbers[right]:
+                raise UnfitError("sidecar-array", path, f"{both} have one number", "Keep one.")
+            if is_of_experts and numbers[right] > numbers[left] + 1:
+                fix = "Give every expert a column, with 0 if it had no tokens."
+                raise UnfitError("sidecar-array", path, f"a column is missing between {both}", fix)
+    return order
+
+
+def _row_order(content: SidecarContent, heading: str, path: str) -> list[int]:
+    """Return the order of the rows by a first column that is not part of the array."""
+    column = content.arrays[heading]
+    if column.dtype.kind in "iuf" and heading.lower() not in _ROW_LABELS:
+        fix = "Call it `layer` or `step` if it counts those, or remove it."
+        raise UnfitError("sidecar-array", path, f"the first column, `{heading}`, is not known", fix)
+    names = column.astype(str).tolist()
+    _refuse_summary_row(names, path)
+    # An index that starts again, as after `pandas.concat`, gives no order.
+    return labels.order_of(names) if len(set(names)) == len(names) else list(range(len(names)))
+
+
+def _load_axes(keys: dict[str, NDArray[Any]]) -> list[NDArray[Any]]:
+    """Return each row's step and layer, as far as the table has them; GPUs are added up."""
+    step = keys.get("step", keys.get("token"))
+    if step is not None:
+        return [step, keys.get("layer", np.zeros_like(step))]
+    return [keys["layer"]] if "layer" in keys else []
+
+
+def _numbers(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
+    column = content.arrays[heading]
+    if not len(column):
+        raise UnfitError("routing-value", path, "the table has no rows", "Give numbers.")
+    if column.dtype.kind not in "iuf":
+        message = f"the column `{heading}` is not of numbers: {no_number(content, heading)}"
+        raise UnfitError("routing-value", path, message, "Write a bare number in every cell.")
+    return column
+
+
+def _ids(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
+    """Return a column of numbers, which may be written as labels such as `layer_3`."""
+    column = content.arrays[heading]
+    if column.dtype.kind == "U":
+        distinct, inverse = np.unique(column, return_inverse=True)
+        names = distinct.tolist()
+        _refuse_summary_row(names, path)
+        if all(name[:1].isalpha() for name in names) and (numbers := labels.numbers_of(names)):
+            return np.array(numbers)[inverse]
+    return _numbers(content, heading, path)
+
+
+def _ranks(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
+    """Return the rank of each row's id among the distinct ones of its column."""
+    return np.unique(_ids(content, heading, path), return_inverse=True)[1]
+
+
+def _refuse_summary_row(names: list[str], path: str) -> None:
+    for name in filter(labels.is_summary, names):
+        message = f"the row `{name}` looks like a summary of the others"
+        raise UnfitError("routing-value", path, message, "Remove it.")
+
+
+def _unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> NDArray[Any]:
+    """Return the values; refuse counts of tokens such as `6.100` beside `800`.
+
+    Where all have three decimals the reading changes only their scale, not the plan.
+    """
+    points = content.ambiguous
+    if points is None or not path.endswith(("loads", "transitions")):
+        return values
+    if points.may_affect(values) and points.count < np.count_nonzero(values):
+        raise UnfitError("routing-value", path, f"line {points.line}: {points.message}", points.fix)
+    return values
 
 
 def _summed(at: list[NDArray[Any]], counts: NDArray[Any], path: str, width: int) -> NDArray[Any]:
@@ -162,6 +299,9 @@ def _blank(shape: list[int], value: float, path: str) -> NDArray[Any]:
 
 def ids_of(array: NDArray[Any], path: str, experts: int, least: int = -1) -> NDArray[np.int16]:
     """Return an array of expert ids; raises `UnfitError` at the first that is none."""
+    if array.dtype.kind not in "biuf":
+        message = f"the {path} holds text or null"
+        raise UnfitError("routing-value", path, message, "Give ids as numbers without quotes.")
     wrong = (array < least) | (array >= experts)
     if array.dtype.kind == "f":
         wrong |= array != np.rint(array)

@@ -1,6 +1,7 @@
 """What a user writes, and the same as arrays."""
 
 import functools
+import logging
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from pydantic import Field
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.base.instance import Instance
+from planner.models.base.lookalikes import lookalike_notes
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import LARGEST, AnySize, Duration, LinkRate
 from planner.models.base.readable import counted
@@ -25,6 +27,8 @@ FAULTS = {
     "uniform-unknown": ("No layer has this choice.", "`uniform: rank3`", "Name one that is there."),
 }
 MOST_CELLS = 1_000_000
+
+log = logging.getLogger(__name__)
 
 Error = Annotated[float, Field(ge=0, le=LARGEST), NUMBER]
 
@@ -70,6 +74,11 @@ class View:
     """`size` or `time`, by the objective."""
     release: FloatArray
     """`ready`, or zeros: the size is the finish time of layers that are all ready at 0."""
+
+    def lookalikes(self) -> list[str]:
+        """Return notes on layers and choices whose names differ only in spelling."""
+        choices = (name for own in self.choices for name in own)
+        return lookalike_notes(self.layers, "layers") + lookalike_notes(choices, "choices")
 
     def value(self, chosen: IntArray) -> float:
         """Return the objective of a column per layer."""
@@ -162,6 +171,8 @@ class GradientCompression(Instance):
         except RowError as error:
             yield error.issue
             return
+        for note in self.view.lookalikes():
+            log.warning("%s", note)
         if self.uniform not in (None, *known):
             message, fix = f"no layer has `{self.uniform}`", f"Take one of {', '.join(known[:9])}."
             yield Issue(code="uniform-unknown", loc=("uniform",), message=message, fix=fix)

@@ -3,11 +3,10 @@
 import functools
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import Annotated, Literal
 
 import numpy as np
-from pydantic import BeforeValidator, Field
+from pydantic import Field
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -15,19 +14,18 @@ from planner.models.base.errors import Issue, repeated
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import SHARE
 from planner.models.base.quantities import (
-    DURATION,
     FREQUENCY,
     AnySize,
     Duration,
     Quantity,
     Rate,
     Size,
-    parse,
 )
 from planner.models.base.readable import counted
 from planner.models.base.record import Count, Index, Name, Record, Text
-from planner.models.base.rows import OR_FILE, RowError, Rows
+from planner.models.base.rows import OR_FILE, RowError
 from planner.models.base.sidecar import Sidecar
+from planner.models.model_placement.trace import read_trace
 
 MOST_NODES, MOST_OPTIONS = 1_024, 200_000
 MEMORY, SLOTS, HOST, TIME = range(4)
@@ -89,21 +87,6 @@ class Limits(Record):
     """Largest share of its time that a node runs requests."""
 
 
-def _seconds(cell: object) -> object:
-    """Return a date as seconds, in UTC unless it names a zone; a number stays as it is."""
-    if not isinstance(cell, str) or ":" not in cell:
-        return cell
-    moment = datetime.fromisoformat(cell)
-    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
-
-
-class Request(Record):
-    """A row of the trace."""
-
-    time: Annotated[float, Field(allow_inf_nan=False), BeforeValidator(_seconds)]
-    model: Name
-
-
 class ModelPlacement(Instance):
     """Keep `models` resident on `nodes` so that requests wait least for loading."""
 
@@ -116,7 +99,8 @@ class ModelPlacement(Instance):
     limits: Limits = Limits()
     """What every plan keeps."""
     trace: Annotated[Sidecar | None, OR_FILE] = None
-    """Requests, with the columns `time` (seconds, numbers of `unit`, or ISO 8601) and `model`."""
+    """Requests: the columns `model` and `time` or `timestamp`. Times are dates with the year first,
+    or numbers in the unit of the header (`time_ms`), else in `unit`, else in seconds."""
     batch: Count = 8
     """Requests in a batch, for the metric `models_per_batch`."""
 
@@ -249,14 +233,13 @@ def compile_view(fields: ModelPlacement) -> View:
 
 def _requests(trace: Sidecar, names: list[str], rate: FloatArray) -> tuple[IntArray, FloatArray]:
     """Return the model of each request by time, and `rate` with NaN counted; raises `RowError`."""
-    rows, place = Rows(trace, Request, "trace"), {name: at for at, name in enumerate(names)}
-    time, models = np.array(rows.columns["time"]), rows.columns["model"]
+    rows, time = read_trace(trace)
+    place = {name: at for at, name in enumerate(names)}
+    models = rows.columns["model"]
     asked = np.array([place.get(name, -1) for name in models])
     if asked[row := int(asked.argmin())] < 0:
         fix = "Add it to `models`, or remove its requests."
         raise rows.error("sidecar-table", row, f"there is no model `{models[row]}`", fix)
-    if trace.content.arrays["time"].dtype.kind in "iuf":
-        time *= parse(f"1 {trace.unit or 's'}", DURATION)
     if time[row := int(time.argmax())] > 1e11:
         fix = "Give the `unit` of the times beside `file`, such as `ms`."
         raise rows.error("sidecar-table", row, "the time is after the year 5000", fix)

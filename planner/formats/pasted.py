@@ -9,6 +9,8 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from planner.loading.text import decode, tidy
+
 _ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\[[0-9][0-9;]*m")
 """Colours, also where the escape character itself was lost."""
 _TIME = re.compile(
@@ -18,6 +20,10 @@ _TIME = re.compile(
     r"|[0-9]{9,}(?:[.,][0-9]+)?"  # seconds since 1970
     r"|(?<![0-9.])[0-9]+[.,][0-9]{3,}(?![0-9.])"  # seconds since the start
 )
+_MARK = re.compile(r"[^\S\n]*(#|//|%|>|(?:--|;+|\*|!|REM)(?!\S))")
+"""A comment or quotation mark. Those that may also begin data need a blank behind them."""
+_NESTING = 8
+"""Marks before one line that are removed."""
 _FORMS = 100
 """Forms of what stands before a line that are kept; free text has more, and is no such form."""
 
@@ -30,6 +36,30 @@ class Line:
     text: str
     is_known: bool
     """Whether the words of the programme were found in it."""
+
+
+def uncomment(text: str) -> str:
+    """Return a text without the comment marks that all its lines begin with; every line stays.
+
+    A mark on some lines only belongs to the format, as the `#` of nccl-tests does.
+    """
+    for _ in range(_NESTING):
+        first = _MARK.match(text.lstrip())
+        if first is None:
+            break
+        lines = [line.lstrip() for line in text.split("\n")]
+        if not all(line.startswith(first[1]) for line in lines if line):
+            break
+        lines = [line.removeprefix(first[1]) for line in lines]
+        if all(line[0].isspace() for line in lines if line):
+            lines = [line.removeprefix(" ") for line in lines]
+        text = "\n".join(lines)
+    return text
+
+
+def pasted_text(raw: bytes) -> str:
+    """Return the text of an imported file, without fence or comment marks; raises `TextError`."""
+    return uncomment(tidy(decode(raw)))
 
 
 def split_sources(text: str, find: Callable[[str], int | None]) -> list[list[Line]]:

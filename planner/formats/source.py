@@ -1,12 +1,15 @@
 """A text file that is being imported: its lines, and every fault found in them."""
 
+import logging
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import NoReturn
 
+from planner.formats.pasted import pasted_text
+from planner.loading.decimal_signs import ambiguous_points
 from planner.loading.tables import Table, TableError, read_table
-from planner.loading.text import TextError, decode, tidy
+from planner.loading.text import TextError
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
@@ -52,10 +55,20 @@ LARGEST = 64 * 2**20
 SHOWN = 50
 """Faults reported for one file; the rest are counted."""
 
+log = logging.getLogger(__name__)
+
 
 def whole(word: str) -> int | None:
     """Return a whole number of at most 15 digits, or `None`."""
     return int(word) if re.fullmatch(r"[0-9]{1,15}", word) else None
+
+
+def whole_cell(cell: str) -> int | None:
+    """Return a whole number that a spreadsheet may have written as `64.0` or `6.4E+01`."""
+    if not re.fullmatch(r"\d{1,15}(\.0{1,2}|(\.\d+)?[eE]\+?\d\d?)?", cell):
+        return None
+    number = float(cell)
+    return int(number) if number.is_integer() and number < 1e15 else None
 
 
 def share(word: str) -> float | None:
@@ -106,9 +119,16 @@ class Source:
         Raises `InputError` (`import-syntax`) with the line of what is wrong.
         """
         try:
-            return read_table(self.text, columns, needed=needed, numbers=numbers)
+            table = read_table(self.text, columns, needed=needed, numbers=numbers)
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
+        self.note_ambiguous_points(table.separator)
+        return table
+
+    def note_ambiguous_points(self, separator: str) -> None:
+        """Log how `6.100` is read in a table with semicolons, where it often means 6100."""
+        if separator == ";" and (ambiguous := ambiguous_points(self.text)):
+            log.warning("%s", ambiguous.note(self.name))
 
     def fault(
         self, code: str, message: str, fix: str, *, line: int | None = None, path: str = ""
@@ -145,6 +165,6 @@ class Source:
             message = f"the file has {size} bytes, more than {LARGEST}"
             self.stop("import-size", message, "Check that this is the right kind of file.")
         try:
-            return tidy(decode(self.path.read_bytes()))
+            return pasted_text(self.path.read_bytes())
         except TextError as error:
             self.stop("import-encoding", error.message, error.fix, line=error.line)

@@ -1,5 +1,6 @@
 """Reads `.csv` tables: one header line, then one entry per line in every column."""
 
+import logging
 import operator
 import re
 from collections.abc import Sequence
@@ -8,8 +9,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.loading.decimal_signs import Row, TableError, write_points
-from planner.loading.limits import ARRAY_BYTES, ARRAYS, CELL
+from planner.loading.decimal_signs import Row, TableError, ambiguous_points, write_points
+from planner.loading.limits import ARRAY_BYTES, CELL, COLUMNS
 from planner.loading.tables import (
     FIRST_END,
     SECOND_END,
@@ -19,10 +20,12 @@ from planner.loading.tables import (
     no_header,
     read_rows,
     read_table,
+    trimmed,
 )
 from planner.loading.text import TextError, decode, tidy
 from planner.loading.words import fold, quote, same_word, shorten
 from planner.models.base.faults import fault
+from planner.models.base.sidecar import AmbiguousPoints
 
 FAULTS = {
     "sidecar-too-large": (
@@ -52,6 +55,8 @@ _NOT_FINITE = re.compile(r"[+-]?(?:\.?nan|\.?inf|infinity)", re.IGNORECASE)
 
 _NOTHING = ("", "-", "x", "X")
 """What stands in a square table where nothing is sent, as on its diagonal."""
+_AROUND = 20
+"""Lines of titles, comments and blanks that a small square table may have around it."""
 _PADDED = re.compile(r"0[0-9]")
 _POINTS = re.compile(r"\.[0-9]+\.[0-9]")
 _TYPOGRAPHIC = re.compile(r"[\u00a0\u2000-\u202f\u3000]")
@@ -59,6 +64,8 @@ _TYPOGRAPHIC = re.compile(r"[\u00a0\u2000-\u202f\u3000]")
 
 _Found = tuple[Sequence[str], Sequence[Sequence[str]], Sequence[int]]
 """Names of the columns, their cells, and the line of each row."""
+
+log = logging.getLogger(__name__)
 
 
 def read_csv(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[int]]:
@@ -84,6 +91,21 @@ def read_csv(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[i
     return {name: _array(name, column, lines, file) for name, column in named}, lines
 
 
+def note_ambiguous_points(raw: bytes, file: str) -> AmbiguousPoints | None:
+    """Return the ambiguous numbers of a table that `read_csv` has accepted.
+
+    They are logged where semicolons suggest a locale that writes 6100 as `6.100`.
+    """
+    if b";" not in raw and b"\t" not in raw:
+        return None
+    text = tidy(decode(raw))
+    separator = find_separator(text)
+    ambiguous = None if separator == "," else ambiguous_points(text)
+    if ambiguous and separator == ";":
+        log.warning("%s", ambiguous.note(file))
+    return ambiguous
+
+
 def read_cells(raw: bytes, name: str) -> Sequence[str]:
     """Return a column as it is written, of a table that `read_csv` has accepted."""
     text = tidy(decode(raw))
@@ -102,9 +124,9 @@ def _square(text: str) -> tuple[str, list[str], NDArray[Any]] | None:
     `TableError` for a cell that is no number.
     """
     separator = find_separator(text)
-    if text.count("\n") ** 2 > 4 * text.count(separator):
+    if max(text.count("\n") - _AROUND, 0) ** 2 > 4 * text.count(separator):
         return None  # Longer than wide, whatever stands around the table.
-    header, *rows = read_rows(text, separator) or [Row(1, [])]
+    header, *rows = trimmed(read_rows(text, separator)) or [Row(1, [])]
     names = [row.cells[0] for row in rows]
     width = len(names) + 1
     if len(names) < 2 or header.cells[1:width] != names or len(set(names)) < len(names):
@@ -140,7 +162,7 @@ def _plain(text: str) -> _Found | None:
         return None
     cells = body.replace("\n", separator).split(separator)
     columns = [cells[at::width] for at in range(width)]
-    is_named = len(set(names)) == width <= ARRAYS and not any(map(_FLOAT.fullmatch, names))
+    is_named = len(set(names)) == width <= COLUMNS and not any(map(_FLOAT.fullmatch, names))
     if not is_named or any("" in column for column in (names, *columns)):
         return None
     if max(map(len, cells)) > CELL:
@@ -180,9 +202,9 @@ def _columns(table: Table) -> list[tuple[str, ...]]:
 def _check(table: Table) -> None:
     """Refuse what no side-car holds; raises `TableError`."""
     names, line = table.columns, table.header.line
-    if len(names) > ARRAYS:
-        raise TableError(f"there are more than {ARRAYS} columns", "Use an `.npz` file.", line)
-    if all(_FLOAT.fullmatch(name) for name in names):
+    if len(names) > COLUMNS:
+        raise TableError(f"there are more than {COLUMNS} columns", "Use an `.npz` file.", line)
+    if not table.has_index and all(_FLOAT.fullmatch(name) for name in names):
         fix = "Give every column a name of its own, in the first line."
         raise TableError("the first line holds numbers instead of names", fix, line)
     ends = _ends(names)

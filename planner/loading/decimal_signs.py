@@ -5,12 +5,16 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from planner.loading.words import quote
+from planner.models.base.sidecar import AmbiguousPoints
 
 _GAP = re.compile(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))")
 _DOUBTFUL = re.compile(r"\d[\s'\u2019]\d|,|\..*\.")
 _SIGNED = re.compile(r"([+-]?)([\d.,]*\d)((?:[eE][+-]?\d+)?(?:\s*[^\d\s.,].*)?)", re.DOTALL)
 _GROUPED = re.compile(r"\d{1,3}(?:([.,])\d{3})(?:\1\d{3})*(?:(?!\1)([.,])\d+)?")
 _OPEN = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
+_CELL_WITH_SIGN = re.compile(
+    r'(?<![^;\t\n])[ "]*+[+-]?(\d*+[.,][\d.,]++)(?: ?[^\W\d][\w/+-]*+)?[ "]*+(?![^;\t\n])'
+)
 
 
 class TableError(ValueError):
@@ -66,6 +70,20 @@ def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) 
         if decimal or group or digits.isdigit():
             digits = digits.replace(group, "").replace(decimal or ".", ".")
             row.cells[column] = f"{sign}{digits}{rest}"
+
+
+def ambiguous_points(text: str) -> AmbiguousPoints | None:
+    """Return the numbers such as `6.100` between semicolons or tabs that no other one explains."""
+    first, count = None, 0
+    for cell in _CELL_WITH_SIGN.finditer(text) if "." in text else ():
+        if any(_signs(cell[1])):
+            return None
+        if "." in cell[1] and _OPEN.fullmatch(cell[1]):
+            first = first or cell
+            count += 1
+    if first is None:
+        return None
+    return AmbiguousPoints(first[1], text.count("\n", 0, first.start()) + 1, count)
 
 
 def _signs(digits: str) -> tuple[str, str]:

@@ -22,6 +22,8 @@ CSV_BYTES = 32 * MEBIBYTE
 ARRAY_BYTES = 512 * MEBIBYTE
 """Size of all arrays of a side-car, unpacked."""
 ARRAYS = 100
-"""Arrays in one side-car."""
+"""Arrays in one `.npz` side-car."""
+COLUMNS = 5_000
+"""Columns of a table; a wide one has a column per expert."""
 CELL = 1_000
 """Characters in a cell of a table."""

@@ -60,7 +60,8 @@ def read_sidecar(file: str, fetch: Callable[[int], bytes]) -> SidecarContent:
     arrays, lines = reader(raw, file)
     digest = hashlib.sha256(raw).hexdigest()
     written = functools.partial(csv_table.read_cells, raw) if lines else None
-    return SidecarContent(sha256=digest, arrays=Columns(arrays), lines=lines, written=written)
+    ambiguous = csv_table.note_ambiguous_points(raw, file) if suffix == ".csv" else None
+    return SidecarContent(digest, Columns(arrays), lines, written, ambiguous)
 
 
 def check_inside(file: str) -> None:

@@ -30,6 +30,7 @@ __all__ = [
     "read_rows",
     "read_table",
     "same_end",
+    "trimmed",
 ]
 
 FIRST_END = ("from", "source", "src", "a", "sender", "node1", "u")
@@ -56,6 +57,8 @@ class Table:
     rows: list[Row]
     separator: str = ","
     """What parts the cells."""
+    has_index: bool = False
+    """Whether a first column without a name, which counted the rows, was left out."""
 
     def records(self) -> Iterator[tuple[int, dict[str, str]]]:
         """Yield the line of each row and its cells by column."""
@@ -117,6 +120,24 @@ def read_rows(
     return rows
 
 
+def trimmed(rows: list[Row]) -> list[Row]:
+    """Return the rows of a grid of numbers without titles above it and empty columns behind it.
+
+    A title is a single text, or any row that is narrower than the header below it.
+    """
+    widths = [_width(row.cells) for row in rows]
+    width = max(widths, default=0)
+    start = widths.index(width) if rows else 0
+    is_header = bool(rows) and (
+        not rows[start].cells[0] or not any(map(_FIGURE.match, rows[start].cells))
+    )
+    for place, row in enumerate(rows[:start]):
+        if _NUMBER.fullmatch(row.cells[0]) or not (is_header or widths[place] == 1):
+            start = place
+            break
+    return [Row(row.line, row.cells[:width]) for row in rows[start:]]
+
+
 def read_table(
     text: str,
     columns: Mapping[str, Collection[str]] | None = None,
@@ -156,7 +177,8 @@ def read_table(
         # Separators at the end of all lines make no column.
         width = max(_width(row.cells) for row in rows[place:])
         header = Row(header.line, header.cells[:width])
-    if not header.cells[0] and _are_numbered(body):
+    has_index = not header.cells[0] and _are_numbered(body)
+    if has_index:
         header, *body = (Row(line, cells[1:]) for line, cells in (header, *body))
     names = _names(header, columns or {}, needed)
     if set(map(len, map(_cells, body))) - {len(names)}:
@@ -167,7 +189,7 @@ def read_table(
         spare = [next(iter((columns or {}).get(name, ())), name) for name in needed]
         raise no_header(header, needed, spare)
     write_points(body, [names.index(name) for name in numbers if name in names], separator)
-    return Table(names, header, body, separator)
+    return Table(names, header, body, separator, has_index)
 
 
 def find_separator(

@@ -104,6 +104,8 @@ def wrong_type(path: Path, value: object, expected: str) -> Issue:
 
 def not_one_of(path: Path, value: object, options: list[str]) -> Issue:
     """Return the issue of a value outside a short list of options."""
+    if isinstance(value, str) and value in options and value.isdecimal():
+        return wrong_type(path, value, "a whole number")
     meant = nearest(value, options) if isinstance(value, str) else None
     fix = f"Did you mean `{meant}`?" if meant else "Choose one of them."
     message = f"{quote(value)} is none of {choices(options)}"

@@ -13,8 +13,10 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.formats.source import Source, whole
+from planner.formats.source import Source, whole_cell
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import quote
+from planner.models.base.lookalikes import lookalike_notes
 from planner.models.base.quantities import DURATION, parse
 
 FORMAT = Format(
@@ -47,9 +49,13 @@ def read(source: Path, options: Options) -> InstanceData:
     may_repeat = options.choice("repeats", ("refuse", "median"), "refuse") == "median"
     resources, found = _rows(file, may_repeat=may_repeat)
     common = sorted(size for size, own in found.items() if len(own) == len(resources))
+    notes = lookalike_notes(resources, "operations")
+    notes += lookalike_notes(resources.values(), "resources")
     if not common:
-        file.stop("import-syntax", "no size has a time of every operation", _FORM)
-    notes = [
+        file.stop(
+            "import-syntax", "no size has a time of every operation", " ".join(notes) or _FORM
+        )
+    notes += [
         f"Left out: {sorted(missing)} tokens, for which `{name}` has no time."
         for name in resources
         if (missing := [size for size, own in found.items() if name not in own])
@@ -81,16 +87,17 @@ def _rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Seconds]:
         name, on = (
             "_".join(cells[key].replace(",", " ").split()) for key in ("operation", "resource")
         )
-        tokens, text = whole(cells["tokens"].removesuffix(".0")), cells[columns[0]]
+        tokens, text = whole_cell(cells["tokens"]) or 0, cells[columns[0]]
         resource = resources.setdefault(name, on.lower())
         try:
             time = parse(f"{text} {columns[0][5:]}" if text[-1:].isdigit() else text, DURATION)
         except PydanticCustomError as error:
             file.fault("import-syntax", error.message(), _FORM, line=line)
             continue
-        if not (name and on and tokens and time > 0):
-            message = "a row needs both names, and whole tokens and a time above zero"
-            file.fault("import-syntax", message, "Mend the row or remove it.", line=line)
+        is_given = {"operation": name, "resource": on, "tokens": tokens, columns[0]: time > 0}
+        if bad := [column for column, value in is_given.items() if not value]:
+            fix = "A row needs both names, and whole tokens and a time above zero."
+            file.fault("import-syntax", f"`{bad[0]}` is {quote(cells[bad[0]])}", fix, line=line)
         elif resource != on.lower() or (name in found.get(tokens, ()) and not may_repeat):
             message = f"`{name}` stands above with this size, or with another resource"
             fix = "Give two operations two names; for repeated runs add `--option repeats=median`."

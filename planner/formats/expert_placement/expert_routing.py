@@ -1,5 +1,11 @@
-"""A trace or counts as a bare array, such as ExFlow's `.npy`, or vLLM's history of loads."""
+"""A trace or counts as a bare array, such as ExFlow's `.npy`, or vLLM's history of loads.
 
+Tables are read like the data files of an instance, and may also lack a header. Numbers in the
+headers (`e0`, `e1`, ...) give the order of the columns; others, such as `total`, are left out with
+a note. A count such as `6.100` between semicolons or tabs is refused as ambiguous.
+"""
+
+import logging
 import re
 from pathlib import Path
 from typing import Any
@@ -9,7 +15,6 @@ from numpy.typing import NDArray
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
-    fault_in,
     read_bytes,
     read_values,
     reading,
@@ -21,11 +26,16 @@ from planner.formats.expert_placement.recorded import (
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.pasted import pasted_text
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.columns import Columns
+from planner.loading.decimal_signs import ambiguous_points, write_points
+from planner.loading.limits import CELL
 from planner.loading.npz import read_npy, read_npz
-from planner.loading.tables import TableError, read_rows
-from planner.loading.text import decode, tidy
+from planner.loading.tables import Row, TableError, find_separator, read_rows, trimmed
+from planner.loading.words import choices, fold, quote
 from planner.models.base.sidecar import SidecarContent
+from planner.models.expert_placement import labels
 from planner.models.expert_placement.fields import MOST
 from planner.models.expert_placement.numbers import from_archive, from_table
 
@@ -44,14 +54,18 @@ FORMAT = Format(
 )
 
 _KINDS = ("trace", "loads", "transitions")
+_NUMBER = re.compile(r"[-+.\d][-+.,\deE\s'\u2019]*")
+
+log = logging.getLogger(__name__)
 
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance of an array; raises `InputError`."""
     kind = options.choice("kind", _KINDS, "") if "kind" in options else None
+    note = ""
     with reading(source, "a trace, loads or transitions as an array of numbers"):
         if source.suffix.lower() in (".csv", ".tsv", ".txt"):
-            kind, array = _table(source, kind, options)
+            kind, array, note = _table(source, kind, options)
         else:
             arrays, names = (
                 _arrays(source),
@@ -59,7 +73,7 @@ def read(source: Path, options: Options) -> InstanceData:
             )
             kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
             array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
-        return instance_of(source, options, kind, array)
+        return instance_of(source, options, kind, array, note=note)
 
 
 def _kind(told: list[str], options: Options) -> str:
@@ -80,37 +94,69 @@ def _arrays(path: Path) -> dict[str, NDArray[Any]]:
     return {str(name): np.asarray(value) for name, value in values.items()}
 
 
-def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray[Any]]:
-    """Return kind and array of a table of any width, with or without a header."""
-    text = tidy(decode(read_bytes(path)))
-    if not re.search(r"[,;\t]", text):
-        text = re.sub(r"(?<=\S) +(?=\S)", ",", text)
-    try:
-        rows = read_rows(text)
-    except TableError as error:
-        raise fault_in(path, "import-syntax", error.message, error.fix, error.line) from None
+def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray[Any], str]:
+    """Return kind and array of a table, with or without a header, and a note on unused columns."""
+    text = pasted_text(read_bytes(path))
+    if not re.search(r"^[^#\n]*[,;\t]", text, re.MULTILINE):
+        text = re.sub(r"(?<=[^\s#]) +(?=\S)", ",", text)
+    separator = find_separator(text)
+    header, rows = _header_and_rows(text, separator, options)
+    width = len(header or rows[0].cells)
+    for row in rows:
+        if len(row.cells) < width or any(row.cells[width:]):
+            message = f"this line has {len(row.cells)} cells, and the first has {width}"
+            raise TableError(message, "Give every line the same number of cells.", row.line)
+    write_points(rows, range(width), separator)
+    told = {"trace": {"token", "tokenid"}, "loads": {"count", "load", "tokens"}}
+    folded = set(map(fold, header))
+    kind = kind or _kind([each for each, words in told.items() if words & folded], options)
+    names = header or [f"column {at + 1}" for at in range(width)]
+    if len(set(names)) < width or "" in names[1:]:
+        raise ValueError("two columns share a name, or one has none")
+    columns = Columns({name: _column(rows, at) for at, name in enumerate(names)})
+    experts = options.whole("experts", named_model(options).experts or 0, least=1, most=MOST)
+    content = SidecarContent("", columns, [row.line for row in rows])
+    array = from_table(content, kind, experts or None)
+    points = None if separator == "," else ambiguous_points(text)
+    if points and points.may_affect(array):
+        raise TableError(points.message, points.fix, points.line)
+    # pandas writes its index as a first column without a name.
+    unused = [name for name in columns.unused() if name]
+    note = f"Not used of {quote(path.name)}: {choices(unused)}." if unused else ""
+    if note:
+        log.warning(note)
+    return kind, array, note
+
+
+def _header_and_rows(text: str, separator: str, options: Options) -> tuple[list[str], list[Row]]:
+    """Return the names of the columns, none without a header, and the rows of numbers."""
+    rows = trimmed(read_rows(text, separator))
     if not rows:
         raise ValueError("the table is empty")
-    head = [cell.lower() for cell in rows[0].cells]
-    has_names = not all(re.fullmatch(r"[-+.\d][-+.\de]*", cell) for cell in head)
-    if not has_names and "header" not in options and head == list(map(str, range(len(head)))):
+    first = rows[0]
+    has_names = not all(map(_NUMBER.fullmatch, first.cells))
+    if options.flag("header") if "header" in options else has_names:
+        return first.cells, rows[1:]
+    if "header" in options:
+        return [], rows
+    # `numpy.savetxt` writes its header as a comment.
+    above = "\n".join(text.split("\n", first.line)[: first.line - 1])
+    for comment in read_rows(above, separator, is_headed_by_comment=True)[-1:]:
+        if len(comment.cells) == len(first.cells) and labels.numbers_of(
+            labels.array_columns(comment.cells, None)
+        ):
+            return comment.cells, rows
+    counting = list(map(str, range(len(first.cells))))
+    if first.cells in (counting, sorted(counting)):
         message = "the first line counts from 0, and may be a header or numbers"
         raise options.refuse("header", message, "Give `--option header=true` or `false`.")
-    has_header = options.flag("header") if "header" in options else has_names
-    numbers = np.empty((len(rows) - has_header, len(head)))
-    for at, row in enumerate(rows[has_header:]):
-        try:
-            numbers[at] = np.array(row.cells, dtype=float).reshape(len(head))
-        except ValueError:
-            message = f"the line is not {len(head)} numbers"
-            raise fault_in(path, "import-syntax", message, "Mend it.", row.line) from None
-    told = {"trace": {"token", "token_id"}, "loads": {"count", "load", "tokens"}}
-    kind = kind or _kind([each for each, words in told.items() if words & set(head)], options)
-    if not has_header:
-        return kind, numbers
-    if len(set(head)) < len(head):
-        raise ValueError("two columns have one name")
-    # pandas writes its index as a first column without a name.
-    columns = {name: column for name, column in zip(head, numbers.T, strict=True) if name}
-    experts = options.whole("experts", named_model(options).experts or 0, least=1, most=MOST)
-    return kind, from_table(SidecarContent("", columns), kind, experts or None)
+    return [], rows
+
+
+def _column(rows: list[Row], place: int) -> NDArray[Any]:
+    """Return a column as numbers, or else as text."""
+    cells = [row.cells[place] for row in rows]
+    try:
+        return np.array(cells, dtype=float)
+    except ValueError:
+        return np.array([cell[:CELL] for cell in cells])

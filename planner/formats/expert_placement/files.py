@@ -11,7 +11,9 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
-from planner.loading.text import TextError, decode
+from planner.formats.pasted import pasted_text
+from planner.loading.tables import TableError
+from planner.loading.text import TextError
 from planner.models.base.errors import Finding, InputError
 from planner.models.expert_placement.numbers import UnfitError
 
@@ -36,6 +38,8 @@ def reading(path: Path, expected: str, line: int | None = None) -> Iterator[None
     except PydanticCustomError as error:
         fix = str((error.context or {}).get("fix", ""))
         raise fault_in(path, error.type, error.message(), fix, line) from None
+    except TableError as error:
+        raise fault_in(path, "import-syntax", error.message, error.fix, error.line) from None
     except TextError as error:
         raise fault_in(path, "import-encoding", error.message, f"Give {expected}.") from None
     except (
@@ -80,7 +84,7 @@ def read_values(path: Path) -> Any:
     """Return what a JSON or `.pt` file holds. torch reads tensors and plain values only."""
     raw = read_bytes(path)
     if path.suffix.lower() not in (".pt", ".pth"):
-        return json.loads(decode(raw))
+        return json.loads(pasted_text(raw))
     try:
         torch = importlib.import_module("torch")
     except ImportError:

@@ -27,9 +27,9 @@ from planner.formats.expert_placement.recorded import (
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.pasted import pasted_text
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.npz import read_npy
-from planner.loading.text import decode
 from planner.models.expert_placement.fields import MOST
 
 FORMAT = Format(
@@ -55,7 +55,7 @@ def read(source: Path, options: Options) -> InstanceData:
     parts: list[NDArray[Any]] = []
     for path in sources(source, "*.json", "*.jsonl"):
         with reading(path, _EXPECTED):
-            for line, document in _documents(decode(read_bytes(path))):
+            for line, document in _documents(pasted_text(read_bytes(path))):
                 with reading(path, _EXPECTED, line):
                     for value in _fields(document):
                         parts.append(

@@ -24,6 +24,7 @@ from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.models.base.lookalikes import lookalike_notes
 
 if TYPE_CHECKING:
     from planner.formats.gossip_rates.gossip.attributes import Edge
@@ -65,6 +66,9 @@ def read(source: Path, options: Options) -> InstanceData:
     if not edges:
         file.fault("import-syntax", "there are no edges", _FORM)
     file.stop_if_faulty()
+    for note in lookalike_notes(names, "workers"):
+        log.warning(note)
+        notes.append(note)
     # Gephi says of each edge whether it has a direction.
     is_directed = not any(cells.get("Type") == "Undirected" for _, _, cells in edges)
     links, taken = links_of(edges, {}, options, is_directed=is_directed)

@@ -18,7 +18,7 @@ from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.decimal_signs import Row, TableError, write_points
-from planner.loading.tables import find_separator, read_rows
+from planner.loading.tables import find_separator, read_rows, trimmed
 
 FORMAT = Format(
     name="link-matrix",
@@ -127,15 +127,14 @@ def _rows(file: Source) -> list[Row]:
         return [Row(line, words) for line, words in file.lines()]
     try:
         separator = find_separator(file.text)
-        rows = read_rows(file.text, separator)
+        rows = trimmed(read_rows(file.text, separator))
         width = max((len(row.cells) for row in rows), default=0)
         rows = [Row(row.line, row.cells + [""] * (width - len(row.cells))) for row in rows]
         if separator != "," or '"' in file.text:  # else no cell can have a comma
             write_points(rows[1:], range(1, width), separator)
     except TableError as error:
         file.stop("import-syntax", error.message, error.fix, line=error.line)
-    while rows and len(rows[0].cells) > 1 and not any(row.cells[-1] for row in rows):
-        rows = [Row(row.line, row.cells[:-1]) for row in rows]
+    file.note_ambiguous_points(separator)
     return rows
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.formats.source import Source, whole
+from planner.formats.source import Source, whole_cell
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import InputError
 from planner.models.base.quantities import LINK_RATE
@@ -67,7 +67,9 @@ def measurements(source: Path, options: Options) -> list["Measurement"]:
     """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
     file, found = Source(source), []
     table = file.table(
-        {**_COUNTS, **dict.fromkeys((*_TIMES, "recompute"), ())}, needed=_NEEDED, numbers=_TIMES
+        {**_COUNTS, **dict.fromkeys((*_TIMES, "recompute"), ())},
+        needed=_NEEDED,
+        numbers=(*_COUNTS, *_TIMES),
     )
     column = next((name for name in _TIMES if name in table.columns), None)
     if column is None or not table.rows:
@@ -78,17 +80,17 @@ def measurements(source: Path, options: Options) -> list["Measurement"]:
         )
     for line, cells in table.records():
         counts = {
-            name: whole(cells[name].removesuffix(".0")) or 0
+            name: whole_cell(cells[name]) or 0
             for name in _COUNTS
             if name in _NEEDED or cells.get(name)
         }
-        is_number = re.fullmatch(r"\d*\.?\d+([eE][+-]?\d)?", cells[column])
+        is_number = re.fullmatch(r"\d*\.?\d+([eE][+-]?0?\d)?", cells[column])
         seconds = float(cells[column]) * _TIMES[column] if is_number else 0.0
         if bad := [name for name, value in {**counts, column: seconds}.items() if not value]:
             file.fault(
                 "import-syntax",
                 f"`{bad[0]}` is `{cells[bad[0]]}`",
-                "Write a number above zero; leave out runs that failed.",
+                "Write a bare number above zero; leave out runs that failed.",
                 line=line,
             )
         elif isinstance(run := _run(counts, cells.get("recompute", ""), seconds, options), str):

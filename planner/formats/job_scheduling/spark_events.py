@@ -14,6 +14,7 @@ from typing import Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.pasted import uncomment
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import Finding, InputError
 
@@ -158,9 +159,13 @@ def read(source: Path, options: Options) -> InstanceData:
 def _read(source: Path) -> _Log:
     log = _Log()
     for file in _parts(source):
+        is_commented = False
         for number, line in enumerate(_lines(file), start=1):
+            text = line.decode("utf-8-sig", "replace").strip()
+            if number == 1:  # The log is streamed, so its first line has to tell.
+                is_commented = uncomment(text) != text
             try:
-                if text := line.decode("utf-8-sig", "replace").strip():
+                if text := uncomment(text) if is_commented else text:
                     log.add(json.loads(text))
             except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
                 is_broken = isinstance(error, json.JSONDecodeError)

@@ -1,0 +1,30 @@
+"""Names that split a group of rows in two, although probably one name was meant."""
+
+import re
+import unicodedata
+from collections.abc import Iterable
+
+_INVISIBLE = re.compile(r"[\u00ad\u200b-\u200f\u2060\ufeff]")
+_JOINER = re.compile(r"[\s_\u2010-\u2015-]+|\.(?!\d)")
+_NEEDLESS_JOINER = re.compile(r"(?<!\d)_|_(?!\d)")
+"""Between two digits a joiner matters: `1_10` is not `11_0`."""
+_SHOWN = 5
+
+
+def lookalike_notes(names: Iterable[str], kind: str) -> list[str]:
+    """Return a note if some names differ only in case or punctuation; `kind` is a plural noun.
+
+    They stay distinct, because `w` and `W` can be two parameters.
+    """
+    first_spelling: dict[str, str] = {}
+    pairs = []
+    for name in dict.fromkeys(names):
+        folded = _INVISIBLE.sub("", unicodedata.normalize("NFKC", name)).casefold()
+        first = first_spelling.setdefault(_NEEDLESS_JOINER.sub("", _JOINER.sub("_", folded)), name)
+        if first != name:
+            pairs.append(f"`{first}` and `{name}`")
+    if not pairs:
+        return []
+    more = f" ({len(pairs) - _SHOWN} more pairs)" if pairs[_SHOWN:] else ""
+    listed = ", ".join(pairs[:_SHOWN]) + more
+    return [f"{listed} are read as different {kind}. If they are the same, spell them alike."]
