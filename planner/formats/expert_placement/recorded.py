@@ -54,6 +54,10 @@ def instance_of(
         raise ValueError("no token was recorded")
     if "placement" in options:
         current = read_placement(Path(options.text("placement", "")))
+        placed = int(current.max()) + 1
+        if kind == "loads" and current.min() >= 0 and placed < array.shape[-1] == current.shape[1]:
+            message = f"it has {placed} experts, and the loads count its {array.shape[-1]} slots"
+            raise options.refuse("placement", message, "Add up the replicas of each expert.")
     model, experts, guessed = _model(options, kind, array, current)
     if kind == "trace":
         array = array if array.dtype.itemsize == 1 else ids_of(array, kind, experts)

@@ -2,8 +2,12 @@
 
 `stat` has logical counts of all ranks. `per_pass` and `per_token` have a file for each rank, whose
 ids are slots: they are mapped back through the placement that the dump ends with.
+
+`phase=decode` includes the verification passes of speculative decoding. Passes that mix both phases
+(chunked prefill) count only for `all`; a note says how many were left out.
 """
 
+import logging
 from collections import defaultdict
 from pathlib import Path
 from typing import Any
@@ -39,8 +43,11 @@ FORMAT = Format(
 )
 
 _EXPECTED = "a `stat`, `per_pass` or `per_token` dump of SGLang's recorder"
-_MODES = {"prefill": 1, "decode": 2}
-"""SGLang's `ForwardMode.EXTEND` and `DECODE`."""
+_MODES = {"prefill": (1,), "decode": (2, 5)}
+"""SGLang's `ForwardMode.EXTEND`; `DECODE` and `TARGET_VERIFY`. Those above 5 vary by release."""
+_MIXED = 3
+
+log = logging.getLogger(__name__)
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -50,8 +57,15 @@ def read(source: Path, options: Options) -> InstanceData:
         with reading(path, _EXPECTED):
             recording.add(read_values(path))
     with reading(source, _EXPECTED):
+        left_out = recording.left_out()
+        if recording.modes and not (recording.tokens or recording.passes):
+            fix = f"{left_out} Give another phase, or `all`.".strip()
+            raise options.refuse("phase", "no token was recorded in this phase", fix)
         kind, array = recording.whole()
         note = "" if recording.current is None else "Right only if no expert moved while recording."
+        if left_out:
+            log.warning(left_out)
+            note += f"\n{left_out}"
         return of_whole_decoder(
             instance_of(source, options, kind, array, current=recording.current, note=note)
         )
@@ -60,8 +74,10 @@ def read(source: Path, options: Options) -> InstanceData:
 class _Recording:
     """What the files read so far hold; passes are kept by their number, to restore their order."""
 
-    def __init__(self, mode: int | None) -> None:
-        self.mode = mode
+    def __init__(self, modes: tuple[int, ...] | None) -> None:
+        self.modes = modes
+        self.without_phase: dict[int, set[int]] = defaultdict(set)
+        """Numbers of the passes with tokens that belong to neither phase, by their mode."""
         self.current: NDArray[Any] | None = None
         self.steps: list[NDArray[Any]] = []
         self.passes: dict[int, NDArray[Any]] = {}
@@ -70,7 +86,7 @@ class _Recording:
     def add(self, dump: Any) -> None:
         if not isinstance(dump, dict) or not {"logical_count", "records"} & set(dump):
             raise ValueError("the file has neither `logical_count` nor `records`")
-        if self.mode and not all("forward_mode" in each for each in dump.get("records", [{}])):
+        if self.modes and not all("forward_mode" in each for each in dump.get("records", [{}])):
             raise ValueError("only a `per_token` dump tells prefill from decode")
         if "logical_count" in dump:
             self.steps.append(np.array(np.asarray(dump["logical_count"]), ndmin=3))
@@ -79,8 +95,20 @@ class _Recording:
             np.asarray(dump["last_physical_to_logical_map"]), "map", MOST, least=0
         )
         for record in dump["records"]:
-            if self.mode is None or record["forward_mode"] == self.mode:
+            if self.modes is None or record["forward_mode"] in self.modes:
                 self._add_pass(record, logical)
+            elif not any(record["forward_mode"] in modes for modes in _MODES.values()):
+                slots = np.asarray(record.get("topk_ids_of_layer", ()))
+                if (slots >= 0).any():
+                    self.without_phase[record["forward_mode"]].add(int(record["forward_pass_id"]))
+
+    def left_out(self) -> str:
+        """Return a sentence on the passes that belong to neither phase; empty if there is none."""
+        counts = [
+            f"{len(passes)} {'mixed (chunked prefill)' if mode == _MIXED else f'of mode {mode}'}"
+            for mode, passes in sorted(self.without_phase.items())
+        ]
+        return f"Passes of neither phase are left out: {', '.join(counts)}." if counts else ""
 
     def _add_pass(self, record: Any, logical: NDArray[Any]) -> None:
         number = int(record["forward_pass_id"])
@@ -88,6 +116,8 @@ class _Recording:
             slots = np.asarray(record["topk_ids_of_layer"])
             if not slots.size:
                 return
+            if slots.dtype.kind not in "iu":
+                slots = ids_of(slots, f"pass {number}", logical.shape[1])
             if slots.ndim != 3 or len(slots) != len(logical) or slots.max() >= logical.shape[1]:
                 raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
             experts = logical[np.arange(len(logical))[:, None, None], np.maximum(slots, 0)]

@@ -1,6 +1,13 @@
-"""TensorRT-LLM's expert statistics: a safetensors file for each rank, keyed `iteration_layer`."""
+"""TensorRT-LLM's expert statistics: a safetensors file for each rank, keyed `iteration_layer`.
+
+Under a load balancer TensorRT-LLM counts slots, not experts, and the files do not say which. Give
+the balancer's file as `placement`: slots are mapped back to their experts, and replicas are added
+up. Without it the counts are assumed to be of experts. A recording under online rebalancing
+(`layer_updates_per_iter` above 0) cannot be mapped back and is refused.
+"""
 
 import json
+import logging
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,6 +31,10 @@ from planner.formats.expert_placement.recorded import (
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.text import decode
+from planner.models.base.arrays import IntArray
+from planner.models.expert_placement import costs
+from planner.models.expert_placement.fields import MOST
 
 FORMAT = Format(
     name="trtllm-statistics",
@@ -31,11 +42,17 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".safetensors",),
     read=f"{__name__}:read",
-    options=OPTIONS,
+    options={
+        **OPTIONS,
+        "counts": "`slots` (default with `placement`), or `experts` if no load balancer was on.",
+    },
 )
 
 _EXPECTED = "the folder with the rank*.safetensors of TensorRT-LLM's expert statistics"
 _TYPES = {"I32": "<i4", "I64": "<i8", "F32": "<f4", "F64": "<f8"}
+_GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option placement=FILE`."
+
+log = logging.getLogger(__name__)
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -50,13 +67,74 @@ def read(source: Path, options: Options) -> InstanceData:
             raise ValueError("there are no counts, or their lengths differ")
         iterations, layers = np.array(list(counts)).T
         step, rows = np.unique(iterations, return_inverse=True)[1], np.array(list(counts.values()))
+        rows, note = _per_expert(rows, layers, options)
         loads = np.zeros((step.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
         loads[step, layers] = rows
-        data = of_whole_decoder(instance_of(source, options, "loads", loads))
+        data = of_whole_decoder(instance_of(source, options, "loads", loads, note=note))
+    if note:
+        log.warning(note)
     if len(set(layers)) - 1 == named_model(options).layers:
         data["model"]["layers"] = len(set(layers))
         data.comments["model"] = "The last layer is taken for that of multi-token prediction."
     return data
+
+
+def _per_expert(
+    counts: NDArray[Any], layers: IntArray, options: Options
+) -> tuple[NDArray[Any], str]:
+    """Return tokens [n, experts] and a note on how they were read.
+
+    `counts` [n, slots or experts] are as recorded, and `layers` [n] are their decoder layers.
+    """
+    width = counts.shape[1]
+    stated = options.choice("counts", ("slots", "experts"), "") if "counts" in options else None
+    if stated == "experts":
+        return counts, ""
+    if "placement" not in options:
+        experts = options.whole(
+            "experts", named_model(options).experts or width, least=1, most=MOST
+        )
+        if stated == "slots" or width > experts:
+            message = f"it is needed to map the counts of {width} slots to experts"
+            raise options.refuse("placement", message, _GIVE_PLACEMENT)
+        return counts, (
+            f"Assumed: no load balancer was on, so the {width} counts of a layer are of experts. "
+            "Otherwise they are of slots: give its file as the option `placement`."
+        )
+    path = Path(options.text("placement", ""))
+    placement = maps.read_placement(path)
+    slots = placement.shape[1]
+    experts = int(placement.max()) + 1
+    if width != slots:
+        if width == experts and stated is None:
+            return (
+                counts,
+                f"The {width} counts of a layer are of experts, not of the {slots} slots.",
+            )
+        message = f"it has {slots} slots in a layer, and the recording has {width}"
+        raise options.refuse("placement", message, _GIVE_PLACEMENT)
+    recorded = np.unique(layers).tolist()
+    placed = _placed_layers(path, len(placement), recorded, options)
+    if missing := [layer for layer in recorded if layer not in placed]:
+        message = f"it lacks layer {missing[0]} of the recording"
+        raise options.refuse("placement", message, _GIVE_PLACEMENT)
+    tokens = costs.by_expert(placement[np.searchsorted(placed, layers)], experts, counts)
+    note = f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`."
+    return tokens.astype(counts.dtype), note
+
+
+def _placed_layers(path: Path, rows: int, recorded: list[int], options: Options) -> list[int]:
+    """Return the decoder layer of each of the `rows` of a static placement, ascending."""
+    import yaml
+
+    if path.suffix.lower() not in (".yaml", ".yml"):
+        return recorded if rows == len(recorded) else list(range(rows))
+    settings = yaml.safe_load(decode(read_bytes(path)))
+    if settings.get("layer_updates_per_iter"):
+        message = "`layer_updates_per_iter` is above 0, so experts changed slots while recording"
+        fix = "Record with it at 0; if the load balancer was off, give `--option counts=experts`."
+        raise options.refuse("placement", message, fix)
+    return sorted(map(int, settings["initial_global_assignments"]))
 
 
 def _tensors(raw: bytes) -> Iterator[tuple[tuple[int, int], NDArray[Any]]]:

@@ -4,8 +4,9 @@ XML has `node id`, `link` with `source`, `target` and `preInstalledModule`, and 
 `source`, `target`, `demandValue` and `routingUnit`. The native form is `NODES ( N1 ( 1 2 ) )`,
 `LINKS ( L1 ( N1 N2 ) installed cost cost cost ( modules ) )`, `DEMANDS ( D1 ( N1 N2 ) unit value
 longest_path )`.
-A link is two arcs unless it is said to be directed, which the network file does not
-tell (Orlowski, Wessaely, Pioro, Tomaszewski: SNDlib 1.0, Networks 55, 2010).
+The network file does not tell whether links are directed (Orlowski, Wessaely, Pioro, Tomaszewski:
+SNDlib 1.0, Networks 55, 2010). Where every link has one the other way, as in janos-us, giul39 and
+sun, each is one arc; otherwise each is two. The option `directed` overrides this.
 """
 
 import logging
@@ -41,7 +42,10 @@ FORMAT = Format(
             "rate of every arc, in the unit of the demands, or `installed` for what links have "
             "before anything is built (default 1)"
         ),
-        "directed": "true where a link leads one way only (default false: it is two arcs)",
+        "directed": (
+            "true if a link is one arc, false if it is two (default: true where every link has "
+            "one the other way)"
+        ),
         "demands": "another file of the same form with the demands, say those of one hour",
     },
 )
@@ -84,8 +88,12 @@ def read(source: Path, options: Options) -> InstanceData:
     file.stop_if_faulty()
     is_directed, notes = options.flag("directed"), []
     ways = {(a, b) for a, b, _ in edges}
-    if not is_directed and all((b, a) in ways for a, b in ways):
-        notes.append("Every link has one the other way: `directed=true` makes each a single arc.")
+    if "directed" not in options and all((b, a) in ways for a, b in ways):
+        is_directed = True
+        notes.append(
+            "Every link has one the other way, so each is read as a single arc. "
+            "`directed=false` makes each two arcs, which doubles the capacity."
+        )
         log.warning(notes[-1])
     if installed := sum(rate > 0 for _, _, rate in edges):
         if "capacity" not in options:

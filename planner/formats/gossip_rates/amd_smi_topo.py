@@ -1,20 +1,28 @@
 """Output of `amd-smi topology` and `rocm-smi --showtopo`: how the GPUs of a machine are joined.
 
-Every GPU becomes a worker, and every two of them may exchange at the rate of their link. Joined by
+Every GPU becomes a worker, and two with a direct link may exchange at its rate. Joined by
 XGMI, that is what the driver says, where the output has it, and else the rate of a single link:
 [50 GB/s](https://rocm.docs.amd.com/en/latest/conceptual/gpu-arch/mi250.html) in one direction, as
 on MI250 (25 GT/s over 16 lanes); MI300X has 64 GB/s. PCIe counts 24 GB/s, as RCCL takes it for 16
 lanes of the fourth generation (src/graph/topo.cc). Of two entries of a pair the slower counts.
+
+On MI250X some pairs are joined only through other GPUs (weight 30 or 45, bandwidth `0-0`). They get
+no edge, unless the GPUs between them are not listed: then the rate is divided by the number of
+hops. `rocm-smi` shows double and quadruple links only with `--showtopo --shownodesbw`.
 """
 
 import logging
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+
+if TYPE_CHECKING:
+    from planner.formats.gossip_rates.gpus.amd import Machine
 
 XGMI, PCIE = "50 GB/s", "24 GB/s"
 FORMAT = Format(
@@ -33,6 +41,8 @@ FORMAT = Format(
     },
 )
 
+_Pairs = set[tuple[str, str]]
+
 log = logging.getLogger(__name__)
 
 
@@ -48,24 +58,63 @@ def read(source: Path, options: Options) -> InstanceData:
     xgmi, pcie = options.quantity("xgmi", RATE, XGMI), options.quantity("pcie", RATE, PCIE)
     found = read_machine(Source(source))
     rates: dict[tuple[str, str], float] = {}
-    unknown, guessed = set(), False
+    island = _islands(found)
+    unknown, indirect, relayed = set(), set(), set()
+    guessed = False
     for pair, kind in found.types.items():
         single, whole = found.rates.get(pair, (1, 1))
         if kind == "PCIE":
             rates[pair] = pcie
         elif kind != "XGMI":
-            unknown.add(" - ".join(sorted(pair)))
+            unknown.add(pair)
+        elif (hops := found.hops(*pair)) > 1:
+            if len({island[name] for name in pair}) == 1:
+                indirect.add(pair)
+            else:
+                relayed.add(pair)
+                rates[pair] = xgmi / hops
         elif pair in found.rates and "xgmi" not in options:
             rates[pair] = whole * 1e6
         else:
             rates[pair] = xgmi * whole / single
             guessed = "xgmi" not in options
     told = []
-    if guessed:
+    if guessed or (relayed and "xgmi" not in options):
         told.append(f"An XGMI link counts {XGMI} in one direction; the option `xgmi` sets another.")
-    if unknown:
-        pairs = ", ".join(sorted(unknown)[:8]) + " ..." * (len(unknown) > 8)
-        told.append(f"Links of a type that is not known are left out: {pairs}.")
+    told += _notes(found, unknown, indirect, relayed)
     for sentence in told:
         log.warning(sentence)
     return machine(source, found.tool, found.names, rates, told, options)
+
+
+def _notes(found: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> list[str]:
+    """Return sentences on the pairs without a direct link, and on what the output does not say."""
+    told = []
+    for pairs, what in (
+        (unknown, "Links of a type that is not known are left out"),
+        (indirect, "Pairs that XGMI joins only through other GPUs are left out"),
+        (relayed, "Pairs joined through unlisted GPUs get a link's rate divided by their hops"),
+    ):
+        if pairs:
+            told.append(f"{what}: {_listed(pairs)}.")
+    if indirect and not found.rates:
+        told.append("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
+    has_fabric = len(found.names) > 2 and "XGMI" in found.types.values()
+    if has_fabric and not found.weights and not found.rates:
+        told.append("Without the table of weights, every XGMI pair is assumed to be a direct link.")
+    return told
+
+
+def _islands(found: "Machine") -> dict[str, str]:
+    """Return a label per GPU, the same for all that direct XGMI links connect."""
+    island = {name: name for name in found.names}
+    for (one, other), kind in found.types.items():
+        if kind == "XGMI" and island[one] != island[other] and found.hops(one, other) == 1:
+            merged = [name for name in island if island[name] == island[other]]
+            island.update(dict.fromkeys(merged, island[one]))
+    return island
+
+
+def _listed(pairs: _Pairs) -> str:
+    names = sorted({" - ".join(sorted(pair)) for pair in pairs})
+    return ", ".join(names[:8]) + (f" and {len(names) - 8} more" if names[8:] else "")

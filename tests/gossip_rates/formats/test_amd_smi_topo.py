@@ -104,10 +104,10 @@ def read(tmp_path):
     ],
 )
 def test_every_form_gives_the_same_rates(read, text, names):
-    """The driver's bandwidth counts; where it has none, the rate of a single link or of PCIe."""
+    """The driver's bandwidth counts; two hops through an unlisted GPU give half a link."""
     a, b, c = names
-    assert read(text) == {(a, b): 100, (a, c): 24, (b, c): 50}
-    assert read(text, xgmi="64 GB/s", pcie="48 GB/s") == {(a, b): 128, (a, c): 48, (b, c): 64}
+    assert read(text) == {(a, b): 100, (a, c): 24, (b, c): 25}
+    assert read(text, xgmi="64 GB/s", pcie="48 GB/s") == {(a, b): 128, (a, c): 48, (b, c): 32}
 
 
 @pytest.mark.parametrize("width", [40, 45])
@@ -163,3 +163,59 @@ def test_truncated_files_never_raise_anything_else(read):
             for part in (text[:cut], text[cut:], text[:cut] + text[cut + 9 :]):
                 with contextlib.suppress(InputError):
                     read(part)
+
+
+# Parallel links between the eight dies of an MI250 node, from AMD's example of `--shownodesbw`.
+MI250 = {(0, 1): 4, (2, 3): 4, (4, 5): 4, (6, 7): 4, (0, 6): 2, (2, 4): 2}
+MI250 |= dict.fromkeys([(0, 2), (1, 3), (1, 5), (3, 7), (4, 6), (5, 7)], 1)
+GPUS = [f"GPU{number}" for number in range(8)]
+
+
+def square(diagonal, entry):
+    """Return the entries of eight GPUs from a function of the sorted pair."""
+    return [
+        [diagonal if a == b else entry((min(a, b), max(a, b))) for b in range(8)] for a in range(8)
+    ]
+
+
+FABRIC = table("Hops", square("0", lambda _: "1"), GPUS)
+FABRIC += table("Link Type", square("0", lambda _: "XGMI"), GPUS)
+
+
+def test_weights_tell_the_direct_links_of_mi250(read, caplog):
+    weights = square("0", lambda pair: "15" if pair in MI250 else "30")
+    rocm = {
+        f"(Topology) {what} between DRM devices {a} and {b}": value
+        for a in range(8)
+        for b in range(a + 1, 8)
+        for what, value in (("Weight", weights[a][b]), ("Link type", "XGMI"))
+    }
+    amd = [
+        {
+            "gpu": a,
+            "links": [{"gpu": b, "link_type": "XGMI", "weight": int(row[b])} for b in range(8)],
+        }
+        for a, row in enumerate(weights)
+    ]
+    head = [f"{key}_gpu_{b}" for key in ("weight", "link_type") for b in range(8)]
+    rows = [["gpu", *head], *([str(a), *row, *["XGMI"] * 8] for a, row in enumerate(weights))]
+    csv = "\n".join(map(",".join, rows))
+    for text in (table("Weight", weights, GPUS) + FABRIC, json.dumps(rocm), json.dumps(amd), csv):
+        assert read(text) == {(GPUS[a], GPUS[b]): 50 for a, b in MI250}
+    assert "only through other GPUs are left out: GPU0 - GPU3" in caplog.text
+
+
+def test_bandwidths_tell_them_too(read):
+    rates = square("N/A", lambda pair: f"50000-{50000 * MI250[pair]}" if pair in MI250 else "0-0")
+    expected = {(GPUS[a], GPUS[b]): 50 * links for (a, b), links in MI250.items()}
+    assert read(FABRIC + table("Bandwidth", rates, GPUS)) == expected
+
+
+def test_mi300x_is_fully_connected(read):
+    """Also where the driver knows no bandwidth, and between partitions."""
+    for entries in (
+        square("0", lambda _: "15"),
+        square("N/A", lambda _: "0-0"),
+        square("0", lambda pair: "13" if pair[0] // 2 == pair[1] // 2 else "41"),
+    ):
+        assert list(read(table("", entries, GPUS) + FABRIC).values()) == [50] * 28

@@ -15,6 +15,7 @@ KINDS = {
     "peers": re.compile(r"OK|CNS|GNS|TNS|NS|U"),
     "links": re.compile(r"XGMI|PCIE|XXXX|UNKNOWN"),
     "rates": re.compile(r"[0-9]{1,9}-[0-9]{1,9}"),
+    "weights": re.compile(r"[1-9][0-9]{1,2}"),  # Hop counts have one digit.
 }
 """What stands between two GPUs: of `nvidia-smi topo -m` and `-p2p`, and of AMD's tools."""
 
@@ -59,6 +60,8 @@ class Matrix:
 def find_matrices(text: str) -> list[Matrix]:
     """Return the tables of a text that say how GPUs are joined, of two GPUs or more."""
     found = _find_all(text)
+    if not found and "#" in text:  # The table may be a comment inside a script.
+        return find_matrices(text.replace("#", " "))
     if all(matrix.is_whole for matrix in found):
         return found
     joined = _find_all(_unwrap(text))
@@ -145,12 +148,13 @@ def _read(lines: Iterable[Line]) -> list[Matrix]:
         width = len(found[-1].names) if found else 0
         if not line.is_known:
             rest = words[: width - len(row)] if "=" not in words else []
-            if all(map(_is_entry, rest)):
+            if all(map(_is_entry, rest)) or all(map(_is_weight, [*row, *rest])):
                 row += rest  # the end of a line that was wrapped
             continue
         names = [word for word in words if _NAME.fullmatch(word)]
-        if len(words) > 1 and _is_entry(words[1]):
-            if found and words[0] in found[-1].names and words[0] not in found[-1].rows:
+        is_due = bool(found) and words[0] in found[-1].names and words[0] not in found[-1].rows
+        if len(words) > 1 and (_is_entry(words[1]) or (is_due and _is_weight(words[1]))):
+            if is_due:
                 row = words[1 : width + 1]
                 found[-1].rows[words[0]] = (line.number, row)
             elif found:
@@ -164,5 +168,10 @@ def _read(lines: Iterable[Line]) -> list[Matrix]:
 
 
 def _is_entry(word: str) -> bool:
-    forms = (_SELF, *KINDS.values())
+    """Return whether a word marks a row of a table; a bare number may be anything."""
+    forms = (_SELF, *(form for kind, form in KINDS.items() if kind != "weights"))
     return any(form.fullmatch(word.upper()) for form in forms)
+
+
+def _is_weight(word: str) -> bool:
+    return word == "0" or KINDS["weights"].fullmatch(word) is not None
