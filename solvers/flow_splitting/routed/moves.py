@@ -6,6 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.evaluation.outcome import SERVED
 from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.solvers.contract import Run
@@ -29,6 +30,12 @@ def joined(*pieces: Routed) -> Routed:
     key = flow * (route.max(initial=0) + 1) + route
     _, first, place = np.unique(key, return_index=True, return_inverse=True)
     return Routed(flow[first], route[first], sum_by(place, size, len(first)))
+
+
+def serves_every_flow(routes: Routes, parts: Routed) -> bool:
+    """Return whether the parts of each routed flow add up to its size, as the evaluator demands."""
+    served = sum_by(parts.flow, parts.size, len(routes.flows))[routes.routed]
+    return np.allclose(served, routes.flows.size[routes.routed], rtol=SERVED, atol=0.0)
 
 
 def deal(routes: Routes, pieces: IntArray) -> Routed:

@@ -149,7 +149,17 @@ def _shift(
 
 
 def _shared(paths: Routed, share: FloatArray, size: FloatArray) -> Routed:
-    """Return parts that share size[flow]; dust is swept up."""
+    """Return parts that divide size[flow] by the share[path] that a solver found.
+
+    A flow of a few bytes beside gigabytes is below the solver's tolerance and may get no share at
+    all. It then stays whole on the one of its `paths` that has the largest size.
+    """
+    has_share = sum_by(paths.flow, share * (share > DUST), len(size)) > 0
+    omitted = np.flatnonzero(~has_share[paths.flow])
+    omitted = omitted[np.argsort(-paths.size[omitted], kind="stable")]
+    _, largest = np.unique(paths.flow[omitted], return_index=True)
+    share = share.copy()
+    share[omitted[largest]] = 1.0
     flow, route, share = paths._replace(size=share).take(np.flatnonzero(share > DUST))
     return Routed(flow, route, share / sum_by(flow, share, len(size))[flow] * size[flow])
 
@@ -166,8 +176,10 @@ def _to_flows(routes: Routes, parts: Routed, commodity: IntArray, amounts: Route
     ends = np.cumsum(parts.size, dtype=np.longdouble)
     stays = ends - (ends - parts.size)[np.arange(len(at)) - rank_by(at)] <= amounts.size[at] * FITS
     room = amounts.size - sum_by(at[stays], parts.size[stays], len(amounts.size))
-    out = parts.take(np.flatnonzero(~stays))
     bins = amounts._replace(size=room).take(np.flatnonzero(room > 1e-12 * amounts.size))
+    # The room for a tiny part can vanish in the rounding of its commodity; it is not moved then.
+    stays |= ~np.isin(commodity[parts.flow], bins.flow)
+    out = parts.take(np.flatnonzero(~stays))
     item, to, size = wrap_around(commodity[out.flow], out.size, bins.flow, bins.size)
     return joined(parts.take(np.flatnonzero(stays)), Routed(out.flow[item], bins.route[to], size))
 

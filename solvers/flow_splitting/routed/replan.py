@@ -18,7 +18,14 @@ from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import answer_for, completion_time
-from planner.solvers.flow_splitting.routed.moves import FITS, hashed, joined, relieve, repour
+from planner.solvers.flow_splitting.routed.moves import (
+    FITS,
+    hashed,
+    joined,
+    relieve,
+    repour,
+    serves_every_flow,
+)
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance
 from planner.solvers.flow_splitting.routed.search import CLOSE, as_auto, plan_of, within
 
@@ -87,6 +94,8 @@ def least_changes(routes: Routes, old: Routed, time: float) -> int:
     link that carries more than before has one: a leaf, pod or host needs as many as it takes of its
     emptiest links to hold what cannot stay.
     """
+    if not len(routes.routed):
+        return 0
     size, old = routes.flows.size, old.take(np.flatnonzero(routes.width(old.flow, old.route)))
     lost = size - sum_by(old.flow, old.size, len(size))
     hit = routes.routed[(lost > SAME * size)[routes.routed]]
@@ -167,7 +176,8 @@ class _Repair:
             return
         parts, flows, splitting = joined(parts), self.routes.flows, self.view.splitting
         is_barred = (
-            any(overruns(self.view.limits, flows, parts.flow))
+            not serves_every_flow(self.routes, parts)
+            or any(overruns(self.view.limits, flows, parts.flow))
             or (splitting == "whole" and len(parts.flow) > len(self.routes.routed))
             or (splitting == "equal" and len(unequal_flows(parts.flow, parts.size, len(flows))))
         )

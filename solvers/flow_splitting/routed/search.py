@@ -36,6 +36,7 @@ from planner.solvers.flow_splitting.routed.moves import (
     joined,
     relieve,
     repour,
+    serves_every_flow,
 )
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance, resize
 
@@ -268,8 +269,10 @@ class _Search:
             self.proof, self.goal = proof, proof.value
 
     def _offer(self, parts: Routed | None) -> None:
-        """Keep parts within the budgets that are faster, or as fast and fewer."""
-        if parts is None or any(overruns(self.view.limits, self.step.flows, parts.flow)):
+        """Keep a complete plan within the budgets if it is faster, or as fast with fewer parts."""
+        if parts is None or not serves_every_flow(self.routes, parts):
+            return
+        if any(overruns(self.view.limits, self.step.flows, parts.flow)):
             return
         time = self.routes.time(parts)
         ratio = max(time, self.goal) / max(self.time, self.goal)

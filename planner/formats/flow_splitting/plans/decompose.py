@@ -21,7 +21,7 @@ from planner.models.flow_splitting.view import View
 LEFT_OVER = 1e-6
 """Share of a flow that rounding may leave without a path; it is spread over the others."""
 NOTHING = 1e-9
-"""Amounts below this share of what a source sends are taken for rounding."""
+"""Amounts below this share of a flow are taken for rounding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,13 +71,14 @@ def _decompose(
 ) -> list[PathPart]:
     """Take the traffic of one source apart; `amount` is its traffic on every arc."""
     numbers = np.flatnonzero(flows.source == source)
-    least = NOTHING * float(flows.size[numbers].sum())
     into = _arcs_into(network)
     parts = []
-    for flow in numbers[np.argsort(-flows.size[numbers], kind="stable")]:
+    # Smallest first: the rounding error of a large flow can exceed a small flow altogether.
+    for flow in numbers[np.argsort(flows.size[numbers], kind="stable")]:
         wanted, target = float(flows.size[flow]), int(flows.target[flow])
         found: list[tuple[float, tuple[int, ...]]] = []
         left = wanted
+        least = NOTHING * wanted
         while left > least:
             path = _walk_back(network, into, amount, source, target, least)
             if path is None:
