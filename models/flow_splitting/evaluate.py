@@ -8,6 +8,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.flow_splitting.budgets import overruns
+from planner.models.flow_splitting.caveats import omission_warnings, overload_warnings
 from planner.models.flow_splitting.evaluation.aggregated import evaluate_aggregated
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
@@ -69,11 +70,13 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     if shape:
         return _unknown(setting, *shape)
     faults, steps = _outcomes(setting, plan)
-    # The loads of thousands of steps would fill the memory.
-    outcomes = [replace(each, busiest=replace(each.busiest, every=None)) for each in steps]
+    if not on_graph:
+        # The loads of thousands of steps would fill the memory.
+        steps = (replace(each, busiest=replace(each.busiest, every=None)) for each in steps)
+    outcomes = list(steps)
     violations = (*faults, *(fault for outcome in outcomes for fault in outcome.violations))
     if on_graph:
-        found = _on_graph(setting, outcomes[0], violations)
+        found = _on_graph(instance, setting, outcomes[0], violations)
     else:
         found = _on_fabric(instance, setting, outcomes, violations or _over_budget(setting, plan))
     if violations or not (instance.workload.fluid or instance.workload.jobs):
@@ -177,7 +180,9 @@ def _part_metrics(parts: Parts) -> dict[str, Metric]:
     return {"parts": parts.total, "split_flows": parts.split, "max_parts": parts.most}
 
 
-def _on_graph(setting: Setting, outcome: Outcome, violations: tuple[Violation, ...]) -> Evaluation:
+def _on_graph(
+    instance: FlowSplitting, setting: Setting, outcome: Outcome, violations: tuple[Violation, ...]
+) -> Evaluation:
     busiest, parts = outcome.busiest, outcome.parts
     metrics: dict[str, Metric] = {
         "theta": busiest.theta,
@@ -189,7 +194,10 @@ def _on_graph(setting: Setting, outcome: Outcome, violations: tuple[Violation, .
         "alpha_beta_time": None,
     }
     objectives = _objectives(setting, "max_utilisation", busiest.theta, parts)
-    return Evaluation(objectives=objectives, metrics=metrics, violations=violations)
+    warnings = tuple(overload_warnings(instance, busiest))
+    return Evaluation(
+        objectives=objectives, metrics=metrics, violations=violations, warnings=warnings
+    )
 
 
 def _on_fabric(
@@ -223,4 +231,7 @@ def _on_fabric(
     if None not in times:
         metrics["step_times"] = [time for time in times if time is not None]
     objectives = _objectives(setting, "completion_time", total, parts)
-    return Evaluation(objectives=objectives, metrics=metrics, violations=violations)
+    warnings = tuple(omission_warnings(instance, total, startup))
+    return Evaluation(
+        objectives=objectives, metrics=metrics, violations=violations, warnings=warnings
+    )

@@ -11,6 +11,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.measures import Unit
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import counted
+from planner.models.flow_splitting import caveats
 from planner.models.flow_splitting.evaluate import heaviest_step
 from planner.models.flow_splitting.evaluation.loads import Loads, part_loads
 from planner.models.flow_splitting.evaluation.outcome import Setting
@@ -147,6 +148,8 @@ def _loads(links: _Links, hashed: FloatArray | None) -> Picture:
         caption += f"; under {name} {most / links.most:.3g} times that"
     figure, (axes,) = canvas()
     charts.sorted_curves(axes, series, "directed links, the busiest first", (label, unit))
+    if unit == SHARE:
+        charts.limit(axes, 1.0, "capacity (100 %)")
     if links.nic:
         what = "busiest link within a server" if links.is_within else "busiest NIC"
         charts.limit(axes, links.nic, what)
@@ -221,5 +224,8 @@ def _map(links: _Links) -> Picture:
     place = network.layout(graph.nodes, ends)
     figure, (axes,) = canvas(3.8)
     network.links(axes, place[ends], share, load, ("utilisation, fuller direction", links.scale[1]))
+    if links.unit == SHARE:
+        overloaded = place[ends[share > caveats.FULL]]
+        network.mark(axes, overloaded, color=RED, linestyle=":", linewidth=2, label="above 100 %")
     network.nodes(axes, place, links.labels.ends, weight)
     return Picture("map", "The network", links.caption(), figure, links.table())

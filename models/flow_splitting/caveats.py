@@ -1,0 +1,112 @@
+"""Warnings: demand that the links cannot carry, and time that the objective does not count."""
+
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import DURATION, LINK_RATE
+from planner.models.base.readable import limit, readable
+from planner.models.flow_splitting.evaluation.loads import Busiest, Loads
+from planner.models.flow_splitting.input.graph import Graph
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.traffic import nic_load
+
+WARNINGS = {
+    "link-overloaded": (
+        "Steady demands load a link above its rate.",
+        "180 Gbit/s on a link of 100 Gbit/s",
+        "Raise the rate, add links or lower the demands. If the bound is below 100 %, another "
+        "method may find a plan that fits.",
+    ),
+    "host-rate-unlimited": (
+        "NICs, or the links within a server, have no rate and count as infinitely fast.",
+        "flows between hosts without `nic_rate`",
+        "Set `topology.nic_rate` or `topology.rails.scale_up_rate`.",
+    ),
+    "startup-not-counted": (
+        "Latency and software overhead, which the completion time leaves out, add over 10 % to it.",
+        "an all-reduce of 1 kB with `latency: 1 us`",
+        "Use the metric `alpha_beta_time`, which includes them.",
+    ),
+}
+
+FULL = 1 + 1e-6
+"""Utilisation up to which a link counts as exactly full; solvers stop at this gap by default."""
+NOTABLE_STARTUP = 0.1
+"""Start-up time, as a share of the completion time, above which it is worth a warning."""
+
+
+def overload_warnings(instance: FlowSplitting, busiest: Busiest) -> Iterator[PlanWarning]:
+    """Yield a warning if steady demands exceed the rate of an arc; `busiest` holds all loads."""
+    topology = instance.topology
+    network = instance.view.network
+    load = busiest.every
+    if not instance.workload.is_steady or (busiest.theta or 0.0) <= FULL:
+        return
+    assert isinstance(topology, Graph)
+    assert network is not None
+    assert load is not None
+    assert not isinstance(load, Loads)
+    utilisation = load / network.rate
+    arc = int(utilisation.argmax())
+    peak = float(utilisation[arc])
+    overloaded = int((utilisation > FULL).sum())
+    field = _rate_fields(topology)[arc]
+    needed = float(load[arc])
+    rate = f"{needed:.7g}" if instance.is_normalised else limit(needed, LINK_RATE, upper=False)
+    others = f"; {overloaded:,} directed links are overloaded in all" if overloaded > 1 else ""
+    # The share is that of this plan's paths, so it is also true of a plan that is not optimal.
+    message = (
+        f"{busiest.link} is at {_percent(peak)}, overloaded: at most {_percent(1 / peak)} of the "
+        "demand fits on this plan's paths (all demands scaled alike). "
+        f"Raise `{field}` to {rate} or lower the demands{others}."
+    )
+    yield PlanWarning(code="link-overloaded", field=field, message=message)
+
+
+def _percent(share: float) -> str:
+    """Return a percentage with enough digits to tell it from 100 % and from 0 %."""
+    digits = 7 if abs(share - 1) < 0.01 else 3
+    return f"{100 * share:,.0f} %" if share >= 2 else f"{100 * share:.{digits}g} %"
+
+
+def _rate_fields(topology: Graph) -> list[str]:
+    """Return the field that sets the rate of each arc, in the order of `compile_network`."""
+    down = {frozenset((edge.a, edge.b)) for edge in topology.failed_links}
+    fields = []
+    for number, link in enumerate(topology.links):
+        if frozenset((link.a, link.b)) not in down:
+            fields += 2 * [f"topology.links[{number}].rate"]
+    for number, arc in enumerate(topology.arcs):
+        if frozenset((arc.source, arc.target)) not in down:
+            fields.append(f"topology.arcs[{number}].rate")
+    return fields
+
+
+def omission_warnings(
+    instance: FlowSplitting, time: float | None, startup: float
+) -> Iterator[PlanWarning]:
+    """Yield what the completion `time` on a fabric leaves out; it and `startup` are in seconds."""
+    topology = instance.topology
+    steps = instance.view.steps
+    if instance.is_normalised or time is None or isinstance(topology, Graph):
+        return
+    hosts = len(topology.host_names())
+    if topology.nic_rate is None and hosts and any(nic_load(step.traffic, hosts) for step in steps):
+        yield _unlimited("topology.nic_rate", "NICs")
+    if topology.rails is not None and topology.rails.scale_up_rate is None:
+        moves = (step.flows.scale_up() for step in steps)
+        if any((senders >= 0).any() for senders, _ in moves):
+            yield _unlimited("topology.rails.scale_up_rate", "Links within a server")
+    if startup > NOTABLE_STARTUP * time:
+        software = instance.workload.software_overhead * sum(step.repeat for step in steps)
+        field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
+        message = (
+            f"The completion time leaves out {readable(startup, DURATION)} of start-up, mostly "
+            f"from `{field}`. Expect {readable(time + startup, DURATION)} (`alpha_beta_time`)."
+        )
+        yield PlanWarning(code="startup-not-counted", field=field, message=message)
+
+
+def _unlimited(field: str, what: str) -> PlanWarning:
+    message = f"{what} count as infinitely fast, so the time may be too short. Set `{field}`."
+    return PlanWarning(code="host-rate-unlimited", field=field, message=message)
