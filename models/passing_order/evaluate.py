@@ -1,10 +1,9 @@
 """What passing orders are worth, from the instance and the plan alone."""
 
-from itertools import pairwise
-
 from planner.models.base.evaluation import Evaluation, Metric, Objective
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
+from planner.models.passing_order.collisions import collision_warnings, swaps
 from planner.models.passing_order.instance import PassingOrder
 from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest, waits_of
 
@@ -34,18 +33,8 @@ def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
         return Evaluation(objectives=(unknown,), metrics={}, violations=(error.violation,))
     arrivals = [times[own[-1]] for own in view.events]
     lost = [times[own[-1]] - view.free[own[-1]] for own in view.events]
-    swapped, notes = [], []
-    for place, stays in view.stays_in.items() if view.swaps else ():
-        order = sorted((view.stays[at] for at in stays), key=lambda stay: times[stay.enter])
-        for one, other in pairwise(order):
-            meets = one.robot < other.robot and times[one.leave] == times[other.enter]
-            if meets and view.head_on(one, other):
-                swapped.append(f"{view.names[one.robot]} and {view.names[other.robot]} at {place}")
-    if swapped:
-        notes.append(
-            f"Robots pass through each other, such as {swapped[0]}; "
-            "`swaps: false` or a `clearance` forbids that."
-        )
+    swapped = swaps(view, times)
+    notes = []
     if passed := sum(map(len, plan.orders.values())) - len(view.stays):
         notes.append(f"Entries of the orders that no path needs count as passed: {passed}.")
     metrics: dict[str, Metric] = {
@@ -57,4 +46,7 @@ def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
         "arrivals": [view.seconds(each) for each in arrivals],
     }
     objective = Objective(name=name, value=view.objective(view.cost(times)), unit="s")
-    return Evaluation(objectives=(objective,), metrics=metrics, notes=tuple(notes))
+    warnings = tuple(collision_warnings(view, times, swapped))
+    return Evaluation(
+        objectives=(objective,), metrics=metrics, notes=tuple(notes), warnings=warnings
+    )

@@ -3,6 +3,7 @@
 import functools
 from collections import Counter
 from collections.abc import Iterator
+from typing import Self
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.readable import counted
@@ -40,6 +41,16 @@ class PassingOrder(Fields):
     def view(self) -> View:
         """The fleet as events and stays."""
         return View(self)
+
+    def corrected(self) -> Self:
+        """Return the instance in which no robot waits for its own clearance in a hall."""
+        if "own_clearance" in self.model_fields_set or not self.clearance:
+            return self
+        if all(place.robots == 1 for place in self.places.values()):
+            return self
+        exempt = self.model_copy(update={"own_clearance": False})
+        vars(exempt).pop("view", None)
+        return exempt if View(exempt).re_entry else self
 
     def summary(self) -> str:
         """Return one line that counts robots and visits."""

@@ -50,8 +50,26 @@ def waits_of(view: View, plan: OrdersPlan) -> Waits:
                 if view.stays[v].first and not view.stays[u].first:
                     raise _in_the_way(view, u, v)
                 waits.append(((view.stays[u].enter, view.stays[v].enter, 0), place))
-        waits += waits_for(view, zip(leaving, order[view.room[place] :], strict=False))
+        waits += waits_for(view, _successions(view, order, leaving, view.room[place]))
     return waits
+
+
+def _successions(
+    view: View, order: list[int], leaving: list[int], room: int
+) -> Iterable[tuple[int, int]]:
+    """Return the pairs of stays in one place of which the second waits for the first to clear.
+
+    Nobody waits for a stay whose robot has entered again by then: the new stay counts instead.
+    """
+    pairs = zip(leaving, order[room:], strict=False)
+    if room == 1:
+        return pairs
+    position = {stay: number for number, stay in enumerate(order)}
+    return (
+        (left, entering)
+        for left, entering in pairs
+        if left not in view.re_entry or position[view.re_entry[left]] > position[entering]
+    )
 
 
 def waits_for(view: View, pairs: Iterable[tuple[int, int]]) -> Waits:

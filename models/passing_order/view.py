@@ -3,7 +3,7 @@
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import product
+from itertools import pairwise, product
 from typing import NamedTuple
 
 from planner.models.passing_order.fields import Fields, Place, Robot
@@ -59,6 +59,8 @@ class View:
         self.room = {name: fields.places.get(name, plain).robots for name in shared}
         self.lanes = {name for name, place in fields.places.items() if place.following}
         self.exclusive = {name for name in shared - self.lanes if self.room[name] == 1}
+        self.re_entry = {} if fields.own_clearance else self._re_entries()
+        """For a stay in a hall, the robot's next stay there, which may take over its space."""
         self._stretches: dict[tuple[int, int], list[tuple[int, int]]] = {}
         self._entered: dict[int, set[str]] = defaultdict(set)
         self._left: dict[int, set[str]] = defaultdict(set)
@@ -66,6 +68,15 @@ class View:
             if stay.place in self.exclusive:
                 self._entered[stay.enter].add(stay.place)
                 self._left[stay.leave].add(stay.place)
+
+    def _re_entries(self) -> dict[int, int]:
+        return {
+            earlier: later
+            for place, stays in self.stays_in.items()
+            if self.room[place] > 1
+            for earlier, later in pairwise(stays)
+            if self.stays[earlier].robot == self.stays[later].robot
+        }
 
     def ticks(self, seconds: float) -> int:
         """Return a time of the instance in ticks."""
@@ -107,7 +118,7 @@ class View:
         one, other = self.stays[u], self.stays[v]
         if one.last or other.first:
             return None
-        if one.robot == other.robot and self.room[one.place] == 1:
+        if one.robot == other.robot and (self.room[one.place] == 1 or u in self.re_entry):
             return () if u < v else None
         if one.place in self.lanes:
             return (one.enter, other.enter, self.headway), (one.leave, other.leave, self.headway)

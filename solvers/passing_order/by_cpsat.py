@@ -99,13 +99,18 @@ def _add_pairs(model: Any, search: Search, at: list[Any]) -> None:
 
 
 def _add_rooms(model: Any, search: Search, at: list[Any], never: int) -> None:
-    """Add that no hall holds too many; a stay takes its room until the clearance is over."""
+    """Add that no hall holds too many; a stay counts until it has cleared or its robot is back."""
     view = search.view
     for place, stays in view.stays_in.items():
         if view.room[place] > 1:
             spans = []
-            for stay in (view.stays[each] for each in stays):
-                end = never if stay.last else at[stay.leave] + view.clearance
+            for number in stays:
+                stay = view.stays[number]
+                end = cleared = never if stay.last else at[stay.leave] + view.clearance
+                if number in view.re_entry:
+                    back = at[view.stays[view.re_entry[number]].enter]
+                    end = model.new_int_var(0, never, "")
+                    model.add_min_equality(end, [cleared, back])
                 size = model.new_int_var(
                     max(1, view.free[stay.leave] - view.free[stay.enter]), never, ""
                 )

@@ -5,6 +5,7 @@ import math
 import random
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from planner.models.passing_order.certificate import (
     CasesCertificate,
@@ -23,16 +24,28 @@ FEW_STAYS, SPLITS = 60, 1_500
 """A fleet of so few stays is also tried as one group, with so many splits."""
 
 
-def orders_at(view: View, times: Times) -> OrdersPlan:
-    """Return the orders in which robots come and go at these times."""
+def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
+    """Return the orders in which robots come and go at these times, `per_tick` units to a tick."""
+    release = partial(_release, view, times, view.clearance * per_tick)
     orders, leaving = {}, {}
     for place, stays in view.stays_in.items():
         entries = sorted([entry(view, times, at) for at in stays])
         orders[place] = tuple(view.names[view.stays[each[3]].robot] for each in entries)
         if view.room[place] > 1:
-            entries.sort(key=lambda each: each[2])
-            leaving[place] = tuple(view.names[view.stays[each[3]].robot] for each in entries)
+            released = sorted((at for *_, at in entries), key=release)
+            leaving[place] = tuple(view.names[view.stays[at].robot] for at in released)
     return OrdersPlan(orders=orders, leaving=leaving)
+
+
+def _release(view: View, times: Times, clearance: int, at: int) -> tuple[float, ...]:
+    """Return a sort key: when a stay stops taking a space in its hall.
+
+    That is after the clearance, or when its robot enters again. In a tie the spaces that become
+    free come first, then the re-entries in their order.
+    """
+    stay = view.stays[at]
+    cleared = (math.inf if stay.last else times[stay.leave] + clearance,)
+    return min(cleared, entry(view, times, view.re_entry[at])) if at in view.re_entry else cleared
 
 
 def planned_orders(view: View) -> OrdersPlan:
@@ -45,7 +58,7 @@ def planned_orders(view: View) -> OrdersPlan:
         if visit.planned is not None:
             shift = microseconds(visit.planned) - view.free[event] * view.tick
         times[event : event + 2] = (at * view.tick + shift for at in view.free[event : event + 2])
-    return orders_at(view, times)
+    return orders_at(view, times, per_tick=view.tick)
 
 
 class Search:
