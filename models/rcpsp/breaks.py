@@ -24,8 +24,8 @@ class Shift:
         self.regular, self.cycle = len(works) - cycle, cycle
         self.per_cycle = int(works[self.regular :].sum())
         self._before = np.concatenate([[0], np.cumsum(works)])
-        self._working = np.flatnonzero(works)
-        self._irregular = len(self._working) - self.per_cycle
+        self._working = np.append(np.flatnonzero(works), len(works))
+        self._irregular = int(works[: self.regular].sum())
 
     def worked(self, time: Any) -> Any:
         """Return the number of working periods before a time."""
@@ -33,13 +33,35 @@ class Shift:
         return _at(self._before, time - cycles * self.cycle) + cycles * self.per_cycle
 
     def period(self, number: Any) -> Any:
-        """Return the working period that has so many before it; `per_cycle` is not zero."""
+        """Return the working period that has so many before it.
+
+        If work ends for good, the periods after the pattern stand in for those that never come;
+        `last_start` keeps valid plans away from them.
+        """
+        if not self.per_cycle:
+            lacking = (number > self._irregular) * (number - self._irregular)
+            return _at(self._working, number - lacking) + lacking
         cycles = (number > self._irregular) * (number - self._irregular) // self.per_cycle
         return _at(self._working, number - cycles * self.per_cycle) + cycles * self.cycle
 
     def end(self, start: Any, duration: int) -> Any:
         """Return when work of at least one period is done."""
         return self.period(self.worked(start) + duration - 1) + 1
+
+    def last_start(self, duration: int, *, pauses: bool) -> float:
+        """Return the last period in which work of `duration` periods (at least 1) can start.
+
+        Infinite if it fits between the recurring breaks, -1 if it fits nowhere. Otherwise it fits
+        only before those breaks begin.
+        """
+        if self.longest_stretch >= (1 if pauses else duration):
+            return math.inf
+        if pauses:
+            return (
+                int(self.period(self._irregular - duration)) if duration <= self._irregular else -1
+            )
+        worked = self._before[duration:] - self._before[:-duration]
+        return int(np.flatnonzero(worked == duration).max(initial=-1))
 
     @functools.cached_property
     def longest_stretch(self) -> float:

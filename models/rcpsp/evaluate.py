@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
+from planner.models.base.readable import counted
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import ModesPlan, RcpspPlan
 from planner.models.rcpsp.project import Project
@@ -77,7 +78,26 @@ def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
     metrics = _metrics(project, view, plan, makespan)
     if instance.calendar is not None:
         metrics["end_date"] = instance.calendar.ends(np.array([makespan]))[0]
-    return Evaluation(objectives=(_makespan(makespan),), metrics=metrics, violations=violations)
+    return Evaluation(
+        objectives=(_makespan(makespan),),
+        metrics=metrics,
+        violations=violations,
+        notes=_unfit_modes(project),
+    )
+
+
+def _unfit_modes(project: Project) -> tuple[str, ...]:
+    """Return a note on the modes that no gap between breaks can hold, if there are any."""
+    unfit = [mode for mode, last in enumerate(project.last_start) if last < 0]
+    if not unfit:
+        return ()
+    mode = unfit[0]
+    activity = project.relaxed.names[project.owner[mode]]
+    more = f" The same holds for {counted(len(unfit) - 1, 'other mode')}." if unfit[1:] else ""
+    return (
+        f"Mode `{project.mode_names[mode]}` of `{activity}` never fits between the breaks of its "
+        f"resources, so it cannot be chosen.{more}",
+    )
 
 
 def critical(project: Project, plan: RcpspPlan) -> list[int]:

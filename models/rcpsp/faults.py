@@ -172,23 +172,27 @@ def _shift_faults(instance: Fields) -> Iterator[Issue]:
         yield Issue(code="out-of-range", loc=("resources",), message=message, fix=fix)
         return
     shifts = Shifts(instance)
+    fitting = {
+        place
+        for place, _, duration, names in needs
+        if not duration
+        or (shift := shifts.of(names)) is None
+        or shift.last_start(duration, pauses=instance.activities[place].pauses) >= 0
+    }
     for place, mode, duration, names in needs:
+        if place in fitting or mode > 0:
+            continue
         activity = instance.activities[place]
-        shift, length = shifts.of(names), 1 if activity.pauses else duration
-        if duration and shift is not None and shift.longest_stretch < length:
-            whose = ", ".join(f"`{name}`" for name in sorted(names))
-            lacking = "period" if length == 1 else f"{length} periods in a row"
-            loc: Loc = ("activities", place)
-            who, fix = f"`{activity.name}`", "Shorten the breaks"
-            if len(activity.modes) > 1:
-                loc, who = (*loc, "modes", mode), f"this mode of {who}"
-                fix = "Remove the mode, or shorten the breaks"
-            yield Issue(
-                code="break-invalid",
-                loc=loc,
-                message=f"the recurring breaks of {whose} leave {who} no {lacking}",
-                fix=fix + ("." if length == 1 else ", or set `pauses: true`."),
-            )
+        length = 1 if activity.pauses else duration
+        whose = ", ".join(f"`{name}`" for name in sorted(names))
+        lacking = "period" if length == 1 else f"{length} periods in a row"
+        others = " for its first mode, and no other mode fits" if len(activity.modes) > 1 else ""
+        yield Issue(
+            code="break-invalid",
+            loc=("activities", place),
+            message=f"the recurring breaks of {whose} leave `{activity.name}` no {lacking}{others}",
+            fix="Shorten the breaks" + ("." if length == 1 else ", or set `pauses: true`."),
+        )
 
 
 def _lag_faults(

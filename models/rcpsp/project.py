@@ -2,6 +2,7 @@
 
 import bisect
 import functools
+import math
 from dataclasses import replace
 from typing import Any
 
@@ -12,6 +13,9 @@ from planner.models.rcpsp.breaks import Shifts
 from planner.models.rcpsp.fields import Fields
 from planner.models.rcpsp.plan import ModesPlan, RcpspPlan, SchedulePlan
 from planner.models.rcpsp.view import View
+
+NO_START = 2**50
+"""Stands for a start that the breaks never allow; later than any horizon."""
 
 
 class Project:
@@ -42,13 +46,21 @@ class Project:
         """(M, m): units of the renewable resources."""
         self.load = np.where(self.renewable, self.duration[:, None], 1) * self.demand
         """(M, m): unit-periods of a renewable resource, units of a budget."""
-        self.usable = np.all(self.held <= self.capacity, axis=1)
-        """(M,): whether the renewable resources suffice for a mode."""
         self.shifts = [
             shifts.of(way[3]) if duration else None
             for way, duration in zip(ways, self.duration, strict=True)
         ]
         self.pauses = [activities[way[0]].pauses for way in ways]
+        self.last_start = [
+            math.inf if shift is None else shift.last_start(int(duration), pauses=pauses)
+            for shift, duration, pauses in zip(self.shifts, self.duration, self.pauses, strict=True)
+        ]
+        """(M,): the last start that the breaks allow; infinite as a rule, -1 if there is none."""
+        within_capacity = np.all(self.held <= self.capacity, axis=1)
+        fits = within_capacity & (np.array(self.last_start) >= 0)
+        self.usable = np.where(self.most(fits)[self.owner], fits, within_capacity)
+        """(M,): whether capacities and breaks allow a mode. Breaks never remove the last mode of
+        an activity here, so that having none always means a demand above a capacity."""
         self.resource_shifts = [shifts.of([name]) for name in column]
         self.has_modes = any(each.modes for each in activities)
         self.has_breaks = any(self.shifts)
@@ -97,10 +109,15 @@ class Project:
         shift, length = self.shifts[mode], 1 if self.pauses[mode] else int(self.duration[mode])
         if shift is None:
             return 0 * start
+        if self.pauses[mode] and not shift.per_cycle:
+            is_off = shift.worked(start + 1) == shift.worked(start)
+            return 1 * (is_off | (start > self.last_start[mode]))
         return length - shift.worked(start + length) + shift.worked(start)
 
     def next_start(self, mode: int, time: int) -> int:
-        """Return the first start from `time` on that the breaks allow."""
+        """Return the first start from `time` on that the breaks allow, or `NO_START`."""
+        if time > self.last_start[mode]:
+            return max(time, NO_START)
         shift, length = self.shifts[mode], 1 if self.pauses[mode] else int(self.duration[mode])
         while shift is not None and (later := int(shift.end(time, length)) - length) > time:
             time = later
@@ -122,7 +139,7 @@ class Project:
         for mode, shift in enumerate(self.shifts):
             if shift is not None:
                 regular, cycle = shift.regular, shift.cycle
-                span[mode] = -(-span[mode] // shift.per_cycle) * cycle
+                span[mode] = -(-span[mode] // shift.per_cycle) * cycle if shift.per_cycle else 0
         step = self.most(span)
         np.maximum.at(step, self.arcs[:, 0], self.arcs[:, 2])
         return regular + int((step + cycle - 1).sum())

@@ -11,7 +11,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.lags import tails
 from planner.models.rcpsp.plan import RcpspPlan
-from planner.models.rcpsp.project import Project
+from planner.models.rcpsp.project import NO_START, Project
 
 _FRESH = 15
 _MANY = 30
@@ -31,7 +31,10 @@ def improving(
     plan at hand, and replace it unless they are much worse (threshold accepting). Each is pushed
     to the end and back (Valls, Ballestin, Quintanilla 2005), unless breaks tie it to its dates.
     """
-    cost = np.where(project.usable, cost / (cost.mean() or 1), np.inf)
+    # A mode that fits only before the recurring breaks begin may find no start: avoid it if we can.
+    always_fits = project.usable & np.isinf(project.last_start)
+    allowed = np.where(project.most(always_fits)[project.owner], always_fits, project.usable)
+    cost = np.where(allowed, cost / (cost.mean() or 1), np.inf)
     count, spread = len(project.first), project.duration.mean()
     extra = cost - project.least(cost)[project.owner]
     best = score = np.inf
@@ -43,7 +46,7 @@ def improving(
         if old is not None:
             modes = project.chosen(old)
             drawn = np.argsort(extra - 0.1 * rng.gumbel(size=len(cost)))[: rng.integers(5)]
-            drawn = drawn[project.usable[drawn]]
+            drawn = drawn[allowed[drawn]]
             modes[project.owner[drawn]] = drawn
             wish[drawn] -= 1
         if not _make_affordable(project, modes, wish, stop):
@@ -57,6 +60,8 @@ def improving(
                 return
             start, end = placed
             priority = -1.0 * end
+        if end.max() >= NO_START:
+            continue
         # The mean tells apart the many plans of one makespan.
         new = end.max() + (start + tail).mean()
         if new <= score + 0.05 * spread * rng.random():
