@@ -57,14 +57,16 @@ METRICS = {
         meaning="Exchanges that the busiest worker is in at a time, on average."
     ),
     "seconds_to_1e-3": _lasting(
-        "Time until differences have fallen to a thousandth.", "time to a thousandth"
+        "Time until the expected squared error has fallen to a thousandth.", "time to 1e-3 MSE"
     ),
     "seconds_to_1e-6": _lasting(
-        "Time until differences have fallen to a millionth.", "time to a millionth", is_main=True
+        "Time until the expected squared error has fallen to a millionth.",
+        "time to 1e-6 MSE",
+        is_main=True,
     ),
     "averages_to_1e-6": Measure(
-        meaning="Averages until differences have fallen to a millionth.",
-        label="averages to a millionth",
+        meaning="Averages until the expected squared error has fallen to a millionth.",
+        label="averages to 1e-6 MSE",
     ),
     "tree_messages": Measure(meaning="One-way messages of an exact average along a tree."),
     "mean_square_rate": _speed("Exact rate at which the expected squared difference falls."),

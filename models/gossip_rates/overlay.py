@@ -27,7 +27,7 @@ def routed(nodes: int, ends: IntArray, columns: dict[str, FloatArray]) -> dict[s
     """
     cost, latency, rate = (columns[name] for name in ("cost", "latency", "bandwidth"))
     a, b = np.triu_indices(nodes, 1)
-    slow, paid, links, wide = (table[a, b] for table in _ways(nodes, ends, latency, cost, rate))
+    slow, paid, links, wide, _ = (table[a, b] for table in _ways(nodes, ends, latency, cost, rate))
     joined = np.isfinite(links)
     return {
         "ends": np.stack([a, b], axis=1)[joined],
@@ -37,10 +37,33 @@ def routed(nodes: int, ends: IntArray, columns: dict[str, FloatArray]) -> dict[s
     }
 
 
+def link_rates(
+    nodes: int, ends: IntArray, columns: dict[str, FloatArray], pairs: IntArray, rate: FloatArray
+) -> FloatArray:
+    """Return, for each link (k,), the sum of `rate` (m,) over the `pairs` (m, 2) routed over it.
+
+    The other parameters are those of `routed`.
+    """
+    figures = (columns[name] for name in ("latency", "cost", "bandwidth"))
+    _, _, hops, _, last_link = _ways(nodes, ends, *figures)
+    arriving = np.zeros((nodes, nodes))  # [source, node]: what ends at the node or passes it
+    arriving[pairs[:, 0], pairs[:, 1]] = rate
+    total = np.zeros(len(ends))
+    # The paths of each source form a tree. Its farthest nodes pass their traffic inwards first.
+    for farthest in np.argsort(-hops, axis=1).T:
+        source = np.flatnonzero(last_link[np.arange(nodes), farthest] >= 0)
+        node = farthest[source]
+        link = last_link[source, node].astype(np.int64)
+        parent = ends[link].sum(axis=1) - node
+        arriving[source, parent] += arriving[source, node]
+        np.add.at(total, link, arriving[source, node])
+    return total
+
+
 def _ways(
     nodes: int, ends: IntArray, latency: FloatArray, cost: FloatArray, rate: FloatArray
 ) -> tuple[FloatArray, ...]:
-    """Return latency, cost, links and least bandwidth of the best way of each pair, (n, n) each."""
+    """Return latency, cost, hops, least bandwidth and last link of the best paths, (n, n) each."""
     arcs = np.concatenate([ends, ends[:, ::-1]])
     figures = [np.concatenate([column, column]) for column in (latency, cost, rate)]
     slow = _shortest(nodes, arcs, figures[0])
@@ -54,8 +77,8 @@ def _ways(
 
 def _best(
     source: IntArray, arcs: IntArray, figures: list[FloatArray], slow: FloatArray
-) -> tuple[FloatArray, FloatArray, FloatArray]:
-    """Return cost, links and least bandwidth of the best ways from some nodes, (k, n) each.
+) -> tuple[FloatArray, ...]:
+    """Return cost, hops, least bandwidth and last link (or -1) of paths from `source`, (k, n).
 
     Of the links that lie on ways of least latency those on the cheapest are kept, of these those on
     ways of the fewest links. Every source has a copy of the nodes, so that all go in one search.
@@ -79,7 +102,11 @@ def _best(
     for a, b in itertools.pairwise(first.tolist()):
         (before, after), over = both[turn[a:b]].T, rate[arc[turn[a:b]]]
         np.maximum.at(wide, after, np.minimum(wide[before], over))
-    return tables[0], tables[1], wide.reshape(count, nodes)
+    before, after = both.T
+    is_widest = np.minimum(wide[before], rate[arc]) == wide[after]
+    last_link = np.full(count * nodes, -1.0)
+    last_link[after[is_widest]] = arc[is_widest] % (len(arcs) // 2)
+    return tables[0], tables[1], wide.reshape(count, nodes), last_link.reshape(count, nodes)
 
 
 def _shortest(

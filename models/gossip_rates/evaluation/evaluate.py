@@ -7,6 +7,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Sense, Violation
+from planner.models.gossip_rates.evaluation.bandwidth import bandwidth_warnings
 from planner.models.gossip_rates.evaluation.figures import (
     Figures,
     figures,
@@ -54,7 +55,7 @@ def evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
         return _with_names(instance, _result(view, None, {}, faults))
     try:
         with np.errstate(all="ignore"):
-            return _with_names(instance, _evaluate(view, plan))
+            return _with_names(instance, _evaluate(instance, plan))
     except (ValueError, ArithmeticError):
         # `LinAlgError` is a `ValueError`.
         where = "rates too large, too small or too far apart to be evaluated"
@@ -76,7 +77,8 @@ def _with_names(instance: GossipRates, found: Evaluation) -> Evaluation:
     return found.model_copy(update={"violations": tuple(violations)})
 
 
-def _evaluate(view: View, plan: GossipPlan) -> Evaluation:
+def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
+    view = instance.view
     rate, kept = _rates(view, plan)
     if view.objective in SYNCHRONOUS:
         spectral = radius(view, rate)
@@ -98,7 +100,8 @@ def _evaluate(view: View, plan: GossipPlan) -> Evaluation:
         "total_resistance": total,
     }[view.objective]
     evaluation = _result(view, value, _metrics(view, rate, kept, found), faults)
-    return evaluation.model_copy(update={"scope": scope_of(view, kept)})
+    warnings = () if value is None else tuple(bandwidth_warnings(instance, rate))
+    return evaluation.model_copy(update={"scope": scope_of(view, kept), "warnings": warnings})
 
 
 def _figures(view: View, rate: FloatArray, kept: np.ndarray, *, all_edges: bool) -> Figures:

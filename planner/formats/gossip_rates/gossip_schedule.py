@@ -1,7 +1,8 @@
 """A schedule that repeats: pairs of workers, slot by slot.
 
 It serves better than clocks where workers exchange for more than half of their time. The JSON form
-also says how far rounding to whole slots moved the share of any edge.
+also says how far rounding to whole slots moved the share of any edge, and what the slots achieve in
+lockstep, each as long as its slowest exchange: `lockstep_period` and `lockstep_lambda_2`.
 """
 
 from pathlib import Path
@@ -29,6 +30,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     """Write the slots; the JSON form also says how far rounding moved any edge's share."""
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.formats.gossip_rates.gossip.slots import achieved, periodic
+    from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 
     found = planned(result, instance, rates=True)
     slots = periodic(found, options.whole("length", 32, least=1, most=100_000))
@@ -40,6 +42,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         counts = achieved(found, slots)
         off = abs(counts / counts.sum() - found.every / found.every.sum())
         values = {"slots": pairs, "times": counts.tolist(), "largest_error": float(off.max())}
-        return write_json(path, values)
+        period = sum(float(found.view.duration[slot].max(initial=0.0)) for slot in slots)
+        mixing, _ = fiedler(found.view.nodes, found.ends, counts[found.used] / period)
+        return write_json(path, {**values, "lockstep_period": period, "lockstep_lambda_2": mixing})
     rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
     return write_csv(path, ("slot", "a", "b"), rows)

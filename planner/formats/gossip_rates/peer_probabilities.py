@@ -40,8 +40,13 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         for one, other, often in zip(ends, reversed(ends), calls, strict=True):
             if often > 0:
                 peers[found.names[one]][found.names[other]] = often / float(clock[one])
-    if path.suffix == ".csv":
-        rows = ((worker, *chance) for worker, each in peers.items() for chance in each.items())
-        return write_csv(path, ("worker", "peer", "probability"), rows)
     clocks = dict(zip(found.names, clock.tolist(), strict=True))
+    if path.suffix == ".csv":
+        # The probabilities give the planned rates only together with each worker's own clock.
+        rows = (
+            (worker, peer, probability, clocks[worker])
+            for worker, each in peers.items()
+            for peer, probability in each.items()
+        )
+        return write_csv(path, ("worker", "peer", "probability", "clock"), rows)
     return write_json(path, {"unit": found.view.unit, "clock": clocks, "peers": peers})

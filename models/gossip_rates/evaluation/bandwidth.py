@@ -1,0 +1,82 @@
+"""Whether links and NICs can carry the bytes of a plan; budgets limit exchanges, not bytes."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import LINK_RATE
+from planner.models.base.readable import readable
+from planner.models.gossip_rates.fields import SYNCHRONOUS, EdgeList
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.overlay import link_rates
+from planner.models.gossip_rates.view import edge_columns, merged
+
+WARNINGS = {
+    "gossip-over-capacity": (
+        "The planned exchanges send more bytes than a link or a NIC can carry.",
+        "`node: 4` for a hub with one NIC",
+        "Tighten the `budget`, or divide all rates by the factor in the message.",
+    ),
+}
+
+FULL = 1 + 1e-6
+"""Utilisation up to which a link or NIC counts as exactly full."""
+
+
+def bandwidth_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanWarning]:
+    """Yield a warning for the most overloaded link or NIC; `rate` is exchanges per second, (m,)."""
+    if instance.message_size is None or instance.objective in SYNCHRONOUS:
+        return
+    # With half duplex both directions share one capacity.
+    traffic = rate * instance.message_size * (2 if instance.duplex == "half" else 1)
+    utilisation, load, name = max([_busiest_link(instance, traffic), *_nics(instance, traffic)])
+    if utilisation <= FULL:
+        return
+    field, fix = _remedy(instance)
+    digits = 3 if utilisation > 1.01 else 7
+    message = (
+        f"{name} would carry {readable(load, LINK_RATE)}, {utilisation:.{digits}g} times its "
+        f"capacity; slowed down to fit, the plan takes that many times as long. {fix}"
+    )
+    yield PlanWarning(code="gossip-over-capacity", field=field, message=message)
+
+
+def _busiest_link(instance: GossipRates, traffic: FloatArray) -> tuple[float, float, str]:
+    """Return utilisation, load (B/s) and name of a physical link; `traffic` is B/s by edge."""
+    ends, columns = edge_columns(instance)
+    kept = merged(ends, columns, by_rate=instance.objective == "edge_selection")
+    ends = np.sort(ends[kept], axis=1)
+    columns = {name: column[kept] for name, column in columns.items()}
+    if instance.overlay == "complete":
+        traffic = link_rates(instance.view.nodes, ends, columns, instance.view.ends, traffic)
+    utilisation = traffic / columns["bandwidth"]
+    link = int(utilisation.argmax())
+    names = instance.topology.names()
+    name = " - ".join(names[node] for node in ends[link].tolist())
+    return float(utilisation[link]), float(traffic[link]), f"The link {name}"
+
+
+def _nics(instance: GossipRates, traffic: FloatArray) -> Iterator[tuple[float, float, str]]:
+    """Yield the same for every NIC that has a rate."""
+    topology = instance.topology
+    names = topology.names()
+    loads = np.bincount(instance.view.ends.ravel(), traffic.repeat(2), len(names))
+    for worker in topology.workers if isinstance(topology, EdgeList) else ():
+        if worker.nic_rate is not None:
+            load = float(loads[names.find(worker.node)])
+            yield load / worker.nic_rate, load, f"The NIC of {worker.node}"
+
+
+def _remedy(instance: GossipRates) -> tuple[str, str]:
+    """Return the field that slows a plan down, and what to do with it."""
+    if instance.objective == "edge_selection":
+        is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
+        field = "topology.edges" if is_listed else "topology.edge_table"
+        return field, f"Lower `max_rate` in `{field}`."
+    if instance.objective == "fewest_messages":
+        return "budget.total", "Lower `budget.total`; the number of messages stays the same."
+    if instance.budget.node is None and not instance.budget.matching:
+        return "budget.node", "Set `budget.node: 1`."
+    return "budget.node", "Lower `budget.node` and any `concurrency` of a worker."
