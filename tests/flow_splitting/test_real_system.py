@@ -25,9 +25,9 @@ def random_graph(rng):
     return {"kind": "graph", "nodes": nodes, "links": links}, nodes
 
 
-def random_fabric(rng, kind):
+def random_fabric(rng, kind, wide):
     """Return a fabric and its hosts; spine0 never fails, so every flow has a path."""
-    leaves = rng.choice([2, 4] if kind == "rails" else [2, 3, 4])
+    leaves = rng.choice([2, 4] if kind == "rails" else [4, 5, 6, 8] if wide else [2, 3, 4])
     spines = rng.randint(2, 4)
     fabric = {"kind": "leaf_spine", "leaves": leaves, "spines": spines, "hosts_per_leaf": 2}
     fabric["link_rate"] = f"{rng.choice([10, 50])} GB/s"
@@ -36,7 +36,7 @@ def random_fabric(rng, kind):
         for leaf, spine in itertools.product(range(leaves), range(1, spines))
     ]
     rng.shuffle(links)
-    fabric["failed_links"] = links[1 : rng.choice([1, 1, 2, 3])]
+    fabric["failed_links"] = links[1 : rng.choice([1, 3, 5, 7] if wide else [1, 1, 2, 3])]
     if rng.random() < 0.4:
         fabric["link_overrides"] = [{**links[0], "up_rate": "1 GB/s", "down_rate": "2 GB/s"}]
     if kind == "fat_tree":
@@ -51,15 +51,18 @@ def random_fabric(rng, kind):
     return fabric, [f"host{number}" for number in range(2 * leaves)]
 
 
-def scalars_beside_gigabytes(seed):
+def scalars_beside_gigabytes(seed, *, wide=False):
+    """Return up to 7 flows; if `wide`, up to 21, with more leaves and more failures."""
     rng = random.Random(seed)
     kind = KINDS[seed % len(KINDS)]
-    topology, ends = random_graph(rng) if kind == "graph" else random_fabric(rng, kind)
+    topology, ends = random_graph(rng) if kind == "graph" else random_fabric(rng, kind, wide)
     large = rng.choice([10**8, 10**9, 10**9, 10**10, 10**12])
-    sizes = [large * rng.choice([1, 1, 1, 3]) for _ in range(rng.randint(1, 4))]
-    sizes += [rng.choice([1, 4, 4, 64]) for _ in range(rng.randint(1, 3))]
+    large_flows = rng.randint(2, 9) if wide else rng.randint(1, 4)
+    sizes = [large * rng.choice([1, 1, 1, 3]) for _ in range(large_flows)]
+    small_flows = rng.randint(2, 12) if wide else rng.randint(1, 3)
+    sizes += [rng.choice([1, 4, 4, 64]) for _ in range(small_flows)]
     rng.shuffle(sizes)
-    pairs = [rng.sample(ends, 2) for _ in range(rng.randint(1, 6))]
+    pairs = [rng.sample(ends, 2) for _ in range(rng.randint(4, 30) if wide else rng.randint(1, 6))]
     flows = [
         {"from": source, "to": target, "size": f"{size} B"}
         for size, (source, target) in zip(sizes, rng.choices(pairs, k=len(sizes)), strict=True)
@@ -121,8 +124,9 @@ def assert_queue_pairs_deliver(data, result, folder):
             busy[row["target"], "in", row["down_lane"]] += size / port_rate
     for index, flow in enumerate(data["workload"]["flows"]):
         assert delivered[index] == (0 if is_local(topology, flow) else number(flow["size"]))
-    # Each of at most 7 flows is cut at whole bytes, and the slowest link moves 1 B in 1 ns.
-    assert max(busy.values(), default=0) == pytest.approx(result.value, rel=1e-9, abs=7e-9)
+    # Each flow is cut at whole bytes, and the slowest link moves 1 B in 1 ns.
+    rounding = len(delivered) * 1e-9
+    assert max(busy.values(), default=0) == pytest.approx(result.value, rel=1e-9, abs=rounding)
 
 
 @pytest.fixture(autouse=True)
@@ -133,7 +137,7 @@ def _without_worker_processes(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "seed", [19, 47, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(100, 160))]
+    "seed", [19, 47, 517, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(100, 160))]
 )
 def test_every_method_delivers_scalars_beside_gigabytes(seed, tmp_path):
     data = scalars_beside_gigabytes(seed)
@@ -146,6 +150,14 @@ def test_every_method_delivers_scalars_beside_gigabytes(seed, tmp_path):
         assert_queue_pairs_deliver(data, result, tmp_path)
         results += [] if result.violations else [result]
     assert max(each.bound for each in results) <= min(each.value for each in results) * (1 + 1e-8)
+
+
+@pytest.mark.parametrize("seed", [305, 425, 1740])
+def test_the_flow_lp_serves_leaves_that_exchange_only_scalars(seed, tmp_path):
+    data = scalars_beside_gigabytes(seed, wide=True)
+    result = pl.solve(data, "splittable_lp")
+    assert result.is_optimal
+    assert_queue_pairs_deliver(data, result, tmp_path)
 
 
 def fat_tree(pods, flows, **fields):

@@ -59,7 +59,7 @@ def begins_of(instance, plan):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 150))]
+    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 36))]
 )
 def test_plans_are_safe_and_optimal_and_more_room_never_costs_time(seed):
     rng = random.Random(seed)

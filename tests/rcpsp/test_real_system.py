@@ -68,7 +68,7 @@ def is_valid(data, schedule):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(8, 200))]
+    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 200))]
 )
 def test_schedules_can_be_worked_and_none_is_shorter(seed):
     data = random_project(random.Random(seed))

@@ -102,10 +102,12 @@ class _Programme:
         lower = np.concatenate([np.ones(flows), np.full(arcs, -np.inf)])
         upper = np.concatenate([np.ones(flows), np.zeros(arcs)])
         values = self._solved(np.append(np.zeros(count), 1.0), matrix, lower, upper, run)
-        if values is None:
+        if values is None or not np.isin(self.flows.crosses, self.flow[taken]).all():
             return None
         flow, share = self.flow[taken], np.maximum(values[:-1], 0.0)
         share = np.where(share > NEGLIGIBLE, share, 0.0)
+        # A flow below the solver's tolerance may get no share; it still takes its chosen paths.
+        share[np.bincount(flow, share, len(self.flows))[flow] == 0] = 1.0
         share /= np.bincount(flow, share, len(self.flows))[flow]
         kept = np.flatnonzero(taken)[share > 0]
         paths = [self.choices[place][1] for place in kept.tolist()]

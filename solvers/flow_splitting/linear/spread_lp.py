@@ -205,6 +205,9 @@ def _amounts(problem: SpreadProblem, shares: FloatArray) -> Amounts:
     """Return the amounts of shares; dust is swept up, so that every pair sums to one."""
     pair, spine = problem.choices
     shares = np.where(shares > _DUST, shares, 0.0)
+    # A pair of a few bytes beside gigabytes is below the solver's tolerance, and may get no share.
+    omitted = np.flatnonzero(sum_by(pair, shares, len(problem.amount)) == 0)
+    shares[np.searchsorted(pair, omitted)] = 1.0
     total = sum_by(pair, shares, len(problem.amount))
     used = np.flatnonzero(shares)
     pair, spine = pair[used], spine[used]
