@@ -140,7 +140,7 @@ def test_swaps_and_rotations():
     swap, rotation = ("a1 b1", "b1 a1"), ("a1 b1", "b1 c1", "c1 a1")
     result = pl.solve(fleet(*swap, each=inside), "rebook")
     assert (result.value, result.metrics["swaps"]) == (2, 1)
-    assert "pass through each other" in result.provenance.notes[-1]
+    assert "pass through each other" in result.warnings[0].message
     assert pl.solve(fleet(*swap, each=inside, swaps=False), "rebook").status == "infeasible"
     assert pl.solve(fleet(*rotation, each=inside, swaps=False), "rebook").value == 2
     (why,) = pl.solve(fleet(*rotation, each=inside, clearance="1 ms"), "rebook").why

@@ -103,8 +103,10 @@ def test_faults_have_one_message(fields, code):
     assert [each.code for each in error.value.findings] == [code]
 
 
-def test_the_mode_that_fits_between_no_breaks_is_named():
-    activity = {"pauses": False, "modes": [{"duration": 4}, {"duration": 5}]}
-    with pytest.raises(pl.InputError, match="this mode of `a` no 5 periods") as error:
+def test_an_activity_of_which_no_mode_fits_between_breaks_is_refused():
+    activity = {"pauses": False, "modes": [{"duration": 5}, {"duration": 6}]}
+    with pytest.raises(
+        pl.InputError, match="`a` no 5 periods in a row for its first mode"
+    ) as error:
         project(None, {"days_off": "wed"}, activity, period="1 d")
     assert len(error.value.findings) == 1
