@@ -1,10 +1,12 @@
 """The methods that need no solver: two baselines, and rebooking with a proof by cases."""
 
 import contextlib
+import heapq
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 
 from planner.models.passing_order.certificate import (
     CasesCertificate,
@@ -23,16 +25,40 @@ FEW_STAYS, SPLITS = 60, 1_500
 """A fleet of so few stays is also tried as one group, with so many splits."""
 
 
-def orders_at(view: View, times: Times) -> OrdersPlan:
-    """Return the orders in which robots come and go at these times."""
+def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
+    """Return the orders in which robots come and go at these times, `per_tick` units to a tick."""
+    release = partial(_release, view, times, view.clearance * per_tick)
     orders, leaving = {}, {}
     for place, stays in view.stays_in.items():
         entries = sorted([entry(view, times, at) for at in stays])
         orders[place] = tuple(view.names[view.stays[each[3]].robot] for each in entries)
         if view.room[place] > 1:
-            entries.sort(key=lambda each: each[2])
-            leaving[place] = tuple(view.names[view.stays[each[3]].robot] for each in entries)
+            released = _leaving_order([(release(at), at) for *_, at in entries], view.room[place])
+            leaving[place] = tuple(view.names[view.stays[at].robot] for at in released)
     return OrdersPlan(orders=orders, leaving=leaving)
+
+
+def _leaving_order(stays: list[tuple[tuple[float, ...], int]], room: int) -> Iterator[int]:
+    """Yield the stays of a hall as they make room; `stays` are (release key, stay) by entry.
+
+    Only a stay that has entered can make room, even where planned times overfill the hall.
+    """
+    inside = sorted(stays[:room])
+    for entering in stays[room:]:
+        _, left = heapq.heapreplace(inside, entering)
+        yield left
+    yield from (at for _, at in sorted(inside))
+
+
+def _release(view: View, times: Times, clearance: int, at: int) -> tuple[float, ...]:
+    """Return a sort key: when a stay stops taking a space in its hall.
+
+    That is after the clearance, or when its robot enters again. In a tie the spaces that become
+    free come first, then the re-entries in their order.
+    """
+    stay = view.stays[at]
+    cleared = (math.inf if stay.last else times[stay.leave] + clearance,)
+    return min(cleared, entry(view, times, view.re_entry[at])) if at in view.re_entry else cleared
 
 
 def planned_orders(view: View) -> OrdersPlan:
@@ -45,7 +71,7 @@ def planned_orders(view: View) -> OrdersPlan:
         if visit.planned is not None:
             shift = microseconds(visit.planned) - view.free[event] * view.tick
         times[event : event + 2] = (at * view.tick + shift for at in view.free[event : event + 2])
-    return orders_at(view, times)
+    return orders_at(view, times, per_tick=view.tick)
 
 
 class Search:
