@@ -11,6 +11,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.plan import Rhythm, RhythmPlan
+from planner.models.batch_overlap.warnings import warnings
 
 VIOLATIONS = {
     "parts-not-offered": ("The parts are no allowed split of the batch.", "64 + 64 of 256"),
@@ -36,11 +37,6 @@ METRICS = {
     ),
 }
 
-NO_SLOWDOWN = (
-    "Without `slowdown` the gain is too high: kernels that share a GPU slow each other down "
-    "(T3 reports compute 1.21, network 1.07)."
-)
-
 
 def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
     """Return the mean period in seconds, metrics and violations; no value if the shape is wrong."""
@@ -62,20 +58,18 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         "halves_from": _threshold(halves_win),
         "busy": (busy / period).tolist(),
     }
-    notes = [NO_SLOWDOWN] if any(is_split.values()) and not instance.slowdown else []
+    notes = []
     if not halves_win:
         notes.append("No batch has times for half its size, so halves were not tried.")
     if estimate := instance.estimate:
         seconds = period * estimate.model.layers * estimate.gpu.count
         metrics |= {"throughput": fmean(instance.batches) / seconds, **estimate.figures()}
-        notes.append("Times are estimated at peak rates; real kernels take longer.")
-        if instance.batches[-1] > estimate.largest_batch:
-            notes.append(f"Batches above {metrics['largest_batch']} tokens do not fit the memory.")
     return Evaluation(
         objectives=(Objective(name="period", value=period, unit="s"),),
         metrics=metrics,
         violations=tuple(found for each in plan.rhythms for found in _conflicts(instance, each)),
         notes=tuple(notes),
+        warnings=tuple(warnings(instance, plan, _threshold(halves_win))),
     )
 
 

@@ -60,6 +60,9 @@ class Fields(Instance):
     """How a batch may be split."""
     slowdown: dict[Name, Annotated[float, Field(ge=1, le=100), NUMBER]] = Field(default={})
     """By resource, the factor on its times while the batch is split; 1 if left out."""
+    custom_runtime: bool = False
+    """Whether your runtime can follow any split and order. If not, a plan that is faster than the
+    alternating halves of vLLM and SGLang carries a warning."""
 
     @cached_property
     def batches(self) -> list[int]:
@@ -103,6 +106,18 @@ class Fields(Instance):
         split = (batch - batch // 2, batch // 2)
         is_known = all(set(split) <= each.times.keys() for each in self.operations)
         return split if batch > 1 and is_known else None
+
+    def server_period(self, threshold: int | None) -> float:
+        """Return the mean seconds per layer if batches from `threshold` tokens on run as halves.
+
+        The halves alternate, as in vLLM. A batch without times for its halves counts as whole.
+        """
+        periods = []
+        for batch in self.batches:
+            halves = self.halves(batch) if threshold is not None and batch >= threshold else None
+            period, _ = self.layer(halves or (batch,)).in_turns()
+            periods.append(period)
+        return float(np.mean(periods))
 
     def layer(self, split: Split) -> Layer:
         """Return the tasks of parts with so many tokens, slowed down if they are several."""

@@ -14,6 +14,7 @@ from planner.models.base.readable import readable
 from planner.models.base.table import Column, Table, pick
 from planner.models.gradient_compression.certificate import PricesCertificate
 from planner.models.gradient_compression.instance import GradientCompression, View, ends, of
+from planner.models.gradient_compression.warnings import warnings
 
 VIOLATIONS = {
     "choice-not-offered": ("A layer has no choice, or one that is not among its rows.", "`rank3`"),
@@ -71,7 +72,12 @@ def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
             code, over = "error-over-budget", error - instance.error_budget
             broken.append(Violation(code=code, constraint="budget", where="the sum", amount=over))
     objective = Objective(name=name, value=metrics.get(name), unit=unit_name(METRICS[name].unit))
-    return Evaluation(objectives=(objective,), metrics=metrics, violations=tuple(broken))
+    return Evaluation(
+        objectives=(objective,),
+        metrics=metrics,
+        violations=tuple(broken),
+        warnings=tuple(warnings(instance, chosen)) if metrics else (),
+    )
 
 
 def table(instance: GradientCompression, plan: ChoicesPlan) -> Table:

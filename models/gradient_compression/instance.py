@@ -64,6 +64,7 @@ class View:
     """Per layer, the column of each choice."""
     size: FloatArray
     error: FloatArray
+    encode_time: FloatArray
     time: FloatArray
     ready: FloatArray
     cost: FloatArray
@@ -122,15 +123,16 @@ class GradientCompression(Instance):
             message = f"{len(layers):,} layers times {width:,} choices are above {MOST_CELLS:,}"
             raise rows.error("out-of-range", None, message, "Offer fewer choices.")
         at = np.array([[*found[name].values(), *[-1] * width][:width] for name in layers])
-        size, error, time = (
+        size, error, encode_time = (
             np.append(rows.columns[name], np.inf)[at] for name in ("size", "error", "encode_time")
         )
+        time = encode_time.copy()
         if self.link is not None:
             time += self.link.latency + size / self.link.bandwidth
         start = np.array([ready[name] for name in layers])
         goal = (size, 0 * start) if self.objective == "size" else (time, start)
         choices = [{choice: o for o, choice in enumerate(found[name])} for name in layers]
-        return View(layers, choices, size, error, time, start, *goal)
+        return View(layers, choices, size, error, encode_time, time, start, *goal)
 
     @functools.cached_property
     def error_budget(self) -> float:

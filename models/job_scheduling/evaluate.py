@@ -10,13 +10,15 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.job_scheduling.certificate import makespan
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
-from planner.models.job_scheduling.plan import DispatchPlan, Replay
+from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.warnings import warnings
 
 VIOLATIONS = {
     "job-order": (
         "The order does not name every job once, or stands beside another rule.",
         "`order: [a, a]`",
     ),
+    "rule-unsupported": ("The scheduler does not have the rule.", "`hold` with `scheduler: spark`"),
     "executors-over-limit": ("The plan uses more executors than there are.", "60 of 50"),
     "completion-over-limit": ("The mean completion time is over its limit.", "70 s for 60 s"),
 }
@@ -57,14 +59,19 @@ def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
         ("executors-over-limit", "executors", plan.executors - instance.executors, "1"),
         ("completion-over-limit", "limits.mean_completion", late, "s"),
     )
+    violations = [
+        Violation(code=code, constraint=field, where="all jobs", amount=over, unit=unit)
+        for code, field, over, unit in limits
+        if over > 0
+    ]
+    if instance.scheduler == "spark" and plan.rule not in SPARK_RULES:
+        where = f"Spark has no rule `{plan.rule}`"
+        violations.append(Violation(code="rule-unsupported", constraint="scheduler", where=where))
     return Evaluation(
         objectives=_objectives(instance, plan.executors, mean),
         metrics=metrics,
-        violations=tuple(
-            Violation(code=code, constraint=field, where="all jobs", amount=over, unit=unit)
-            for code, field, over, unit in limits
-            if over > 0
-        ),
+        violations=tuple(violations),
+        warnings=tuple(warnings(instance, plan, replay.total)),
         scope=None if plan.rule in ("fair", "shortest_remaining", "hold") else BY_RANK,
     )
 

@@ -66,7 +66,7 @@ class Job(Record):
     arrival: Duration = 0.0
     """When it is submitted."""
     stages: Annotated[tuple[Stage, ...], Field(min_length=1)]
-    """In any order."""
+    """In any order; for Spark, in the order of their stage IDs."""
 
 
 class Limits(Record):
@@ -89,6 +89,10 @@ class JobScheduling(Instance):
     """What a core loses before a task if its last task was of another job."""
     jobs: Annotated[tuple[Job, ...], Field(min_length=1, max_length=20_000)]
     """What has to be run."""
+    scheduler: Literal["spark", "custom"] | None = None
+    """`spark`: only `fifo` and `fair`, and ready stages of a job run in the order listed.
+    `custom`: any rule, critical path first. If left out, as `custom`, with a warning where Spark
+    would be slower."""
     objective: Literal["mean_completion", "executors"] = "mean_completion"
     """`executors`: the fewest that keep `limits.mean_completion`."""
     limits: Limits = Limits()
@@ -159,6 +163,8 @@ class Node:
     runs: list[tuple[int, int]]
     """(time, count) of equal tasks in a row."""
     wait: int
+    position: int
+    """Index in the job's list of stages."""
     parents: list[int] = field(default_factory=list)
     children: list[int] = field(default_factory=list)
 
@@ -188,11 +194,11 @@ class View:
 
     def _add(self, at: int, job: Job) -> range:
         nodes, graph = {}, {stage.name: stage.after for stage in job.stages}
-        for stage in job.stages:
+        for position, stage in enumerate(job.stages):
             runs = [(ticks(time), len(list(same))) for time, same in groupby(stage.task_times)]
             if stage.task_time is not None:
                 runs = [(ticks(stage.task_time), stage.tasks)]
-            nodes[stage.name] = Node(stage.name, at, runs, ticks(stage.wait))
+            nodes[stage.name] = Node(stage.name, at, runs, ticks(stage.wait), position)
         path = dict.fromkeys(graph, 0)
         for name in reversed(list(TopologicalSorter(graph).static_order())):
             path[name] += max(nodes[name].runs)[0]

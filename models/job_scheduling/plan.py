@@ -22,6 +22,7 @@ RULES: dict[Rule, str] = {
     "shortest_remaining": "the job with the least work not yet started",
 }
 """Who gets a free core, by the rules that know nothing of later arrivals."""
+SPARK_RULES: tuple[Rule, ...] = ("fifo", "fair")
 
 
 class DispatchPlan(Plan):
@@ -52,11 +53,18 @@ FREE = -1
 class Replay:
     """What happens under a plan that names the right jobs; times in ticks, jobs as in the view.
 
-    With `until` it stops once these jobs are complete, and only their figures hold.
+    With `until` it stops once these jobs are complete, and only their figures hold. With
+    `in_spark` stages are ordered as under `scheduler: spark`, whatever the instance says.
     """
 
     def __init__(
-        self, instance: JobScheduling, plan: DispatchPlan, *, bars: bool = False, until: Jobs = ()
+        self,
+        instance: JobScheduling,
+        plan: DispatchPlan,
+        *,
+        bars: bool = False,
+        until: Jobs = (),
+        in_spark: bool = False,
     ) -> None:
         view = instance.view
         self._stages, self._rule, self._delay = view.stages, plan.rule, ticks(instance.move_delay)
@@ -71,7 +79,10 @@ class Replay:
         # A key is priority * jobs + job: whole numbers compare faster than pairs.
         self._key = [priority * jobs + job for job, priority in enumerate(first)]
         self._queue: list[int] = []  # sorted keys of the jobs that have a ready task
-        self._ready: list[list[int]] = [[] for _ in range(jobs)]
+        # Spark prefers the lowest stage ID; the view numbers stages by their critical path.
+        as_listed = in_spark or instance.scheduler == "spark"
+        self._stage_rank = [stage.position if as_listed else 0 for stage in view.stages]
+        self._ready: list[list[tuple[int, int]]] = [[] for _ in range(jobs)]  # (rank, stage)
         self._unstarted = [stage.runs[::-1] for stage in view.stages]
         self._free = list(range(min(plan.executors * instance.cores, instance.tasks)))[::-1]
         self._idle: OrderedDict[int, list[int]] = OrderedDict()  # by last job, where moves cost
@@ -100,7 +111,7 @@ class Replay:
             if not cores:
                 if not self._ready[job]:
                     insort(self._queue, self._key[job])
-                heappush(self._ready[job], at)
+                heappush(self._ready[job], (self._stage_rank[at], at))
             elif self._delay:
                 self._idle.setdefault(job, []).extend(cores)
                 self._idle.move_to_end(job)
@@ -153,7 +164,8 @@ class Replay:
     def _start(self, now: int, job: int, last: int, most: int) -> None:
         """Start up to `most` equal tasks of a job on idle cores whose `last` job was this one."""
         ready, pool = self._ready[job], self._free if last == FREE else self._idle[last]
-        runs = self._unstarted[at := ready[0]]
+        _, at = ready[0]
+        runs = self._unstarted[at]
         time, left = runs.pop()
         count = min(left, len(pool), most)
         cores = pool[-count:]

@@ -1,12 +1,20 @@
 """A split, what it is worth, and how it is shown."""
 
+from collections.abc import Iterator
 from typing import Literal
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate, Plan
-from planner.models.base.evaluation import Evaluation, Metric, Objective, Reason, Violation
+from planner.models.base.evaluation import (
+    Evaluation,
+    Metric,
+    Objective,
+    PlanWarning,
+    Reason,
+    Violation,
+)
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, FREQUENCY, SIZE
 from planner.models.base.readable import readable
@@ -19,6 +27,20 @@ VIOLATIONS = {
     "split-leaves": ("A layer is in the cloud despite `on_device`, or with no link.", "0 Mbit/s"),
 }
 REASONS = {"slowest-side": ("Which of device, link and cloud takes longest.", "the link, 32 ms")}
+WARNINGS = {
+    "uplink-latency-zero": (
+        "The split uses the cloud, and the link's latency counts as zero.",
+        "`uplink: {bandwidth: 10 Mbit/s}`",
+        "Set `uplink.latency`.",
+    ),
+    "download-not-counted": (
+        "A large answer is computed in the cloud, and its way back counts as free.",
+        "a segmentation mask of 2 MB",
+        "Add the download to the layer's `cloud` time and set its `output` to 0 B.",
+    ),
+}
+NOTABLE_SHARE = 0.1
+"""A download is reported from this share of the latency on."""
 METRICS = {
     "latency": Measure(meaning="From an input to its answer.", unit=DURATION, is_main=True),
     "period": Measure(meaning="Between answers when all three work at once.", unit=DURATION),
@@ -86,7 +108,39 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
         "sent": float(loads[1]),
     }
     objective = Objective(name=instance.goal, value=times.get(instance.goal), unit="s")
-    return Evaluation(objectives=(objective,), metrics=metrics, violations=broken)
+    warnings = () if objective.value is None else tuple(_warnings(instance, local, objective.value))
+    return Evaluation(
+        objectives=(objective,), metrics=metrics, violations=broken, warnings=warnings
+    )
+
+
+def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[PlanWarning]:
+    """Yield the link costs that `value`, the objective in seconds, leaves out."""
+    if local.all():
+        return
+    view = instance.view
+    is_latency = instance.objective == "latency"
+    if is_latency and not instance.uplink.latency:
+        yield PlanWarning(
+            code="uplink-latency-zero",
+            field="uplink.latency",
+            message="The link's latency counts as zero; the device alone takes "
+            f"{readable(view.device.sum(), DURATION)}. "
+            "Set `uplink.latency` to the round-trip time.",
+        )
+    answers = np.setdiff1d(np.flatnonzero(~local), view.tail)
+    size = view.output[answers].sum()
+    download = size / instance.uplink.bandwidth
+    # In a pipeline the download is a stage of its own, and matters only as the slowest.
+    if download > (NOTABLE_SHARE * value if is_latency else value):
+        largest = view.names[answers[view.output[answers].argmax()]]
+        yield PlanWarning(
+            code="download-not-counted",
+            field="layers",
+            message=f"Returning the answer ({readable(size, SIZE)}) is not counted and takes "
+            f"{readable(download, DURATION)} at the uplink's bandwidth. In `layers`, add any "
+            f"download time to `cloud` of `{largest}` and set its `output` to 0 B.",
+        )
 
 
 def table(instance: NetworkSplit, plan: SplitPlan) -> Table:

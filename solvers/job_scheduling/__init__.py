@@ -1,10 +1,11 @@
 """The methods of job scheduling, in the order in which `auto` asks whether they fit."""
 
 import math
+from functools import partial
 from typing import Any
 
 from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import RULES
+from planner.models.job_scheduling.plan import RULES, SPARK_RULES
 from planner.solvers.contract import Answer, Method
 
 EFFORT = 3_000_000
@@ -22,6 +23,14 @@ def _batch(instance: JobScheduling) -> str | None:
     return "the jobs are few, and all there from the start" if is_batch and is_small else None
 
 
+def _refusal(rule: str, instance: JobScheduling) -> str | None:
+    if instance.scheduler == "spark" and rule not in SPARK_RULES:
+        return f"Spark has no rule `{rule}`; use `best_rule`, or set `scheduler: custom`"
+    if rule == "order" and len(instance.jobs) > 6:
+        return "there are over six jobs; use `best_rule`"
+    return None
+
+
 def _method(name: str, **fields: Any) -> Method:
     return Method(
         name=name,
@@ -37,7 +46,7 @@ METHODS = (
         name="order",
         proves="bounded",
         summary="The rules, then every order of up to six jobs; that knows all arrivals.",
-        refuses=lambda i: "there are over six jobs; use `best_rule`" if len(i.jobs) > 6 else None,
+        refuses=partial(_refusal, "order"),
         fits=_batch,
         wins_on="nightly_batch",
     ),
@@ -48,7 +57,12 @@ METHODS = (
         fits=lambda instance: "a scheduler can follow a rule without knowing later arrivals",
     ),
     *(
-        _method(name=rule, proves="baseline", summary=f"A free core goes to {who}.")
+        _method(
+            name=rule,
+            proves="baseline",
+            summary=f"A free core goes to {who}.",
+            refuses=partial(_refusal, rule),
+        )
         for rule, who in RULES.items()
     ),
 )

@@ -10,7 +10,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.job_scheduling.certificate import certify, check_certificate, too_few
 from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import RULES, DispatchPlan, Replay, Rule
+from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Replay, Rule
 from planner.solvers.contract import Answer, Run
 from planner.solvers.job_scheduling import EFFORT, recheck_seconds
 
@@ -23,6 +23,8 @@ class Search:
 
     def __init__(self, instance: JobScheduling, run: Run, rules: Sequence[Rule]) -> None:
         self.instance, self.view, self.run, self.rules = instance, instance.view, run, rules
+        if instance.scheduler == "spark":
+            self.rules = [rule for rule in rules if rule in SPARK_RULES]
         self.is_sizing = instance.objective == "executors"
         most = instance.executors
         self.least = too_few(instance, most) + 1 if self.is_sizing else most
@@ -65,7 +67,8 @@ class Search:
     def _plans(self, count: int) -> list[DispatchPlan]:
         """Return the plans of the rules on so many executors, the most promising first."""
         plan = partial(DispatchPlan, executors=count)
-        widths = WIDTHS if self.instance.move_delay and len(self.rules) > 1 else ()
+        may_hold = len(self.rules) > 1 and self.instance.scheduler != "spark"
+        widths = WIDTHS if self.instance.move_delay and may_hold else ()
         plans = [plan(rule="hold", width=width) for width in widths]
         for rule in self.rules:
             orders = permutations(self.view.names if rule == "order" else ())

@@ -95,11 +95,26 @@ def test_faulty_tables_name_the_line(old, new, line, tmp_path):
 @pytest.mark.parametrize(
     ("batch", "options", "flags"),
     [
-        ([], {}, "--enable-dbo --dbo-decode-token-threshold 256 --dbo-prefill-token-threshold 256"),
-        ([], {"phase": "decode"}, "--enable-dbo --dbo-decode-token-threshold 256"),
+        (
+            [],
+            {},
+            "--enable-dbo --dbo-decode-token-threshold 256 --dbo-prefill-token-threshold 256 "
+            "--all2all-backend deepep_high_throughput",
+        ),
+        (
+            [],
+            {"phase": "decode"},
+            "--enable-dbo --dbo-decode-token-threshold 256 --all2all-backend deepep_low_latency",
+        ),
+        (
+            [],
+            {"phase": "decode", "backend": "none"},
+            "--enable-dbo --dbo-decode-token-threshold 256",
+        ),
         (128, {}, ""),
         ([], {"server": "sglang"}, ""),
-        (256, {"server": "sglang"}, "--enable-two-batch-overlap"),
+        (256, {"server": "sglang"}, "--enable-two-batch-overlap --moe-a2a-backend deepep"),
+        (256, {"server": "sglang", "backend": "none"}, "--enable-two-batch-overlap"),
     ],
 )
 def test_flags(batch, options, flags, tmp_path):

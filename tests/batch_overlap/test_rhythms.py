@@ -105,10 +105,8 @@ def test_search_that_ends_early_keeps_a_true_bound(monkeypatch):
 
 
 def test_missing_slowdown_is_told():
-    assert "slowdown" in str(pl.solve(NANOFLOW).provenance.notes)
-    assert "slowdown" not in str(
-        pl.solve(NANOFLOW, overrides=["slowdown.compute=1.1"]).provenance.notes
-    )
+    assert "slowdown" in str(pl.solve(NANOFLOW).warnings)
+    assert "slowdown" not in str(pl.solve(NANOFLOW, overrides=["slowdown.compute=1.1"]).warnings)
 
 
 def test_batch_without_halves_is_split_before_any_search(monkeypatch):

@@ -70,7 +70,7 @@ def test_idle_experts_take_memory():
 def test_small_batches_stay_whole_since_each_part_reads_the_weights():
     result = pl.solve(FILE, overrides=["batch=[1, 64, 2048, 4096]"])
     assert result.metrics["split_from"] == 2048
-    assert "do not fit" in str(result.provenance.notes)
+    assert result.warnings[0].code == "batch-over-memory"
 
 
 def test_one_gpu_sends_nothing():

@@ -33,7 +33,7 @@ def plan(**changed):
 def test_price_bound_of_the_worked_example():
     result = pl.solve(three(), "fill")
     assert result.bound * 1.25 == pytest.approx(0.51)
-    assert any("beside the residents for `chat`" in note for note in result.provenance.notes)
+    assert "681 ms instead of 560 ms" in result.warnings[0].message
 
 
 def test_a_model_larger_than_every_node_is_never_resident_in_the_bound():
@@ -190,8 +190,8 @@ def test_times_in_milliseconds(tmp_path):
 
 
 def test_a_model_that_pinned_ones_shut_out_is_named():
-    (note,) = evaluate(three(chat={"pinned": True}), plan(resident=[1, 0, 0])).notes
-    assert "beside the pinned models for `code` and 1 other" in note
+    (warning,) = evaluate(three(chat={"pinned": True}), plan(resident=[1, 0, 0])).warnings
+    assert "beside the pinned models for `code` and 1 other" in warning.message
 
 
 def test_fill_reports_its_proof_first_and_keeps_time_to_route():

@@ -72,16 +72,39 @@ def test_vllm_adapters_keep_their_paths(exported):
 
 def test_vllm_whole_models_sleep_unless_pinned(exported):
     lines = exported(one_gpu("20GB"), "vllm-models").splitlines()
+    # Of 18.4 GB, code and embed leave 3.2 GB each, chat and embed 1.2 GB each.
     assert lines[1:3] == [
-        "code --served-model-name=code --gpu-memory-utilization 0.5 --enable-sleep-mode",
-        "embed --served-model-name=embed --gpu-memory-utilization 0.1",
+        "code --served-model-name=code --port 8000 --gpu-memory-utilization 0.66 "
+        "--enable-sleep-mode",
+        "embed --served-model-name=embed --port 8001 --gpu-memory-utilization 0.16",
     ]
+    assert lines[3].endswith("0.76 --enable-sleep-mode")
+    assert "put org/chat:q4 to sleep" in lines[4]
+    assert "VLLM_SERVER_DEV_MODE=1" in str(lines)
+
+
+def test_vllm_needs_memory_beside_the_weights(exported):
+    with pytest.raises(pl.CapabilityError, match="`reserved`"):
+        exported(FOLDER / "three_models.yaml", "vllm-models")
+
+
+def test_vllm_adapters_state_the_waiting_under_lru(exported):
+    """The first two requests hit; the other ten of twelve load for 2.7 s in all."""
+    assert "wait 225 ms" in exported(FOLDER / "adapters.yaml", "vllm-models")
+
+
+@pytest.mark.parametrize("name", ["vllm-models", "sglang-lora"])
+def test_every_adapter_slot_has_the_largest_size(exported, name, caplog):
+    data = one_gpu("30 GB")
+    data["nodes"][0]["slots"] = 4
+    exported(data, name)
+    assert "4 slots take 56 GB" in caplog.text
 
 
 @pytest.mark.parametrize("spare", [0, 1])
 def test_sglang_never_pins_its_last_slot(exported, spare, caplog):
     instance = pl.load(FOLDER / "adapters.yaml", overrides=[("nodes[0].spare_slots", spare)])
     words = shlex.split(exported(instance, "sglang-lora"), comments=True)
-    assert " ".join(words[1:6]) == "--max-loras-per-batch 3 --max-loaded-loras 4 --lora-paths"
+    assert " ".join(words[1:6]) == "--max-device-loras 3 --max-host-loras 4 --lora-paths"
     assert [json.loads(word)["pinned"] for word in words[6:]] == [True, True, False, False]
     assert ("spare_slots" in caplog.text) == (not spare)

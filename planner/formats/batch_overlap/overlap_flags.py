@@ -3,15 +3,19 @@
 Both run two halves in turns, so the flags follow the metric `halves_from` and not the plan.
 vLLM splits batches of at least the threshold. SGLang has only a switch, which is set if halves
 win at every planned size that has them. Where overlap is to stay off, the line is empty.
+Both refuse expert-parallel overlap with their default all-to-all backend, so the line names one.
 """
 
 import logging
+import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
 
 if TYPE_CHECKING:
     from planner.models.batch_overlap.fields import Fields
@@ -26,8 +30,21 @@ FORMAT = Format(
     options={
         "server": "`vllm` (default) or `sglang`.",
         "phase": "What was measured, for vLLM's thresholds: `decode`, `prefill`, `both` (default).",
+        "backend": "The all-to-all backend that was measured; default: DeepEP. `none` writes no "
+        "flag: for vLLM with tensor parallelism alone, or SGLang with `--attn-dp-size`.",
     },
 )
+
+_VLLM_BACKENDS = (
+    "deepep_low_latency",
+    "deepep_high_throughput",
+    "nixl_ep",
+    "mooncake_ep",
+    "allgather_reducescatter",  # On ROCm only.
+    "none",
+)
+_VLLM_THRESHOLDS = {"decode": 32, "prefill": 512}
+"""vLLM's defaults, in tokens."""
 
 log = logging.getLogger(__name__)
 
@@ -43,15 +60,50 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
         log.warning("The servers overlap communication only: put all kernels on one resource.")
     if not instance.slowdown:
         log.warning("Without `slowdown` halves seem to win earlier than they do.")
-    least, flags = result.metrics["halves_from"], []
+    least = cast("int | None", result.metrics["halves_from"])
+    flags = []
     if least is None:
         log.warning("No flags: halves do not win at %s tokens.", sizes[-1])
     elif server == "vllm":
-        phases = ("decode", "prefill") if phase == "both" else (phase,)
-        flags = ["--enable-dbo", *(f"--dbo-{each}-token-threshold {least}" for each in phases)]
+        flags = _vllm(least, phase, options)
     elif least == sizes[0]:
-        flags = ["--enable-two-batch-overlap"]
+        flags = _sglang(options)
     else:
         log.warning("No flags: halves win only from %s tokens; set `batch` to your sizes.", least)
+    served = instance.server_period(least if flags else None)
+    if result.value is not None and served > result.value * (1 + 1e-3):
+        message = "The server will take %s per layer, not the planned %s."
+        log.warning(message, readable(served, DURATION), readable(result.value, DURATION))
     path.write_text(" ".join(flags) + "\n", encoding="utf-8")
     return [path]
+
+
+def _vllm(threshold: int, phase: str, options: Options) -> list[str]:
+    flags = ["--enable-dbo"]
+    for each, default in _VLLM_THRESHOLDS.items():
+        if phase in (each, "both"):
+            flags.append(f"--dbo-{each}-token-threshold {threshold}")
+        else:
+            log.warning("vLLM will also split %s batches, from %s tokens on.", each, default)
+    usual = "deepep_low_latency" if phase == "decode" else "deepep_high_throughput"
+    backend = options.choice("backend", _VLLM_BACKENDS, usual)
+    if backend == "none":
+        log.warning("These flags need `--tensor-parallel-size` above 1 and no other parallelism.")
+        return flags
+    log.warning("These flags need `--enable-expert-parallel` and `--data-parallel-size` above 1.")
+    return [*flags, _backend_flag("--all2all-backend", backend, options)]
+
+
+def _sglang(options: Options) -> list[str]:
+    log.warning("SGLang overlaps only MoE layers of the DeepSeek, Qwen3 and MiMo-V2 families.")
+    backend = options.text("backend", "deepep")
+    if backend == "none":
+        log.warning("Without `--moe-a2a-backend` this flag needs `--attn-dp-size` above 1.")
+        return ["--enable-two-batch-overlap"]
+    return ["--enable-two-batch-overlap", _backend_flag("--moe-a2a-backend", backend, options)]
+
+
+def _backend_flag(flag: str, backend: str, options: Options) -> str:
+    if "backend" not in options:
+        log.warning("`%s %s` is assumed; the option `backend` changes it.", flag, backend)
+    return shlex.join([flag, backend])

@@ -1,6 +1,6 @@
 """llama-swap's configuration: the swap matrix and the preload hook."""
 
-import math
+import logging
 from pathlib import Path
 from typing import Any
 
@@ -9,8 +9,6 @@ import yaml
 from planner.formats.format import Format
 from planner.formats.model_placement.servers import Server, servers
 from planner.formats.options import Options
-from planner.models.base.errors import CapabilityError
-from planner.models.model_placement.instance import Model
 
 FORMAT = Format(
     name="llama-swap",
@@ -21,44 +19,48 @@ FORMAT = Format(
     options={"node": "Name of the node to write, where several are in use."},
 )
 
+log = logging.getLogger(__name__)
+
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the keys to append to a configuration; raises `CapabilityError` or `InputError`."""
-    (name, server), *others = servers(result, instance, options).items()
+    server, *others = servers(result, instance, options)
     if others:
-        raise options.refuse("node", "a file is for one node", f"Add `--option node={name}`.")
+        fix = f"Add `--option node={server.name}`."
+        raise options.refuse("node", "a file is for one node", fix)
     short = {model.name: f"m{at}" for at, model in enumerate(server.models)}
     guests: dict[tuple[str, ...], list[str]] = {}
     for model in server.on_demand:
-        beside = tuple(short[each.name] for each in _beside(server, model))
+        beside = tuple(short[each.name] for each in server.beside[model.name])
         guests.setdefault(beside, []).append(short[model.name])
     preload = [model.name for model in server.resident]
     sets = {"resident": " & ".join(short[each] for each in preload)} if preload else {}
     for at, (beside, either) in enumerate(guests.items(), start=1):
         sets[f"swap{at}"] = " & ".join([f"({' | '.join(either)})", *beside])
-    view = instance.view
-    load = zip(view.models, view.load_time[:, view.kind[view.nodes.index(name)]], strict=True)
-    costs = {short[each]: max(1, round(10 * seconds)) for each, seconds in load if each in short}
+    costs = {short[name]: max(1, round(10 * seconds)) for name, seconds in server.load_time.items()}
     matrix = {
         "vars": {key: each for each, key in short.items()},
         "evict_costs": costs,
         "sets": sets,
     }
     keys = {"matrix": matrix, "hooks": {"on_startup": {"preload": preload}}}
-    head = "\n# In place of `groups`, `matrix`, `routing.router` and `hooks`. Costs are in 0.1 s.\n"
+    head = (
+        "\n# In place of `groups`, `matrix`, `routing.router` and `hooks`. Costs are in 0.1 s.\n"
+        "# Every name in `vars` must be a key of `models`; give the preloaded ones `ttl: 0`.\n"
+        f"# {server.swap_summary()}\n"
+    )
+    _warn(server)
     path.write_text(head + yaml.safe_dump(keys, sort_keys=False), encoding="utf-8")
     return [path]
 
 
-def _beside(server: Server, guest: Model) -> list[Model]:
-    """Return the residents that stay while a model on demand runs."""
-    node, kept = server.node, [guest]
-    free = (node.memory or math.inf) - node.reserved - (guest.size or 0)
-    for model in server.resident:
-        if (model.size or 0) <= free and len(kept) != node.slots:
-            kept.append(model)
-            free -= model.size or 0
-        elif model.pinned or model.replicas:
-            message = f"`{guest.name}` does not fit beside the pinned `{model.name}`"
-            raise CapabilityError(f"{message}; unpin that, or plan with `spare` room")
-    return kept[1:]
+def _warn(server: Server) -> None:
+    """Log the figures that llama-swap needs and the instance leaves out."""
+    if untimed := [model.name for model in server.on_demand if model.load_time is None]:
+        message = (
+            "llama-swap starts a process for every load, which takes longer than copying the "
+            "weights. Measure `load_time` for `%s` and any other model on demand."
+        )
+        log.warning(message, untimed[0])
+    if server.node.memory and not server.node.reserved:
+        log.warning("Without `reserved`, the sets fit only if each `size` includes the KV cache.")

@@ -19,23 +19,25 @@ FORMAT = Format(
     options=NODE,
 )
 
+_FOOTER = "For SGLang 1.0. Requests to the base model take one of the slots that are not pinned."
+
 log = logging.getLogger(__name__)
 
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the flags; raises `CapabilityError`."""
     found = servers(result, instance, options)
-    if any(len(server.resident) == server.node.slots for server in found.values()):
+    if any(len(server.resident) == server.node.slots for server in found):
         log.warning("SGLang cannot pin the resident in its last slot; plan with `spare_slots: 1`.")
-    return write_flags(path, found, _flags)
+    return write_flags(path, found, _flags, [_FOOTER])
 
 
 def _flags(server: Server) -> Iterator[list[object]]:
-    slots = server.node.slots or len(server.resident) + 1
+    slots = server.adapter_slots(default=len(server.resident) + 1)
     pinned = min(len(server.resident), slots - 1)
     paths = (
         json.dumps({"lora_name": m.name, "lora_path": m.path or m.name, "pinned": at < pinned})
         for at, m in enumerate(server.models)
     )
-    most = "--max-loras-per-batch", slots, "--max-loaded-loras", max(slots, len(server.models))
+    most = "--max-device-loras", slots, "--max-host-loras", max(slots, len(server.models))
     yield ["--enable-lora", *most, "--lora-paths", *paths]

@@ -1,0 +1,100 @@
+"""Why a layer may take longer on real GPUs than the planned period."""
+
+from collections.abc import Iterator
+from statistics import fmean
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.batch_overlap.fields import Fields
+from planner.models.batch_overlap.plan import RhythmPlan
+from planner.models.batch_overlap.roofline import Estimate
+
+WARNINGS = {
+    "batch-over-memory": (
+        "The KV cache of a planned batch does not fit beside the weights.",
+        "4,096 tokens where 2,235 fit",
+        "Lower `batch`, or add GPUs.",
+    ),
+    "peak-rates-assumed": (
+        "Times are estimated from peak rates and leave some operations out.",
+        "any `estimate`",
+        "Give measured `operations`.",
+    ),
+    "overlap-latency-zero": (
+        "A split batch runs more collectives, whose start-up time counts as zero.",
+        "8 GPUs without `latency`",
+        "Set `estimate.gpu.latency`.",
+    ),
+    "slowdown-missing": (
+        "Overlapping kernels count as running at full speed.",
+        "a split batch without `slowdown`",
+        "Set `slowdown`.",
+    ),
+    "runtime-assumed": (
+        "The plan needs a split or an order that vLLM and SGLang do not have.",
+        "1.81 ms, but 2.03 ms with alternating halves",
+        "Solve with the method `halves`, or set `custom_runtime`.",
+    ),
+}
+
+NOTABLE_SHARE = 0.1
+"""Omitted compute is named from this share of the counted compute on."""
+
+
+def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Iterator[PlanWarning]:
+    """Yield the warnings of a well-formed plan; halves win from `halves_from` tokens on."""
+    is_split = any(len(each.tokens) > 1 for each in plan.rhythms)
+    if instance.estimate:
+        yield from _estimated(instance.estimate, instance.batches[-1], is_split=is_split)
+    if is_split and not instance.slowdown:
+        yield PlanWarning(
+            code="slowdown-missing",
+            field="slowdown",
+            message="The gain is too high, because kernels that share a GPU slow each other down. "
+            "Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
+        )
+    planned = fmean(each.period for each in plan.rhythms)
+    served = instance.server_period(halves_from)
+    if not instance.custom_runtime and served > planned * (1 + 1e-3):
+        method = "whole" if halves_from is None else "halves"
+        yield PlanWarning(
+            code="runtime-assumed",
+            field="custom_runtime",
+            message="vLLM and SGLang run a batch whole or as alternating halves, which with the "
+            f"given times takes {readable(served, DURATION)} per layer instead of "
+            f"{readable(planned, DURATION)}. Use the method `{method}`, or set "
+            "`custom_runtime: true` if yours can follow the plan.",
+        )
+
+
+def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[PlanWarning]:
+    """Yield the warnings of a roofline whose largest planned batch has `batch` tokens."""
+    if batch > estimate.largest_batch:
+        yield PlanWarning(
+            code="batch-over-memory",
+            field="batch",
+            message=f"A batch of {batch:,} tokens cannot run: only the KV cache of "
+            f"{int(estimate.largest_batch):,} fits beside the weights. Lower `batch`, or add GPUs.",
+        )
+    model = estimate.model
+    prompt = estimate.workload.prompt
+    # Causal attention takes 4 D FLOPs per layer for each of the p^2 / 2 pairs of prompt tokens.
+    attention_flops = 2 * model.hidden * model.layers * prompt**2
+    dense_flops = 2 * model.active * (prompt + estimate.workload.output)
+    omitted = ""
+    if attention_flops >= NOTABLE_SHARE * dense_flops:
+        omitted = f" and omit prefill attention ({attention_flops / dense_flops:.0%} more compute)"
+    yield PlanWarning(
+        code="peak-rates-assumed",
+        field="estimate",
+        message=f"Times are estimated at peak rates{omitted}, so the throughput is a ceiling. "
+        "For a prediction, replace `estimate` by measured `operations`.",
+    )
+    if is_split and estimate.gpu.count > 1 and not estimate.gpu.latency:
+        yield PlanWarning(
+            code="overlap-latency-zero",
+            field="estimate.gpu.latency",
+            message="Every part of a split batch starts its own collectives, which counts as free. "
+            "Set `estimate.gpu.latency` to the time of the smallest message in nccl-tests.",
+        )
