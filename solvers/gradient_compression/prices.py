@@ -1,5 +1,7 @@
 """The linear relaxation by bisection, and a plan near it."""
 
+import math
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -37,7 +39,9 @@ def answer(view: View, run: Run, chosen: IntArray, proof: PricesCertificate | No
 
 def allowance(instance: GradientCompression) -> float:
     """Return the error that methods spend: within the limit in whatever order it is added up."""
-    return (instance.error_budget + instance.error_limit) / 2
+    # Proofs cover every plan up to the limit, so a wider margin would leave gaps that cannot close.
+    rounding = 2 * (len(instance.view.layers) + 8) * math.ulp(1.0)
+    return instance.error_limit * (1 - rounding)
 
 
 def relax(instance: GradientCompression, run: Run) -> tuple[IntArray, PricesCertificate]:
