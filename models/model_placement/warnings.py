@@ -177,7 +177,8 @@ def _contradicted_rates(instance: ModelPlacement, plan: Placement) -> Iterator[P
             field=f"models[{at}].rate",
             message=f"`{view.models[at]}` has {given[at]:.1%} of the requests by its rate but "
             f"{traced[at]:.1%} in the trace, at whose rates this plan waits "
-            f"{readable(traced @ per_request, DURATION)}. Leave out the rates to plan for it.",
+            f"{readable(float(traced @ per_request), DURATION)}. "
+            "Leave out the rates to plan for it.",
         )
 
 

@@ -5,6 +5,7 @@ Needs Go and a checkout of llama-swap in `LLAMA_SWAP_SOURCE`.
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -52,4 +53,5 @@ def test_replayed_waiting(tmp_path):
         }
         loads = subprocess.check_output([tmp_path / "replay"], input=json.dumps(given), text=True)
         milliseconds = sum(10 * sizes[name] for name in loads.split()) / len(requests)
-        assert f"wait {milliseconds:.3g} ms" in path.read_text()
+        stated = float(re.search(r"wait (\S+) ms", path.read_text())[1])
+        assert stated == pytest.approx(milliseconds, rel=5e-3)  # It is printed with three digits.
