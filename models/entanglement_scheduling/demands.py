@@ -1,5 +1,6 @@
 """What is wanted, whatever serves it: demands and tasks as given, or drawn at random."""
 
+import math
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -9,6 +10,12 @@ from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Demand, Random, Task, Tasks
 from planner.models.entanglement_scheduling.link_settings import period_slots
 from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.periods import (
+    RATE_SLACK,
+    fit_periods,
+    longest_period,
+    rate_of,
+)
 from planner.models.entanglement_scheduling.protocols.offers import published_length
 
 RATES = 10
@@ -27,14 +34,24 @@ class Want:
     """Node of the network; `None` where a task does not say."""
     target: int | None
     min_fidelity: float | None
-    rate: float
+    requested_rate: float
     """Pairs per second."""
+    rate: float
+    """Pairs per second that admitting it is worth: one per period. In results stored without
+    `limits.rates` it is the requested rate, which their certificates were computed with."""
     period: int
     """Slots."""
+    longest_period: int
+    """Slots of the longest period that meets the request; of a task, its own."""
     mandatory: bool
     weight: float
     jitter: int | None
     """Slots that two starts may be off a period; `None`: only the windows count."""
+
+    @property
+    def is_faster_than_requested(self) -> bool:
+        """Whether its period gives more than the requested rate, beyond rounding error."""
+        return self.rate > self.requested_rate * (1 + float(RATE_SLACK))
 
 
 def wants_of(instance: Fields, network: Network) -> tuple[Want, ...]:
@@ -42,10 +59,36 @@ def wants_of(instance: Fields, network: Network) -> tuple[Want, ...]:
     kind, entries = _entries(instance, network)
     node = {name: place for place, name in enumerate(network.names)}
     field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
+    periods = _periods(instance, entries)
     return tuple(
-        _want(instance, each, f"{kind}{place}", f"{field}[{place}]", node)
+        _want(instance, each, periods[place], f"{kind}{place}", f"{field}[{place}]", node)
         for place, each in enumerate(entries)
     )
+
+
+def has_fractional_periods(instance: Fields) -> bool:
+    """Return whether a requested rate is not one pair per period, so `limits.rates` matters."""
+    workload = instance.workload
+    slot = instance.hardware.slot
+    if isinstance(workload, Tasks):
+        pairs = [(task.rate, task.period) for task in workload.tasks if task.rate is not None]
+    elif isinstance(workload, Random):
+        pairs = [(rate, period_slots(rate, slot)) for rate in _random_rates(slot)]
+    else:
+        pairs = [(each.rate, period_slots(each.rate, slot)) for each in workload.demands]
+    return not all(
+        math.isclose(rate, rate_of(1, period, slot), rel_tol=1e-15) for rate, period in pairs
+    )
+
+
+def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
+    """Return the period of each entry of the workload, in slots."""
+    if isinstance(instance.workload, Tasks):
+        return [task.period for task in instance.workload.tasks]
+    rounded = longest_period if instance.limits.rates == "scheduled" else period_slots
+    rates = [each.rate for each in entries if isinstance(each, Demand)]
+    periods = [rounded(rate, instance.hardware.slot) for rate in rates]
+    return fit_periods(periods, instance.limits.hyperperiod)
 
 
 def _entries(instance: Fields, network: Network) -> tuple[str, tuple[Demand | Task, ...]]:
@@ -61,16 +104,19 @@ def _entries(instance: Fields, network: Network) -> tuple[str, tuple[Demand | Ta
 def _want(
     instance: Fields,
     entry: Demand | Task,
+    period: int,
     name: str,
     field: str,
     node: dict[str, int],
 ) -> Want:
     slot = instance.hardware.slot
     if isinstance(entry, Task):
-        period = entry.period
-        rate = 1 / (period * slot) if entry.rate is None else entry.rate
+        longest = period
+        requested = 1 / (period * slot) if entry.rate is None else entry.rate
     else:
-        rate, period = entry.rate, period_slots(entry.rate, slot)
+        longest = longest_period(entry.rate, slot)
+        requested = entry.rate
+    is_counted = instance.limits.rates == "scheduled" or period < longest
     bounds = [each for each in (_limit(instance), entry.max_jitter) if each is not None]
     return Want(
         name=entry.name or name,
@@ -78,8 +124,10 @@ def _want(
         source=None if entry.source is None else node[entry.source],
         target=None if entry.target is None else node[entry.target],
         min_fidelity=entry.min_fidelity,
-        rate=rate,
+        requested_rate=requested,
+        rate=rate_of(1, period, slot) if is_counted else requested,
         period=period,
+        longest_period=longest,
         mandatory=entry.mandatory or instance.objective == "latency",
         weight=entry.weight,
         jitter=_jitter(bounds, period, slot),
@@ -116,9 +164,9 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
 
     Raises `UnreachableLoad` where hardly any pair can be served.
     """
-    rng, slot = np.random.default_rng(workload.seed), Fraction(repr(network.physics.slot))
+    rng = np.random.default_rng(workload.seed)
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
-    rates = [float(1 / (slot * 2**i)) for i in range(RATES)]
+    rates = _random_rates(network.physics.slot)
     left, found, hopeless = workload.load, list[Demand](), set[tuple[int, int]]()
     for _ in range(MOST_DRAWS):
         if len(hopeless) == len(ends) * (len(ends) - 1):
@@ -137,6 +185,10 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
             return tuple(found)
     found_rate = workload.load - left
     raise UnreachableLoad(f"only {found_rate:g} of {workload.load:g} pairs per second were found")
+
+
+def _random_rates(slot: float) -> list[float]:
+    return [rate_of(1, 2**i, slot) for i in range(RATES)]
 
 
 def _demand(network: Network, source: int, target: int, fidelity: float, rate: float) -> Demand:

@@ -5,11 +5,17 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Violation
-from planner.models.entanglement_scheduling.evaluation.delivery import delivered, shortfall_notes
+from planner.models.entanglement_scheduling.evaluation.delivery import delivered
 from planner.models.entanglement_scheduling.evaluation.objective import objective_of
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
+from planner.models.entanglement_scheduling.evaluation.rates import period_notes, rate_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.regularity import window_violations
+from planner.models.entanglement_scheduling.evaluation.shortfalls import (
+    served_demands,
+    shortfall_notes,
+    shortfall_warnings,
+)
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.metrics import measure
@@ -41,7 +47,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
 
     Of a plan that cannot be read nothing else is known. Otherwise violations have the codes
     `mandatory-missing`, `protocol-too-long`, `fidelity-too-low`, `distillation-not-allowed`,
-    `window-missed`, `jitter-exceeded`, `pool-exceeded` and `qubits-not-assignable`.
+    `rate-missed`, `window-missed`, `jitter-exceeded`, `pool-exceeded` and `qubits-not-assignable`.
     """
     view = instance.view
     reading = read(view, plan)
@@ -50,6 +56,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         return Evaluation(objectives=(objective,), metrics={}, violations=reading.violations)
     rows, qualities = reading.rows, delivered(view, plan, reading)
     violations = (
+        *rate_violations(view, rows),
         *_missing(view, rows),
         *_too_long(rows, view),
         *_too_low(view, rows, qualities),
@@ -57,12 +64,14 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         *window_violations(view, rows),
         *pool_violations(view, rows),
     )
+    served = served_demands(view, rows, reading.protocols, qualities)
     return Evaluation(
         objectives=(objective_of(view, rows, qualities),),
         metrics=measure(view, rows, qualities),
         violations=violations,
         scope=scope_of(view, reading, paused=isinstance(plan, PreemptedPlan)),
-        notes=shortfall_notes(view, rows, qualities),
+        notes=(*period_notes(view), *shortfall_notes(served)),
+        warnings=shortfall_warnings(view, served),
     )
 
 

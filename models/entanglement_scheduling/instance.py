@@ -2,8 +2,10 @@
 
 import functools
 from collections.abc import Iterator
+from typing import Self
 
 from planner.models.base.errors import Issue
+from planner.models.entanglement_scheduling.demands import has_fractional_periods
 from planner.models.entanglement_scheduling.faults import find_faults
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.view import View, compile_view
@@ -27,6 +29,19 @@ class EntanglementScheduling(Fields):
         what = {"demands": "demands", "tasks": "tasks", "random": "random demands"}
         wanted = f"{len(self.view.demands)} {what[self.workload.kind]}"
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {wanted}"
+
+    def corrected(self) -> Self:
+        """Return the instance with periods rounded down, where that changes anything.
+
+        There is no opting out: a period that is rounded up misses its rate.
+        """
+        if self.limits.rates is not None or not has_fractional_periods(self):
+            return self
+        limits = self.limits.model_copy(update={"rates": "scheduled"})
+        corrected = self.model_copy(update={"limits": limits})
+        for cached in ("view", "fingerprint"):
+            vars(corrected).pop(cached, None)
+        return corrected
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults that concern several entities; see `faults`."""

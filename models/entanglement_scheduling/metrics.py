@@ -10,6 +10,7 @@ from planner.models.base.evaluation import Metric
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity
+from planner.models.entanglement_scheduling.evaluation.rates import credited_rates, scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -24,7 +25,9 @@ def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
 
 
 METRICS = {
-    "throughput": Measure(meaning="Rate of the admitted demands.", sense="max", unit="ebit/s"),
+    "throughput": Measure(
+        meaning="Attempts per second in the schedule.", sense="max", unit="ebit/s"
+    ),
     "goodput": Measure(
         meaning="Rate of pairs that arrive, the chance of success counted.",
         sense="max",
@@ -34,7 +37,13 @@ METRICS = {
     "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
     "admitted": Measure(meaning="Demands that are served.", sense="max", is_main=True),
     "offered": Measure(meaning="Demands of the workload.", is_main=True),
-    "offered_throughput": Measure(meaning="Rate of all demands.", unit="ebit/s"),
+    "offered_throughput": Measure(meaning="Requested rate of all demands.", unit="ebit/s"),
+    "requested_throughput": Measure(
+        meaning="Requested rate of the admitted demands.", sense="max", unit="ebit/s"
+    ),
+    "scheduled_rate": Measure(
+        meaning="Attempts per second of each admitted demand.", sense="max", unit="ebit/s"
+    ),
     "fidelity": Measure(meaning="Fidelity of the pairs, waiting not counted.", sense="max"),
     "fidelity_decohered": Measure(meaning="Fidelity of the pairs at delivery.", sense="max"),
     "success": Measure(meaning="Chance that a repetition brings a pair.", sense="max"),
@@ -90,12 +99,15 @@ def measure(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> dict[str,
     """
     found, slot = regularity(view, rows), view.slot
     starts, deliveries = found.start_jitter * slot, found.delivery_jitter * slot
-    rates = view.rate[rows.demand]
+    rates = credited_rates(view, rows)
+    requested = [view.demands[demand].requested_rate for demand in rows.demand.tolist()]
     return {
         "admitted": len(rows.demand),
         "offered": len(view.demands),
         "throughput": math.fsum(rates.tolist()),
-        "offered_throughput": math.fsum(view.rate.tolist()),
+        "offered_throughput": math.fsum(want.requested_rate for want in view.demands),
+        "requested_throughput": math.fsum(requested),
+        "scheduled_rate": scheduled_rates(view, rows).tolist(),
         **_of_quality(rates, qualities),
         **_of_promises(view, rows, qualities),
         "jitter_variance": _largest(found.variance * slot**2),

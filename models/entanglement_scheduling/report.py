@@ -5,6 +5,7 @@ from dataclasses import asdict
 from typing import Any
 
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered
+from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.read_plan import Reading, read
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -43,7 +44,7 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
     and, where protocols are known, `fidelity`, `fidelity_decohered`, `margin` (what the latter is
     above `min_fidelity`), `success`, `delivered_rate` (pairs/s) and `repetitions_for_90_percent`,
     how many bring a pair with that probability. What is unknown is `None`. Of a plan that cannot be
-    read no demand is admitted.
+    read no demand is admitted. `rate` is the request; `scheduled_rate` is counted from the plan.
     """
     reading = read(view, plan)
     rows = {} if reading.rows is None else _admitted(view, plan, reading)
@@ -54,7 +55,7 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
             "from": None if want.source is None else names[want.source],
             "to": None if want.target is None else names[want.target],
             "min_fidelity": want.min_fidelity,
-            "rate": want.rate,
+            "rate": want.requested_rate,
             "admitted": place in rows,
             **(rows.get(place) or dict.fromkeys(_COLUMNS)),
         }
@@ -65,7 +66,7 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
 _COLUMNS = (
     "protocol_slots", "repetitions", "start_jitter", "delivery_jitter", "response_time",
     "fidelity", "fidelity_decohered", "margin", "success", "delivered_rate",
-    "repetitions_for_90_percent",
+    "repetitions_for_90_percent", "scheduled_rate",
 )  # fmt: skip
 
 
@@ -73,6 +74,7 @@ def _admitted(view: View, plan: EntanglementPlan, reading: Reading) -> dict[int,
     assert reading.rows is not None
     rows, found = reading.rows, regularity(view, reading.rows)
     qualities = delivered(view, plan, reading) or (None,) * len(rows.demand)
+    rates = scheduled_rates(view, rows).tolist()
     return {
         demand: {
             "protocol_slots": int(rows.shapes[row].length),
@@ -80,13 +82,14 @@ def _admitted(view: View, plan: EntanglementPlan, reading: Reading) -> dict[int,
             "start_jitter": float(found.start_jitter[row] * view.slot),
             "delivery_jitter": float(found.delivery_jitter[row] * view.slot),
             "response_time": float(found.response[row] * view.slot),
-            **_pairs(view, demand, quality),
+            **_pairs(view, demand, rates[row], quality),
+            "scheduled_rate": rates[row],
         }
         for row, (demand, quality) in enumerate(zip(rows.demand.tolist(), qualities, strict=True))
     }
 
 
-def _pairs(view: View, demand: int, quality: Quality | None) -> dict[str, Cell]:
+def _pairs(view: View, demand: int, rate: float, quality: Quality | None) -> dict[str, Cell]:
     want = view.demands[demand]
     if quality is None:
         return dict.fromkeys(_COLUMNS[5:])
@@ -96,7 +99,7 @@ def _pairs(view: View, demand: int, quality: Quality | None) -> dict[str, Cell]:
         "fidelity_decohered": quality.decohered,
         "margin": None if least is None else quality.decohered - least,
         "success": quality.success,
-        "delivered_rate": want.rate * quality.success,
+        "delivered_rate": rate * quality.success,
         "repetitions_for_90_percent": repetitions_for(quality.success),
     }
 

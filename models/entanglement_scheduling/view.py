@@ -36,13 +36,18 @@ class View:
 
     @functools.cached_property
     def rate(self) -> FloatArray:
-        """(n,): pairs per second."""
+        """(n,): pairs per second that admitting each demand is worth."""
         return np.array([want.rate for want in self.demands], dtype=np.float64)
 
     @functools.cached_property
     def hyperperiod(self) -> int:
         """Slots after which the schedule repeats, the least common multiple of the periods."""
         return math.lcm(*self.period.tolist())
+
+    @functools.cached_property
+    def has_shortened_periods(self) -> bool:
+        """Whether periods were shortened to keep the hyperperiod within its limit."""
+        return any(want.period < want.longest_period for want in self.demands)
 
     @property
     def slot(self) -> float:

@@ -124,7 +124,8 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     admitted, asked, achieved, *fidelities = np.array(
         [[r[k] for r in records] for k in keys], float
     )
-    promised, is_known = np.where(admitted, asked, np.nan), bool(np.isfinite(achieved).any())
+    promised = np.array([each["scheduled_rate"] for each in records], float)
+    is_known = bool(np.isfinite(achieved).any())
     count, at = len(records), np.arange(len(records))
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
     size = 1 if count <= MOST_LANES else 0.5
@@ -140,8 +141,9 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         rates.plot(
             asked[admitted == 0], at[admitted == 0], "X", c=RED, ms=8 * size, label="rejected"
         )
-    both = np.r_[asked, achieved]
-    rates.set(**({"xscale": "log"} if charts.is_wide(both) else {"xlim": (0, 1.08 * asked.max())}))
+    both = np.r_[asked, promised, achieved]
+    right = 1.08 * np.nanmax(both)
+    rates.set(**({"xscale": "log"} if charts.is_wide(both) else {"xlim": (0, right)}))
     rates.set_ylim(count - 0.5 + count / 100, -0.5 - count / 100)
     measure_axis(rates.xaxis, "rate", "pairs/s", both)
     if count <= MOST_LANES:
@@ -150,7 +152,7 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         measure_axis(rates.yaxis, "demands", "1", at)
     caption = (
         f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')} and promises "
-        f"{text(np.nansum(promised))} of {text(asked.sum())} pairs/s"
+        f"{text(np.nansum(promised))} pairs/s, with {text(asked.sum())} requested in all"
     )
     table = [
         {

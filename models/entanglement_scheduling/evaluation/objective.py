@@ -6,6 +6,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Objective
+from planner.models.entanglement_scheduling.evaluation.rates import credited_rates
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
 from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.view import View
@@ -35,7 +36,7 @@ def worth(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> float:
         return float(len(rows.demand))
     if name == "weight":
         return math.fsum(view.demands[demand].weight for demand in rows.demand.tolist())
-    rates = view.rate[rows.demand].tolist()
+    rates = credited_rates(view, rows).tolist()
     if name == "goodput":
         pairs = zip(rates, qualities, strict=True)
         return math.fsum(rate * quality.success for rate, quality in pairs)

@@ -20,6 +20,7 @@ from planner.models.entanglement_scheduling.input.workload import (
     Task,
     Tasks,
 )
+from planner.models.entanglement_scheduling.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.view import View
 
 FAULTS = {
@@ -87,8 +88,6 @@ FAULTS = {
 
 LIGHTEST, HEAVIEST = 1e-9, 1e9
 """Weights, beside 0."""
-RATE_SLACK = 1e-9
-"""What a rate may be above one pair per period, for figures that were rounded."""
 Loc = tuple[str | int, ...]
 
 
@@ -213,7 +212,7 @@ def _task_rate_faults(task: Task, loc: Loc, slot: float) -> Iterator[Issue]:
     if task.rate is None:
         return
     most = 1 / (task.period * Fraction(repr(slot)))
-    if Fraction(task.rate) > most * (1 + Fraction(RATE_SLACK)):
+    if Fraction(task.rate) > most * (1 + RATE_SLACK):
         yield Issue(
             code="task-rate",
             loc=(*loc, "rate"),

@@ -40,7 +40,11 @@ class Limits(Record):
     """Whether time is a circle: periods of a demand may begin at any slot, and a repetition may
     run over the end of the hyperperiod."""
     hyperperiod: Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE] = 100_000
-    """Most slots before the schedule repeats, which is the least common multiple of the periods."""
+    """Most slots before the schedule repeats, which is the least common multiple of the periods.
+    Periods of demands are shortened to fit; those of tasks are not."""
+    rates: Literal["scheduled"] | None = None
+    """Periods are rounded down and rates are counted from the schedule. Loading sets this wherever
+    it matters; only results stored by earlier versions, which rounded up, lack it."""
 
 
 class Fields(Instance):
@@ -57,7 +61,8 @@ class Fields(Instance):
     workload: Workload
     """The pairs that are wanted."""
     objective: Literal["throughput", "demands", "weight", "goodput", "latency"] = "throughput"
-    """Of admitted demands: the sum of their rates, their number, the sum of their weights, or of
-    rate times success probability; or the sum of the protocol lengths, all demands admitted."""
+    """Of admitted demands: the sum of their scheduled rates, their number, the sum of their
+    weights, or of scheduled rate times success probability; or the sum of the protocol lengths, all
+    demands admitted."""
     limits: Limits = Limits()
     """What every schedule must keep."""

@@ -18,7 +18,7 @@ Slot = Annotated[int, WHOLE]
 
 class _Wanted(Record):
     mandatory: bool = False
-    """Whether a schedule without it is none."""
+    """If true, it must be admitted."""
     weight: Number = 1.0
     """What admitting it is worth under `objective: weight`: 0, or 1e-9 to 1e9."""
     max_jitter: Duration | None = None
@@ -26,7 +26,7 @@ class _Wanted(Record):
 
 
 class Demand(_Wanted):
-    """Pairs wanted between two end nodes, one in every period of ceil(1 / (rate slot)) slots."""
+    """Pairs wanted between two end nodes, one in every period of floor(1 / (rate slot)) slots."""
 
     name: Name | None = None
     """`demand` and its place in the list if not given."""
@@ -37,7 +37,7 @@ class Demand(_Wanted):
     min_fidelity: Fidelity
     """What its pairs must have; see `protocols.fidelity`."""
     rate: Frequency
-    """Pairs per second."""
+    """Pairs per second; an admitted demand is scheduled at this rate or higher."""
 
 
 class Demands(Record):
@@ -76,7 +76,7 @@ class Task(_Wanted):
     min_fidelity: Fidelity | None = None
     """Fidelity of its pairs, which is not checked."""
     rate: Frequency | None = None
-    """Pairs per second; one per period if not given, and never more."""
+    """Pairs per second requested, at most the one per period that is scheduled and counted."""
     period: Periods
     """Slots."""
     length: Periods

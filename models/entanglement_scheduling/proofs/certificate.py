@@ -120,6 +120,8 @@ class UnservedCertificate(Certificate):
 
     kind: Literal["unserved"] = "unserved"
     demand: Index
+    period: Index | None = None
+    """Slots of that period; certificates of versions that rounded periods up omit it."""
 
 
 class ConflictCertificate(Certificate):

@@ -227,7 +227,8 @@ def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
     named: list[int] = []
     if isinstance(certificate, UnservedCertificate):
         named, holds = [certificate.demand], not known.usable(certificate.demand)
-        reasons = unserved_reasons(view, certificate.demand)
+        holds = holds and certificate.period in (None, view.demands[certificate.demand].period)
+        reasons = unserved_reasons(view, certificate)
     elif isinstance(certificate, ConflictCertificate):
         named = [certificate.first, certificate.second]
         holds = certificate.first != certificate.second and known.exclude(*named)

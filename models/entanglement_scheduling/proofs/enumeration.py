@@ -10,11 +10,11 @@ from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.evaluation.objective import values
 from planner.models.entanglement_scheduling.evaluation.timetable import Held, occupied
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.proofs.scope import OFFERED, WHOLE
+from planner.models.entanglement_scheduling.proofs.scope import OFFERED, SHORTENED, WHOLE
 from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
-SCOPES = (OFFERED, WHOLE)
+SCOPES = (OFFERED, SHORTENED, WHOLE)
 """Classes of the plans that are tried; pauses, and protocols not on offer, may do better."""
 CHOICES = 20_000
 """Most ways to choose demands and protocols."""

@@ -51,7 +51,9 @@ def node_use_bound(view: View, price: FloatArray) -> float | None:
     terms = [float(p * c) for p, c in zip(price, view.network.communication, strict=True)]
     for want, worth, need in zip(view.demands, most.tolist(), needs, strict=True):
         if math.isfinite(need):
-            gain = worth - lower(need, len(price) + 4) / want.period
+            # The bound names no class of plans, so it must hold without shortening too.
+            period = max(want.period, want.longest_period)
+            gain = worth - lower(need, len(price) + 4) / period
             terms.append(gain if want.mandatory else max(0.0, gain))
     total = math.fsum(terms)
     size = math.fsum(abs(each) for each in terms) + float(most.sum())

@@ -15,6 +15,8 @@ from planner.models.entanglement_scheduling.view import View
 
 OFFERED = "offered protocols"
 """Every row runs without pauses by a protocol that the instance offers."""
+SHORTENED = "offered protocols and shortened periods"
+"""The same, where periods were shortened to fit `limits.hyperperiod`: others may admit more."""
 WHOLE = "uninterrupted tasks"
 """Rigid tasks, none of which pauses."""
 OTHER = "other protocols"
@@ -23,7 +25,9 @@ PAUSED = "protocols with pauses"
 
 def searched(view: View) -> str:
     """Return the class of plans that an exact search tries all of, and most methods search."""
-    return WHOLE if view.is_rigid else OFFERED
+    if view.is_rigid:
+        return WHOLE
+    return SHORTENED if view.has_shortened_periods else OFFERED
 
 
 def scope_of(view: View, reading: Reading, *, paused: bool) -> str:
@@ -38,7 +42,7 @@ def scope_of(view: View, reading: Reading, *, paused: bool) -> str:
             offered[demand] = {offer.protocol for offer in view.offers_to(demand)}
         if protocol not in offered[demand]:
             return OTHER
-    return OFFERED
+    return searched(view)
 
 
 def scope_of_bound(view: View, certificate: Certificate) -> str | None:
@@ -52,6 +56,6 @@ def scope_of_bound(view: View, certificate: Certificate) -> str | None:
     if isinstance(certificate, ConflictCertificate | EnumerationCertificate | SequencesCertificate):
         return searched(view)
     if isinstance(certificate, UnservedCertificate) and not view.is_rigid:
-        return OFFERED if is_linked(view, certificate.demand) else None
+        return searched(view) if is_linked(view, certificate.demand) else None
     whole = getattr(certificate, "cliques", ()) or getattr(certificate, "crowds", ())
     return None if view.is_rigid and not whole else searched(view)

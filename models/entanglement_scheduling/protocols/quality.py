@@ -83,8 +83,13 @@ def _run(network: Network, trail: Trail, *, waiting: bool) -> tuple[float, float
 
 def _generate(network: Network, link: Link) -> tuple[Bell, float]:
     setting = network.settings[link.link][link.setting]
-    tried = setting.rate * link.duration * network.physics.slot
-    return physics.werner(setting.fidelity), -math.expm1(-tried)
+    return physics.werner(setting.fidelity), link_success(network, link)
+
+
+def link_success(network: Network, link: Link) -> float:
+    """Return the probability that a generation yields a pair within its slots."""
+    setting = network.settings[link.link][link.setting]
+    return -math.expm1(-setting.rate * link.duration * network.physics.slot)
 
 
 def _wait(state: Bell, waits: Waits) -> Bell:

@@ -3,6 +3,8 @@
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.rates import period_notes
+from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
 from planner.models.entanglement_scheduling.reasons.unserved import offer_hint, why_unserved
 from planner.models.entanglement_scheduling.view import View
@@ -29,10 +31,20 @@ REASONS = {
 _SHOWN = 8
 
 
-def unserved_reasons(view: View, demand: int) -> tuple[Reason, ...]:
+def _period_hint(view: View) -> str:
+    return "".join(f" {note}" for note in period_notes(view))
+
+
+def _hints(view: View) -> str:
+    return _period_hint(view) + offer_hint(view)
+
+
+def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
     """Return the reason where nothing that is offered serves a demand."""
-    want = view.demands[demand]
-    message = why_unserved(view, demand)
+    want = view.demands[certificate.demand]
+    # Reasons are verified word for word, and earlier versions rounded their advice to nearest.
+    message = why_unserved(view, certificate.demand, round_down=certificate.period is not None)
+    message += _period_hint(view)
     return (Reason(code="unserved", constraint=want.field, where=want.name, message=message),)
 
 
@@ -54,7 +66,7 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
             where=f"{one.name} and {other.name}",
             message=(
                 f"Both are mandatory, and no schedule has both. {how}, or make one optional."
-                f"{offer_hint(view)}"
+                f"{_hints(view)}"
             ),
         ),
     )
@@ -77,7 +89,7 @@ def overload_reasons(view: View, price: FloatArray) -> tuple[Reason, ...]:
             where=", ".join(view.pools[q] for q in pools[:_SHOWN]),
             message=(
                 f"The mandatory demands {shown} hold more than these qubits have slots. "
-                f"Add qubits, lower rates, or make some of them optional.{offer_hint(view)}"
+                f"Add qubits, lower rates, or make some of them optional.{_hints(view)}"
             ),
         ),
     )
@@ -95,7 +107,7 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
             message=(
                 "No starts of these mandatory demands keep windows, jitter and pools together. "
                 "Allow more jitter, lower a rate, add qubits, or make one optional."
-                f"{offer_hint(view)}"
+                f"{_hints(view)}"
             ),
         ),
     )

@@ -13,6 +13,7 @@ from planner.models.entanglement_scheduling.evaluation.free_slots import find_st
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
+from planner.models.entanglement_scheduling.periods import rate_to_request
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
 from planner.models.entanglement_scheduling.reasons.relaxations import (
@@ -223,7 +224,7 @@ def _ways(view: View, want: Want, found: Rejection) -> str:
     """Return the relaxations in one sentence, empty where there are none."""
     ways = []
     if found.period is not None:
-        rate = f"{found.rate:.6g} pairs per second"
+        rate = f"{rate_to_request(found.period, view.slot):.6g} pairs per second"
         ways.append(f"with a period of {found.period} slots ({rate})" if view.is_rigid
                     else f"at {rate}")  # fmt: skip
     if found.min_fidelity is not None:

@@ -2,6 +2,7 @@
 
 from planner.models.entanglement_scheduling.demands import Want
 from planner.models.entanglement_scheduling.input.workload import LONGEST
+from planner.models.entanglement_scheduling.periods import rate_to_request
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
 from planner.models.entanglement_scheduling.protocols.routes import is_connected
 from planner.models.entanglement_scheduling.reasons.relaxations import (
@@ -24,8 +25,11 @@ DIGITS = 4
 """Decimals of the fidelities that are asked for."""
 
 
-def why_unserved(view: View, demand: int) -> str:
-    """Return why no alternative of a demand can run: too long, too many qubits, or none at all."""
+def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
+    """Return why no alternative of a demand can run: too long, too many qubits, or none at all.
+
+    With `round_down`, a suggested rate is rounded so that it gives a long enough period.
+    """
     want, shapes = view.demands[demand], view.shapes[demand]
     fitting = [shape for shape in shapes if shape.length <= want.period]
     if fitting:
@@ -48,9 +52,13 @@ def why_unserved(view: View, demand: int) -> str:
             )
         return (
             f"The shortest protocol takes {least} slots, its period has {want.period}. "
-            f"Ask for at most {1 / (least * view.slot):.6g} pairs per second."
+            f"Ask for at most {_highest_rate(view, least, round_down):.6g} pairs per second."
         )
-    return why_no_offer(view, want)
+    return why_no_offer(view, want, round_down=round_down)
+
+
+def _highest_rate(view: View, period: int, round_down: bool) -> float:
+    return rate_to_request(period, view.slot) if round_down else 1 / (period * view.slot)
 
 
 def offer_hint(view: View) -> str:
@@ -58,7 +66,7 @@ def offer_hint(view: View) -> str:
     return "" if view.is_rigid else _HINT
 
 
-def why_no_offer(view: View, want: Want) -> str:
+def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
     """Return why no protocol serves a demand in time, and what would change that."""
     if want.source is None or want.target is None or want.min_fidelity is None:
         return "Nothing is offered to it."
@@ -72,7 +80,7 @@ def why_no_offer(view: View, want: Want) -> str:
         told = (
             f"The shortest protocol found {between} that reaches a fidelity of "
             f"{want.min_fidelity:g} takes {least} slots, its period has {want.period}. "
-            f"Ask for at most {1 / (least * view.slot):.6g} pairs per second"
+            f"Ask for at most {_highest_rate(view, least, round_down):.6g} pairs per second"
         )
     else:
         best = best_served(view, want)

@@ -125,7 +125,9 @@ def _unserved(view: View, table: Alternatives) -> UnservedCertificate | None:
         place for place, want in enumerate(view.demands) if want.mandatory and place not in served
     )
     place = next(missing, None)
-    return None if place is None else UnservedCertificate(demand=place)
+    if place is None:
+        return None
+    return UnservedCertificate(demand=place, period=view.demands[place].period)
 
 
 def pool_prices(

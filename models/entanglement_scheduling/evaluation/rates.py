@@ -1,0 +1,82 @@
+"""The rates that a schedule holds, counted from its repetitions."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.evaluation import Violation
+from planner.models.entanglement_scheduling.evaluation.timetable import Rows
+from planner.models.entanglement_scheduling.periods import rate_of
+from planner.models.entanglement_scheduling.view import View
+
+VIOLATIONS = {
+    "rate-missed": (
+        "A schedule stored by an earlier version holds fewer pairs per second than a demand "
+        "requests; solve the instance again.",
+        "50 of 90 pairs per second",
+    ),
+}
+
+_SHOWN = 3
+
+
+def scheduled_rates(view: View, rows: Rows) -> FloatArray:
+    """Return the repetitions per second of each admitted demand, (rows,)."""
+    rates = [rate_of(count, view.hyperperiod, view.slot) for count in rows.count.tolist()]
+    return np.array(rates, dtype=np.float64)
+
+
+def credited_rates(view: View, rows: Rows) -> FloatArray:
+    """Return the pairs per second that count towards the throughput, (rows,).
+
+    These are the scheduled rates, except that results stored without `limits.rates` credit a task
+    with no more than it requests.
+    """
+    return np.minimum(scheduled_rates(view, rows), view.rate[rows.demand])
+
+
+def rate_violations(view: View, rows: Rows) -> Iterator[Violation]:
+    """Yield the admitted demands with too few repetitions for their requested rate."""
+    for demand, count in zip(rows.demand.tolist(), rows.count.tolist(), strict=True):
+        want = view.demands[demand]
+        if count * want.longest_period < view.hyperperiod:
+            rate = rate_of(count, view.hyperperiod, view.slot)
+            yield Violation(
+                code="rate-missed",
+                constraint=f"{want.field}.rate",
+                where=f"{want.name} is scheduled at {rate:.8g} of {want.requested_rate:.8g} pairs "
+                "per second because an earlier version rounded its period up; solve again",
+                amount=want.requested_rate - rate,
+                unit="ebit/s",
+            )
+
+
+def period_notes(view: View) -> tuple[str, ...]:
+    """Return sentences on periods that were rounded down or shortened, if there are any."""
+    faster = [want for want in view.demands if want.is_faster_than_requested]
+    if view.is_rigid or not faster:
+        return ()
+    faster.sort(key=lambda want: want.requested_rate / want.rate)
+    rates = [f"{w.name} at {w.rate:.6g} instead of {w.requested_rate:.6g} Hz" for w in faster]
+    notes = [
+        f"Periods are rounded down to whole slots, which puts {_first(rates)}; "
+        "a shorter `hardware.slot` rounds less."
+    ]
+    if view.has_shortened_periods:
+        periods = [
+            f"{want.name} from {want.longest_period} to {want.period} slots"
+            for want in faster
+            if want.period < want.longest_period
+        ]
+        notes.append(
+            f"Periods were shortened ({_first(periods)}) so that the schedule repeats after "
+            f"{view.hyperperiod} slots, within `limits.hyperperiod`. Rates whose periods divide "
+            "one another need no shortening."
+        )
+    return tuple(notes)
+
+
+def _first(items: list[str]) -> str:
+    more = f" and {len(items) - _SHOWN} more" if len(items) > _SHOWN else ""
+    return ", ".join(items[:_SHOWN]) + more

@@ -1,0 +1,211 @@
+"""Warnings about what a valid schedule will not deliver on real hardware."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.entanglement_scheduling.demands import Want
+from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
+from planner.models.entanglement_scheduling.evaluation.timetable import Rows
+from planner.models.entanglement_scheduling.input.workload import Random
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.plan import Link, Protocol, Swap
+from planner.models.entanglement_scheduling.protocols.physics import reaches
+from planner.models.entanglement_scheduling.protocols.quality import Quality, link_success
+from planner.models.entanglement_scheduling.view import View
+
+WARNINGS = {
+    "fidelity-missed": (
+        "Pairs decohere below the requested fidelity while they wait.",
+        "0.64 of 0.75 with `fidelity: ideal`",
+        "Set `protocols.fidelity: decohered`.",
+    ),
+    "success-low": (
+        "So many attempts fail that a demand gets less than half of its requested rate.",
+        "two links that each succeed with probability 0.63",
+        "Raise `hardware.link_success` or `hardware.swap_success`, or lower `min_fidelity`.",
+    ),
+    "fibre-loss-ignored": (
+        "The rate of a long link comes from a model without fibre loss.",
+        "200 km with `links: nv`",
+        "Give the link's `capabilities`, or use `single_click` with `loss_db_per_km`.",
+    ),
+    "heralding-too-slow": (
+        "A generation ends before its heralding signal can arrive.",
+        "a slot of 100 us on 100 km",
+        "Lengthen `hardware.slot`, or correct the link's length or rate.",
+    ),
+}
+
+LOW_SHARE = 0.5
+"""Share of the requested rate below which the expected rate of a demand is a warning."""
+NOTED_SHARE = 0.99
+"""The share below which it is a note."""
+SEPARABLE = 0.5
+"""Fidelity up to which a Werner state is not entangled."""
+TELECOM_LOSS = 0.2
+"""Attenuation of standard fibre at 1550 nm, in dB/km."""
+LOSSLESS_REACH = 30_000.0
+"""Metres of a link beyond which such fibre loses half of the photons on the way to its midpoint."""
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """An admitted demand and what its protocol delivers."""
+
+    want: Want
+    protocol: Protocol
+    quality: Quality
+    expected_rate: float
+    """Scheduled rate times success probability, in pairs per second."""
+
+    @property
+    def share(self) -> float:
+        """Expected rate over requested rate."""
+        return self.expected_rate / self.want.requested_rate
+
+    @property
+    def min_fidelity(self) -> float:
+        """The requested fidelity, which only rigid tasks may omit."""
+        assert self.want.min_fidelity is not None
+        return self.want.min_fidelity
+
+
+def served_demands(
+    view: View, rows: Rows, protocols: Sequence[Protocol], qualities: Sequence[Quality]
+) -> list[Served]:
+    """Return one record per row of a schedule; none for rigid tasks, whose physics is unknown."""
+    if view.is_rigid:
+        return []
+    rates = scheduled_rates(view, rows).tolist()
+    columns = zip(rows.demand.tolist(), protocols, qualities, rates, strict=True)
+    return [
+        Served(view.demands[demand], protocol, quality, rate * quality.success)
+        for demand, protocol, quality, rate in columns
+    ]
+
+
+def shortfall_warnings(view: View, served: Sequence[Served]) -> tuple[PlanWarning, ...]:
+    """Return at most one warning of each code, with the figures of the worst case."""
+    generations = [link for each in served for link in _generations(each.protocol)]
+    return (
+        *_missed_fidelity(view, served),
+        *_low_success(view, served),
+        *_ignored_loss(view, generations),
+        *_slow_heralding(view, generations),
+    )
+
+
+def shortfall_notes(served: Sequence[Served]) -> tuple[str, ...]:
+    """Return a sentence on failed attempts where they cost too little for a warning."""
+    worst = min(served, key=lambda each: each.share, default=None)
+    if worst is None or not LOW_SHARE <= worst.share < NOTED_SHARE:
+        return ()
+    return (f"Throughput counts attempts, and goodput those that succeed: {_expectation(worst)}.",)
+
+
+def _generations(protocol: Protocol) -> list[Link]:
+    return [operation for operation in protocol.operations if isinstance(operation, Link)]
+
+
+def _expectation(served: Served) -> str:
+    return (
+        f"{served.want.name} can expect {served.expected_rate:.3g} of "
+        f"{served.want.requested_rate:g} pairs per second"
+    )
+
+
+def _missed_fidelity(view: View, served: Sequence[Served]) -> Iterator[PlanWarning]:
+    missed = [each for each in served if not reaches(each.quality.decohered, each.min_fidelity)]
+    # Under `decohered` a missed fidelity is a violation.
+    if not missed or view.instance.protocols.fidelity == "decohered":
+        return
+    worst = max(missed, key=lambda each: each.min_fidelity - each.quality.decohered)
+    remark = ", which is not entangled" if worst.quality.decohered <= SEPARABLE else ""
+    yield PlanWarning(
+        code="fidelity-missed",
+        field="protocols.fidelity",
+        message=f"Decoherence takes {len(missed)} of {len(served)} admitted demands below the "
+        f"requested fidelity: {worst.want.name} requests {worst.min_fidelity:g} and gets "
+        f"{worst.quality.decohered:.4g}{remark}. Set `protocols.fidelity: decohered`.",
+    )
+
+
+def _low_success(view: View, served: Sequence[Served]) -> Iterator[PlanWarning]:
+    low = [each for each in served if each.share < LOW_SHARE]
+    if not low:
+        return
+    worst = min(low, key=lambda each: each.share)
+    field, fix = _main_loss(view, worst)
+    yield PlanWarning(
+        code="success-low",
+        field=field,
+        message=f"Failed attempts leave {len(low)} of {len(served)} admitted demands with less "
+        f"than half the requested rate: {_expectation(worst)}. {fix}",
+    )
+
+
+def _main_loss(view: View, served: Served) -> tuple[str, str]:
+    """Return the field and the fix for the kind of operation that loses most attempts."""
+    generating = math.prod(link_success(view.network, op) for op in _generations(served.protocol))
+    swaps = sum(isinstance(operation, Swap) for operation in served.protocol.operations)
+    swapping = view.network.physics.swap_success**swaps
+    both = generating * swapping
+    distilling = served.quality.success / both if both else 1.0
+    if generating <= min(swapping, distilling):
+        field = "hardware.link_success"
+        return field, f"Set `{field}` closer to 1, so that links keep trying for longer."
+    if swapping <= distilling:
+        field = "hardware.swap_success"
+        return field, f"Most fail at swaps (`{field}`); request a higher rate to compensate."
+    owner = "workload" if isinstance(view.instance.workload, Random) else served.want.field
+    field = f"{owner}.min_fidelity"
+    return field, f"Most fail in distillation; lower `{field}`."
+
+
+def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    hardware = view.instance.hardware
+    has_loss = hardware.links == "single_click" and hardware.single_click.loss_db_per_km > 0
+    if has_loss or hardware.capabilities is not None:
+        return
+    links = view.instance.topology.graph().links
+    modelled = [each.link for each in generations if links[each.link].capabilities is None]
+    longest = max(modelled, key=lambda link: view.network.length[link], default=None)
+    if longest is None or view.network.length[longest] <= LOSSLESS_REACH:
+        return
+    kilometres = view.network.length[longest] / 1e3
+    transmission = 10 ** (-TELECOM_LOSS * kilometres / 2 / 10)
+    loss_field = "hardware.single_click.loss_db_per_km"
+    is_nv = hardware.links == "nv"
+    switch = "`hardware.links: single_click` and " if is_nv else ""
+    yield PlanWarning(
+        code="fibre-loss-ignored",
+        field="hardware.links" if is_nv else loss_field,
+        message=f"The rate of link {_link_name(view, longest)} ignores fibre loss, which at "
+        f"{TELECOM_LOSS} dB/km would multiply it by {transmission:.2g}. "
+        f"Set {switch}`{loss_field}`, or give measured `capabilities`.",
+    )
+
+
+def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
+    # A photon travels to the midpoint and the herald returns: one link length in all.
+    delay = view.network.length / FIBRE_SPEED
+    worst = max(generations, key=lambda each: delay[each.link] / each.duration, default=None)
+    if worst is None or delay[worst.link] <= worst.duration * view.slot:
+        return
+    yield PlanWarning(
+        code="heralding-too-slow",
+        field="hardware.slot",
+        message=f"A generation on link {_link_name(view, worst.link)} lasts "
+        f"{readable(worst.duration * view.slot, DURATION)}, but its heralding signal needs "
+        f"{readable(float(delay[worst.link]), DURATION)}. Lengthen `hardware.slot`, or correct "
+        "the link's length or rate.",
+    )
+
+
+def _link_name(view: View, link: int) -> str:
+    ends = "-".join(view.network.names[node] for node in view.network.ends[link].tolist())
+    return f"{ends} ({view.network.length[link] / 1e3:g} km)"

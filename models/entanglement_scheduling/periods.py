@@ -1,0 +1,55 @@
+"""Conversion between requested rates and periods of whole slots."""
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from decimal import ROUND_FLOOR, Context, Decimal
+from fractions import Fraction
+
+import numpy as np
+
+RATE_SLACK = Fraction(1, 10**9)
+"""Relative rounding error allowed in a rate: the float 100 / 3 Hz is three slots of 10 ms."""
+EXTRA_LOAD = 0.01
+"""Mean rise in the scheduled rates that is accepted in return for a shorter hyperperiod."""
+
+
+def longest_period(rate: float, slot: float) -> int:
+    """Return the longest period, in slots of `slot` s, that gives `rate` pairs per second."""
+    return math.floor((1 + RATE_SLACK) / (Fraction(repr(rate)) * Fraction(repr(slot))))
+
+
+def rate_of(repetitions: int, slots: int, slot: float) -> float:
+    """Return the pairs per second of `repetitions` within `slots` slots of `slot` s."""
+    return float(repetitions / (slots * Fraction(repr(slot))))
+
+
+def rate_to_request(period: int, slot: float) -> float:
+    """Return the rate of a period in six digits, rounded down so that it gives that period."""
+    exact = Decimal(repr(rate_of(1, period, slot)))
+    return float(Context(prec=6, rounding=ROUND_FLOOR).plus(exact))
+
+
+def fit_periods(periods: Sequence[int], limit: int) -> list[int]:
+    """Return periods, none longer than given, whose least common multiple is at most `limit`.
+
+    Periods that fit are kept, and so are all if one alone exceeds the limit. Otherwise every
+    hyperperiod up to the limit is tried, with each period shortened to its next divisor. Solving
+    time grows with the hyperperiod, so the shortest one within `EXTRA_LOAD` of the best is taken.
+
+    Stored schedules are verified against these periods: the rule must not change.
+    """
+    demands_with = Counter(periods)
+    if max(periods) > limit or math.lcm(*demands_with) <= limit:
+        return list(periods)
+    # Entry h - 1 of both arrays belongs to the hyperperiod h.
+    largest_divisor = np.ones(limit, dtype=np.int64)
+    mean_rise = np.zeros(limit)
+    for period in range(1, max(periods) + 1):
+        largest_divisor[period - 1 :: period] = period
+        if period in demands_with:
+            mean_rise += demands_with[period] / len(periods) * period / largest_divisor
+    hyperperiod = 1 + int(np.argmax(mean_rise <= mean_rise.min() + EXTRA_LOAD))
+    candidates = np.arange(1, hyperperiod + 1)
+    divisors = candidates[hyperperiod % candidates == 0]
+    return [int(each) for each in divisors[np.searchsorted(divisors, periods, side="right") - 1]]
