@@ -9,6 +9,9 @@ topology:
   size: 4
   length: 5 km
 
+# As in arXiv 2111.13124, for comparison with it: decoherence is reported but not enforced.
+protocols: {fidelity: ideal}
+
 workload:
   kind: demands
   demands:

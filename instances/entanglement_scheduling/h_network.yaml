@@ -2,13 +2,26 @@ problem: entanglement_scheduling
 schema_version: 1
 name: h_network
 description: Two repeaters with two end nodes each, and demands of all kinds between the four.
-source: Networks of arXiv 2111.13124, own demands; links have the figures of the profile `nv`.
+source: Networks of arXiv 2111.13124, with example hardware and demands.
 
 topology:
   kind: h
   length: 5 km
   communication_qubits: 1
   storage_qubits: 3
+
+hardware:
+  storage_time: 60 s
+  communication_time: 60 s
+  link_success: 0.99
+  capabilities:
+    - {fidelity: 0.88, rate: 60 Hz}    # 8 slots
+    - {fidelity: 0.83, rate: 95 Hz}    # 5 slots
+    - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
+    - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
+    - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
+
+protocols: {fidelity: decohered}
 
 workload:
   kind: demands
@@ -18,7 +31,7 @@ workload:
     - {name: across, from: '0', to: '3', min_fidelity: 0.55, rate: 1.5625 Hz}
     - {name: other_side, from: '2', to: '5', min_fidelity: 0.55, rate: 0.78125 Hz}
     - {name: good, from: '0', to: '2', min_fidelity: 0.75, rate: 0.78125 Hz}
-    - {name: key, from: '3', to: '5', min_fidelity: 0.80, rate: 0.390625 Hz}
+    - {name: key, from: '3', to: '5', min_fidelity: 0.77, rate: 0.390625 Hz}
     - {name: steady, from: '2', to: '0', min_fidelity: 0.55, rate: 6.25 Hz, max_jitter: 20 ms}
     - {name: rare, from: '5', to: '0', min_fidelity: 0.55, rate: 0.1953125 Hz, mandatory: true}
     - {name: too_good, from: '0', to: '5', min_fidelity: 0.95, rate: 0.1953125 Hz}

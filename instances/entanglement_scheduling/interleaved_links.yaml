@@ -11,8 +11,11 @@ topology:
   size: 3
 
 hardware:
+  link_success: 0.99
   capabilities:
-    - {fidelity: 0.95, rate: 50 Hz}   # 2 slots
+    - {fidelity: 0.95, rate: 300 Hz}   # 2 slots
+
+protocols: {fidelity: decohered}
 
 workload:
   kind: demands

@@ -9,6 +9,9 @@ topology:
   size: 3
   length: 5 km
 
+# As in arXiv 2111.13124, for comparison with it: decoherence is reported but not enforced.
+protocols: {fidelity: ideal}
+
 workload:
   kind: random
   load: 20 Hz

@@ -134,6 +134,9 @@ hardware:
   capabilities:
     - {fidelity: 0.999, rate: 1400 Hz}
 
+# As in arXiv 2111.13124, for comparison with it: decoherence is reported but not enforced.
+protocols: {fidelity: ideal}
+
 workload:
   kind: random
   load: 40 Hz

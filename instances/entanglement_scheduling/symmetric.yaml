@@ -8,6 +8,9 @@ topology:
   kind: symmetric
   length: 5 km
 
+# As in arXiv 2111.13124, for comparison with it: decoherence is reported but not enforced.
+protocols: {fidelity: ideal}
+
 workload:
   kind: random
   load: 12 Hz

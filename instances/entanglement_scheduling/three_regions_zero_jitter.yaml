@@ -31,6 +31,19 @@ topology:
     - {a: c1, b: c2}
     - {a: c2, b: c3}
 
+hardware:
+  storage_time: 60 s
+  communication_time: 60 s
+  link_success: 0.99
+  capabilities:
+    - {fidelity: 0.88, rate: 60 Hz}    # 8 slots
+    - {fidelity: 0.83, rate: 95 Hz}    # 5 slots
+    - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
+    - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
+    - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
+
+protocols: {fidelity: decohered}
+
 workload:
   kind: demands
   demands:
@@ -46,11 +59,11 @@ workload:
     - {from: b3, to: b1, min_fidelity: 0.65, rate: 5 Hz}
     - {from: b2, to: b3, min_fidelity: 0.55, rate: 2.5 Hz}
     - {from: b2, to: b3, min_fidelity: 0.65, rate: 10 Hz}
-    - {from: c2, to: c1, min_fidelity: 0.55, rate: 4.77 Hz}
-    - {from: c0, to: c3, min_fidelity: 0.55, rate: 4.77 Hz}
-    - {from: c0, to: c3, min_fidelity: 0.65, rate: 4.77 Hz}
-    - {from: c0, to: c2, min_fidelity: 0.65, rate: 4.77 Hz}
-    - {from: c0, to: c1, min_fidelity: 0.55, rate: 4.77 Hz}
-    - {from: c2, to: c1, min_fidelity: 0.6, rate: 2.39 Hz}
+    - {from: c2, to: c1, min_fidelity: 0.55, rate: 4.76 Hz}
+    - {from: c0, to: c3, min_fidelity: 0.55, rate: 4.76 Hz}
+    - {from: c0, to: c3, min_fidelity: 0.65, rate: 4.76 Hz}
+    - {from: c0, to: c2, min_fidelity: 0.65, rate: 4.76 Hz}
+    - {from: c0, to: c1, min_fidelity: 0.55, rate: 4.76 Hz}
+    - {from: c2, to: c1, min_fidelity: 0.6, rate: 2.38 Hz}
 
 limits: {jitter: zero}

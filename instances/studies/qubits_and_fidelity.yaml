@@ -1,11 +1,22 @@
 study: 1
 name: What does a second communication qubit bring on the H network?
-description: Nothing at a fidelity of 0.60 or 0.80, and three times the throughput at 0.75.
+description: 20 % more throughput at a fidelity of 0.60, three times as much at 0.75, and nothing at 0.80.
 instance:
   problem: entanglement_scheduling
   schema_version: 1
   name: h_network_four_demands
   topology: {kind: h, length: 5 km, storage_qubits: 3}
+  hardware:
+    storage_time: 60 s
+    communication_time: 60 s
+    link_success: 0.99
+    capabilities:
+      - {fidelity: 0.88, rate: 60 Hz}    # 8 slots
+      - {fidelity: 0.83, rate: 95 Hz}    # 5 slots
+      - {fidelity: 0.79, rate: 120 Hz}   # 4 slots
+      - {fidelity: 0.75, rate: 160 Hz}   # 3 slots
+      - {fidelity: 0.62, rate: 240 Hz}   # 2 slots
+  protocols: {fidelity: decohered}
   workload:
     kind: demands
     demands:

@@ -4,6 +4,8 @@ import numpy as np
 
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
+from planner.models.entanglement_scheduling.evaluation.rates import rate_violations
+from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
@@ -17,6 +19,10 @@ from planner.models.entanglement_scheduling.reasons.rejected import rejection_re
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
+    "schedule-outdated": (
+        "A schedule stored by an earlier version misses a rate (`planner explain`).",
+        "50 of 90 pairs per second",
+    ),
     "pools-bind": (
         "The qubits or nodes whose prices prove the bound (`planner explain`).",
         "`1-C0`",
@@ -37,7 +43,21 @@ def explain(
 ) -> list[Reason]:
     """Return what the bound rests on, and why each demand that is left out was rejected."""
     view = instance.view
-    return [*_binding(view, certificate), *rejection_reasons(view, plan)]
+    return _outdated(view, plan) or [*_binding(view, certificate), *rejection_reasons(view, plan)]
+
+
+def _outdated(view: View, plan: EntanglementPlan) -> list[Reason]:
+    """Return the rates that a stored schedule misses, which its own figures do not show."""
+    rows = read(view, plan).rows
+    return [
+        Reason(
+            code="schedule-outdated",
+            constraint=missed.constraint,
+            where=missed.constraint,
+            message=f"{missed.where}.",
+        )
+        for missed in (() if rows is None else rate_violations(view, rows))
+    ]
 
 
 def _binding(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:

@@ -26,29 +26,31 @@ topology:
     - {a: lab_d, b: east, length: 10 km}
     - a: west
       b: east
-      capabilities:             # what this link can do, if you have measured it
-        - {fidelity: 0.93, rate: 45 Hz}
-        - {fidelity: 0.85, rate: 120 Hz}
+      capabilities:             # if they differ from hardware.capabilities
+        - {fidelity: 0.96, rate: 150 Hz}
+        - {fidelity: 0.90, rate: 400 Hz}
 
 hardware:
   slot: 10 ms
-  storage_time: 1 s             # after which a stored half has lost 1 - 1/e of its correlation
-  # capabilities: [...]         # of all links that give none; a model of their length otherwise
+  storage_time: 5 s             # coherence time of storage qubits
+  communication_time: 1.5 s     # coherence time of communication qubits
+  link_success: 0.999           # a link keeps trying until it has a pair with this probability
+  capabilities:                 # of links that give none; omit for NV centres at each length
+    - {fidelity: 0.95, rate: 250 Hz}
 
 protocols:
   routes: 1                     # shortest paths to consider per demand
   most: 4                       # protocols to choose from per demand
-  fidelity: ideal               # as published; pairs that wait may arrive below their fidelity,
-                                # which `decohered` rules out
+  fidelity: decohered           # count decoherence while pairs wait; `ideal` ignores it
 
 workload:
   kind: demands                 # or random, or tasks of given shape
-  demands:
-    - {from: lab_a, to: lab_b, min_fidelity: 0.8, rate: 1.5625 Hz, mandatory: true}
-    - {from: lab_a, to: lab_c, min_fidelity: 0.7, rate: 0.78125 Hz}
-    - {from: lab_b, to: lab_d, min_fidelity: 0.7, rate: 0.78125 Hz, max_jitter: 0.1 s}
-    - {from: lab_c, to: lab_d, min_fidelity: 0.8, rate: 1.5625 Hz}
-    - {from: lab_c, to: lab_d, min_fidelity: 0.75, rate: 6.25 Hz}
+  demands:                      # periods are rounded down to whole slots: 3 Hz runs at 3.03 Hz
+    - {from: lab_a, to: lab_b, min_fidelity: 0.8, rate: 3 Hz, mandatory: true}
+    - {from: lab_a, to: lab_c, min_fidelity: 0.7, rate: 1.5 Hz}
+    - {from: lab_b, to: lab_d, min_fidelity: 0.7, rate: 1.5 Hz, max_jitter: 0.1 s}
+    - {from: lab_c, to: lab_d, min_fidelity: 0.8, rate: 3 Hz}
+    - {from: lab_c, to: lab_d, min_fidelity: 0.75, rate: 4.5 Hz}
 
 objective: throughput           # or demands, weight, goodput, latency
 limits:

@@ -1,7 +1,8 @@
-"""SeQUeNCe grants the reservations of an exported schedule."""
+"""SeQUeNCe grants the reservations of an exported schedule, and agrees with imported topologies."""
 
 import copy
 import json
+from importlib import resources
 
 import pytest
 
@@ -89,3 +90,67 @@ def test_replay_can_reject(exported, tmp_path):
     for node in data["topology"]["nodes"]:
         node["memo_size"] = 1
     assert not all(replay(data, tmp_path))
+
+
+def test_import_sees_the_network_that_the_loader_builds(exported, tmp_path):
+    """Implied stations, and one that is written out with arms of different length."""
+    topology = exported()["topology"]
+    topology["nodes"].append({"name": "mid", "type": "BSMNode", "seed": 0})
+    topology["qchannels"] = [
+        {"source": source, "destination": "mid", "distance": metres, "attenuation": 0.0002}
+        for source, metres in (("0", 700), ("2", 2400))
+    ]
+    topology["nodes"][1]["memo_size"] = 7
+    path = tmp_path / "topology.json"
+    path.write_text(json.dumps(topology))
+    assert_same_network(path)
+
+
+def assert_same_network(path):
+    """Compare routers, memories, links and lengths."""
+    theirs = RouterNetTopo(str(path))
+    ours = pl.load(pl.import_("sequence", path)).view.network
+    assert dict(zip(ours.names, ours.communication + ours.storage, strict=True)) == {
+        router.name: len(router.get_components_by_type("MemoryArray")[0])
+        for router in theirs.get_nodes_by_type("QuantumRouter")
+    }
+    pairs = [frozenset(ours.names[node] for node in ends) for ends in ours.ends]
+    assert dict(zip(pairs, ours.length, strict=True)) == {
+        frozenset(routers): sum(c.distance for c in theirs.get_qchannels() if c.receiver == station)
+        for station, routers in theirs.bsm_to_router_map.items()
+    }
+
+
+def test_the_network_of_the_package_is_imported():
+    """The Chicago network of SeQUeNCe's GUI."""
+    path = resources.files("sequence") / "gui" / "starlight.json"
+    network = pl.load(pl.import_("sequence", str(path))).view.network
+    listed = json.loads(path.read_text())["qconnections"]
+    assert network.length.tolist() == [link["distance"] for link in listed]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("metres", "delay", "efficiency"), [(5000, 25e6, 1), (5000, 5e8, 1), (30_000, 1.5e8, 0.8)]
+)
+def test_the_imported_rate_is_the_simulated_one(tmp_path, metres, delay, efficiency):
+    """One pair of memories runs for as long as 1000 pairs should take; 3 sigma are 95 pairs."""
+    router = {"type": "QuantumRouter", "memo_size": 1, "template": "router"}
+    ends = {"node1": "a", "node2": "b"}
+    fibre = {"distance": metres, "attenuation": 0.0002, "type": "meet_in_the_middle"}
+    topology = {
+        "templates": {"router": {"MemoryArray": {"efficiency": efficiency}}},
+        "nodes": [{"name": "a", "seed": 1, **router}, {"name": "b", "seed": 2, **router}],
+        "qconnections": [{**ends, **fibre}],
+        "cconnections": [{**ends, "delay": int(delay)}],
+    }
+    path = tmp_path / "topology.json"
+    path.write_text(json.dumps(topology))
+    ((setting,),) = pl.load(pl.import_("sequence", path)).view.network.settings
+    network = RouterNetTopo(str(path))
+    sender, _ = (RequestApp(node) for node in network.get_nodes_by_type("QuantumRouter"))
+    network.get_timeline().init()
+    start = 10**11
+    sender.start("b", start, start + int(1000 / setting.rate * 1e12), 1, 0.5)
+    network.get_timeline().run()
+    assert sender.memory_counter == pytest.approx(1000, abs=95)

@@ -1,6 +1,13 @@
-"""A schedule as reservations that the simulator SeQUeNCe grants or rejects.
+"""Topology files of the simulator SeQUeNCe, and a schedule as reservations that it grants.
 
-`topology` is a configuration of `RouterNetTopo` (SeQUeNCe 0.8), to be saved as a file of its own.
+Import reads the files of `RouterNetTopo` and `DQCNetTopo`. `memo_size` becomes communication
+qubits; data memories are not used. An entry of `qconnections`, or two `qchannels` to one `BSMNode`,
+becomes a link. Its fidelity is that of the memories, and its rate is estimated from attenuation,
+memory and detector efficiency and classical delays (the flight time where none is given).
+Coherence time and swap success come from `templates`; gate noise and dark counts are ignored.
+The file has no demands, so random ones are written. Comments list what was assumed.
+
+In an export, `topology` is a configuration of `RouterNetTopo` (0.8), to be saved as its own file.
 Each entry of `requests` is what `QuantumRouter.reserve_net_resource` takes, to be asked for at
 `issue_ps`; SeQUeNCe counts touching windows as a conflict, so that each ends a picosecond early.
 """
@@ -25,9 +32,10 @@ SIGNAL_DELAY = 10**8
 """Picoseconds of a classical message between any two nodes."""
 FORMAT = Format(
     name="sequence",
-    summary="Topology and reservations for the simulator SeQUeNCe 0.8, in JSON.",
+    summary="Topology of the simulator SeQUeNCe, in JSON; an export adds reservations.",
     problems=("entanglement_scheduling",),
     suffixes=(".json",),
+    read="planner.formats.entanglement_scheduling.quantum.sequence_import:read",
     write="planner.formats.entanglement_scheduling.sequence:write",
     options={
         "reserve": (
@@ -36,6 +44,12 @@ FORMAT = Format(
             "windows need (default links, protocols for rigid tasks)"
         ),
         "hyperperiods": "how often the schedule is repeated (default 1)",
+        "load": "import: pairs per second of all random demands (default one per 20 slots)",
+        "min_fidelity": "import: fidelity that every demand requests (default 0.6)",
+        "seed": "import: seed of the random demands (default 0)",
+        "link_fidelity": "import: fidelity of a fresh pair on every link (default: from the file)",
+        "link_rate": "import: mean pairs per second of every link (default: estimated)",
+        "memories": "import: memories of routers without `memo_size` (default 2)",
     },
 )
 

@@ -46,3 +46,20 @@ def test_rigid_tasks_have_no_links(rigid, tmp_path):
         pl.export(rigid, "sequence", tmp_path / "r.json", options={"reserve": "links"})
     with pytest.raises(pl.CapabilityError, match="which nodes it joins"):
         pl.export(rigid, "sequence", tmp_path / "r.json")
+
+
+def test_windows_that_wrap_around_get_their_memories(tmp_path):
+    """Slots 3 to 4 and 0 to 1 of a cycle of four overlap in slot 0: two windows of two memories."""
+    task = {"from": "0", "to": "1", "period": 4, "length": 2, "busy": {"0-C0": [[0, 1]]}}
+    instance = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 1,
+        "name": "wrapped",
+        "topology": {"kind": "line", "size": 2, "storage_qubits": 0},
+        "workload": {"kind": "tasks", "tasks": [task, task]},
+        "limits": {"wrap": True},
+    }
+    result = pl.evaluate(instance, {"kind": "schedule", "demand": [0, 1], "start": [3, 0]})
+    path = tmp_path / "requests.json"
+    pl.export(result, "sequence", path)
+    assert json.loads(path.read_text())["topology"]["nodes"][0]["memo_size"] == 4

@@ -188,10 +188,8 @@ def test_pairs_that_arrive_below_their_fidelity_are_told(demands, served):
     low = demands(("0", "2", 0.75, 1.5625), ("0", "1", 0.6, 1.5625), protocols=rules)
     found = evaluate(low, served(low, (0, 0, [0]), (1, 0, [32])))
     assert found.metrics["below_fidelity"] == 1
-    assert found.notes == (
-        "Pairs of 1 of 2 demands arrive below their fidelity once waiting counts; "
-        "`protocols.fidelity: decohered` keeps it.",
-    )
+    assert found.warnings[0].code == "fidelity-missed"
+    assert "1 of 2 admitted demands" in found.warnings[0].message
     good = demands(("0", "1", 0.6, 1.5625), protocols=rules)
     assert evaluate(good, served(good, (0, 0, [0]))).notes == ()
     rare = demands(("0", "2", 0.55, 1.5625), hardware={"swap_success": 0.001})

@@ -2,11 +2,9 @@
 
 import copy
 
-import numpy as np
 import pytest
 from pydantic import ValidationError
 
-from planner.models.entanglement_scheduling.faults.periods import round_down
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 
 DEMANDS = {
@@ -63,7 +61,7 @@ FIRST, SECOND = ("workload", "demands", 0), ("workload", "demands", 1)
         ((*FIRST, "rate"), "100.5 Hz", "rate-above-slots", (*FIRST, "rate")),
         ((*FIRST, "rate"), "0.00001 Hz", "period-too-long", (*FIRST, "rate")),
         ((*FIRST, "name"), "demand1", "name-repeated", (*FIRST, "name")),
-        ((*SECOND, "rate"), "0.099 Hz", "hyperperiod-too-long", ("limits", "hyperperiod")),
+        ((*SECOND, "rate"), "0.0005 Hz", "hyperperiod-too-long", ("limits", "hyperperiod")),
         (("topology",), {"kind": "h", "size": 3}, "family-size", ("topology", "size")),
     ],
 )
@@ -190,16 +188,6 @@ def test_random_demands_need_ends_and_links():
     assert faults({**data, "topology": lonely}) == [("end-nodes-few", ("topology",))]
     apart = {"kind": "graph", "nodes": [{"name": "a"}, {"name": "b"}]}
     assert faults({**data, "topology": apart}) == [("load-unreachable", ("workload",))]
-
-
-def test_periods_are_rounded_down_within_the_limit():
-    """15, 31 and 64 become 15, 30 and 60, which repeat after 60; a limit of 59 asks for more."""
-    periods = np.array([15, 31, 64])
-    assert round_down(periods, 100).tolist() == [15, 30, 60]
-    assert round_down(periods, 59).tolist() == [14, 28, 56]
-    assert round_down(periods, 31) is None
-    assert round_down(np.array([7, 11]), 10).tolist() == [7, 7]
-    assert round_down(np.array([1, 1000]), 512).tolist() == [1, 512]
 
 
 def test_fault_of_the_hyperperiod_offers_periods():

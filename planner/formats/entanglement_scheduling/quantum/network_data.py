@@ -32,12 +32,9 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
     nodes = [{"name": name, **_node(row)} for name, row in zip(names, graph.nodes, strict=True)]
     links = [{"a": names[a], "b": names[b], **_length(row)} for a, b, row in graph.edges if a != b]
     rate = options.quantity("link_rate", FREQUENCY, "1400 Hz")
-    capability = {"fidelity": _share(options, "link_fidelity", 0.999), "rate": f"{rate:g} Hz"}
-    workload = {
-        "kind": "random",
-        "load": f"{options.quantity('load', FREQUENCY, '100 Hz'):g} Hz",
-        "min_fidelity": _share(options, "min_fidelity", 0.98),
-        "seed": options.whole("seed", 0, least=0, most=2**32),
+    capability = {
+        "fidelity": fidelity_option(options, "link_fidelity", 0.999),
+        "rate": f"{rate:g} Hz",
     }
     values = {
         "problem": "entanglement_scheduling",
@@ -46,10 +43,20 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
         "source": graph.origin,
         "topology": {"kind": "graph", "nodes": nodes, "links": links},
         "hardware": {"capabilities": [capability]},
-        "workload": workload,
+        "workload": random_workload(options, "100 Hz", 0.98),
     }
     notes = (*graph.notes, *changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges]))
     return InstanceData(values, header=notes, comments=_COMMENTS)
+
+
+def random_workload(options: Options, load: str, min_fidelity: float) -> dict[str, Any]:
+    """Return the random demands that the options ask for, with the given defaults."""
+    return {
+        "kind": "random",
+        "load": f"{options.quantity('load', FREQUENCY, load):g} Hz",
+        "min_fidelity": fidelity_option(options, "min_fidelity", min_fidelity),
+        "seed": options.whole("seed", 0, least=0, most=2**32),
+    }
 
 
 def _node(row: "Row") -> dict[str, Any]:
@@ -121,7 +128,8 @@ def check_lengths(graph: "GraphFile") -> None:
         raise InputError(found)
 
 
-def _share(options: Options, name: str, default: float) -> float:
+def fidelity_option(options: Options, name: str, default: float) -> float:
+    """Return an option that is a fidelity; raises `InputError` (`option-value`) otherwise."""
     value = options.positive(name, default)
     if value > 1:
         raise options.refuse(name, f"`{value:g}` is above 1", "Write a fidelity, up to 1.")

@@ -115,14 +115,17 @@ def requests(view: "View", windows: list[Window], times: int) -> list[dict[str, 
 
 def _peaks(found: "Planned") -> IntArray:
     """Return twice the number of windows that pass through each node at once, at the most."""
-    span = int(found.rows.end.max(initial=0)) + 1
+    hyperperiod = found.view.hyperperiod
+    turns = int(found.rows.end.max(initial=0)) // hyperperiod + 1
     nodes = len(found.view.network.names)
-    change = np.zeros((nodes, span + 1), dtype=np.int64)
+    change = np.zeros((nodes, turns * hyperperiod), dtype=np.int64)
     for row, _, _, start, end in found.repetitions():
         touched = found.nodes(row)
         change[touched, start] += 2
         change[touched, end] -= 2
-    peak: IntArray = change.cumsum(axis=1).max(axis=1)
+    # With `limits.wrap`, a window that runs over the end overlaps those of the next hyperperiod.
+    held = change.cumsum(axis=1).reshape(nodes, turns, hyperperiod).sum(axis=1)
+    peak: IntArray = held.max(axis=1)
     memories: IntArray = np.maximum(
         peak, found.view.network.storage + found.view.network.communication
     )

@@ -1,0 +1,178 @@
+"""The parts of a SeQUeNCe topology file that planning needs, with SeQUeNCe's defaults.
+
+Distances are in metres, attenuation in dB/m, delays in picoseconds and coherence times in seconds.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
+
+from planner.formats.source import Source
+from planner.loading.json_reader import read_json
+from planner.models.base.errors import InputError
+
+Probability = Annotated[float, Field(gt=0, le=1)]
+Distance = Annotated[float, Field(ge=0, le=1e8)]
+Attenuation = Annotated[float, Field(ge=0)]
+Memories = Annotated[int, Field(ge=0, le=10_000)]
+
+_FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
+_MESSAGES = {
+    "missing": "this is missing",
+    "model_type": "this is not an object",
+    "dict_type": "this is not an object",
+    "tuple_type": "this is not a list",
+}
+"""Replacements for the messages of pydantic that name Python types."""
+
+
+class _Part(BaseModel):
+    model_config = ConfigDict(extra="ignore", allow_inf_nan=False, coerce_numbers_to_str=True)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _omit_nulls(cls, values: Any) -> Any:
+        if not isinstance(values, dict):
+            return values
+        return {key: value for key, value in values.items() if value is not None}
+
+
+class Memory(_Part):
+    """Parameters of a `MemoryArray`."""
+
+    fidelity: float = Field(default=0.85, ge=0.25, le=1)
+    frequency: float = Field(default=80e6, ge=0)
+    """Excitations per second; 0 means no limit."""
+    efficiency: Probability = 1.0
+    coherence_time: float = -1.0
+    """Unlimited unless positive."""
+
+
+class Detector(_Part):
+    """A photon detector."""
+
+    efficiency: Probability = 0.9
+
+
+class Measurement(_Part):
+    """The Bell-state measurement at the midpoint of a link."""
+
+    detectors: tuple[Detector | None, ...] = ()
+    success_rate: Probability = 0.5
+
+
+class Swapping(_Part):
+    """Entanglement swapping at a router."""
+
+    swapping_success_prob: Probability = 1.0
+
+
+class Template(_Part):
+    """Hardware parameters that several nodes share."""
+
+    memory: Memory = Field(default=Memory(), alias="MemoryArray")
+    swapping: Swapping = Field(default=Swapping(), alias="EntanglementSwapping")
+    encoding_type: str = "single_atom"
+    single_atom: Measurement = Field(default=Measurement(), alias="SingleAtomBSM")
+    single_heralded: Measurement = Field(default=Measurement(), alias="SingleHeraldedBSM")
+
+
+class Node(_Part):
+    """A router or a midpoint station."""
+
+    name: str
+    type: str
+    memo_size: Memories | None = None
+    template: str | None = None
+
+
+class QuantumConnection(_Part):
+    """Two routers with an implied station halfway between them."""
+
+    node1: str
+    node2: str
+    distance: Distance
+    attenuation: Attenuation
+    type: Literal["meet_in_the_middle"] = "meet_in_the_middle"
+    template: str | None = None
+
+
+class QuantumChannel(_Part):
+    """The fibre from a router to a station."""
+
+    source: str
+    destination: str
+    distance: Distance
+    attenuation: Attenuation
+
+
+class Classical(_Part):
+    """A classical fibre; without a positive delay, light takes its distance."""
+
+    delay: float = -1.0
+    distance: Distance = 1000.0
+
+
+class ClassicalConnection(Classical):
+    """A classical fibre in both directions."""
+
+    node1: str
+    node2: str
+
+
+class ClassicalChannel(Classical):
+    """A classical fibre in one direction."""
+
+    source: str
+    destination: str
+
+
+class RoundTrips(_Part):
+    """Round-trip times between all nodes, as the files of SeQUeNCe's GUI give them."""
+
+    type: Literal["RT"] = "RT"
+    labels: tuple[str, ...] = ()
+    table: tuple[tuple[Annotated[float, Field(ge=0)], ...], ...] = ()
+
+
+class TopologyFile(_Part):
+    """A whole file."""
+
+    nodes: tuple[Node, ...]
+    templates: Mapping[str, Template] = {}
+    qconnections: tuple[QuantumConnection, ...] = ()
+    qchannels: tuple[QuantumChannel, ...] = ()
+    cconnections: tuple[ClassicalConnection, ...] = ()
+    cchannels: tuple[ClassicalChannel, ...] = ()
+    cchannels_table: RoundTrips = RoundTrips()
+
+    def template(self, name: str | None) -> Template:
+        """Return a template; like SeQUeNCe, take the defaults if the file does not define it."""
+        return self.templates.get(name or "", Template())
+
+
+def parse(file: Source) -> TopologyFile:
+    """Return a topology file, or the topology inside our own export; raises `InputError`."""
+    try:
+        reading = read_json(file.text)
+    except InputError as error:
+        first = error.findings[0]
+        file.stop("import-syntax", f"this is not JSON: {first.message}", _FIX, line=first.line)
+    for repeated in reading.findings:
+        file.fault("import-syntax", repeated.message, repeated.fix, line=repeated.line)
+    file.stop_if_faulty()
+    values = reading.data
+    if isinstance(values, dict) and "nodes" not in values:
+        values = values.get("topology", values)
+    try:
+        return TopologyFile.model_validate(values)
+    except ValidationError as error:
+        for each in error.errors():
+            steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in each["loc"])
+            message = _MESSAGES.get(each["type"]) or each["msg"].replace(
+                "Input", f"`{str(each['input'])[:60]}`", 1
+            )
+            file.fault("import-syntax", message, _FIX, path="".join(steps).lstrip("."))
+        file.stop_if_faulty()
+        raise

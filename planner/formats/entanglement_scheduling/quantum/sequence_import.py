@@ -1,0 +1,167 @@
+"""From a SeQUeNCe topology file to an instance of entanglement scheduling."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from statistics import median_low
+from typing import Any
+
+from planner.formats.entanglement_scheduling.quantum.network_data import (
+    fidelity_option,
+    random_workload,
+)
+from planner.formats.entanglement_scheduling.quantum.sequence_file import (
+    Node,
+    Template,
+    TopologyFile,
+    parse,
+)
+from planner.formats.entanglement_scheduling.quantum.sequence_links import (
+    STATION,
+    RouterLink,
+    router_links,
+)
+from planner.formats.graphs.node_names import changed, usable_names
+from planner.formats.options import Options
+from planner.formats.source import Source
+from planner.formats.yaml_writer import InstanceData
+from planner.models.base.quantities import FREQUENCY
+from planner.models.entanglement_scheduling.input.workload import LONGEST
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+
+ROUTERS = ("QuantumRouter", "DQCNode")
+NO_DECOHERENCE = 1e9
+"""Seconds that stand for SeQUeNCe's unlimited coherence time."""
+LINK_SUCCESS = 0.99
+SLOWEST_LINK = 1e-4
+"""Pairs per second below which a link is left out."""
+SHORTEST_SLOT = 1e-6
+"""Seconds."""
+DEFAULT_LOAD = 0.05
+"""Pairs per slot that the random demands request together."""
+DEFAULT_FIDELITY = 0.6
+
+_COMMENTS = {
+    "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
+    "hardware": "Slot and operation times are assumed. Gates and measurements count as noiseless.",
+    "workload": "The file has no demands: replace these random ones with your own.",
+}
+
+
+def read(source: Path, options: Options) -> InstanceData:
+    """Return the instance data of a topology file; raises `InputError` with all of its errors."""
+    file = Source(source)
+    topology = parse(file)
+    routers = _routers(file, topology)
+    templates = {router.name: topology.template(router.template) for router in routers}
+    memories = {name: template.memory for name, template in templates.items()}
+    listed = [_overridden(link, options) for link in router_links(file, topology, memories)]
+    empty = {router.name for router in routers if router.memo_size == 0}
+    links = [each for each in listed if each.rate >= SLOWEST_LINK and not empty & {each.a, each.b}]
+    if not links:
+        fix = (
+            "Join routers that have memories under `qconnections` or `qchannels`; "
+            "`distance` is in metres and `attenuation` in dB per metre, such as 0.0002."
+        )
+        file.stop("import-unsupported", "no link can generate pairs", fix, path="qconnections")
+    assumed = options.whole("memories", 2, least=1, most=10_000)
+    name_of = dict(zip(templates, usable_names(list(templates)), strict=True))
+    nodes = [
+        {"name": name_of[router.name], "communication_qubits": router.memo_size or assumed}
+        for router in routers
+        if router.name not in empty
+    ]
+    slot = _slot(links)
+    # A link that is slower than the longest period would make the whole instance invalid.
+    links = [each for each in links if -math.expm1(-each.rate * slot * LONGEST) > LINK_SUCCESS]
+    values = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 1,
+        "name": source.stem,
+        "source": f"{source.name} (SeQUeNCe topology)",
+        "topology": {
+            "kind": "graph",
+            "storage_qubits": 0,
+            "nodes": nodes,
+            "links": [{"a": name_of[e.a], "b": name_of[e.b], **_figures(e)} for e in links],
+        },
+        "hardware": _hardware(list(templates.values()), slot),
+        "protocols": {"fidelity": "decohered"},
+        "workload": random_workload(options, f"{DEFAULT_LOAD / slot:g} Hz", DEFAULT_FIDELITY),
+    }
+    notes = [
+        *changed(list(name_of), list(name_of.values()), ()),
+        *_assumptions(topology, routers, assumed),
+    ]
+    if empty:
+        notes.append(f"Routers without memories are left out: {', '.join(sorted(empty))}.")
+    if unusable := sorted(f"{each.a}-{each.b}" for each in set(listed) - set(links)):
+        notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
+    return InstanceData(values, header=notes, comments=_COMMENTS)
+
+
+def _routers(file: Source, topology: TopologyFile) -> list[Node]:
+    seen = set()
+    for place, node in enumerate(topology.nodes):
+        if node.type not in (*ROUTERS, STATION):
+            message = f"nodes of type `{node.type}` cannot be planned"
+            fix = f"Import a network of {', '.join(ROUTERS)} and {STATION} nodes."
+            file.stop("import-unsupported", message, fix, path=f"nodes[{place}].type")
+        if node.name in seen:
+            message = f"two nodes are called `{node.name}`"
+            file.stop("import-syntax", message, "Rename one.", path=f"nodes[{place}].name")
+        seen.add(node.name)
+    return [node for node in topology.nodes if node.type in ROUTERS]
+
+
+def _overridden(link: RouterLink, options: Options) -> RouterLink:
+    """Return a link with the figures of the options; many users set them in code, not in files."""
+    if "link_rate" in options:
+        link = replace(link, rate=options.quantity("link_rate", FREQUENCY, ""))
+    return replace(link, fidelity=fidelity_option(options, "link_fidelity", link.fidelity))
+
+
+def _figures(link: RouterLink) -> dict[str, Any]:
+    capability = {"fidelity": link.fidelity, "rate": f"{link.rate:g} Hz"}
+    return {"length": f"{link.length / 1e3:.12g} km", "capabilities": [capability]}
+
+
+def _slot(links: Sequence[RouterLink]) -> float:
+    """Return a power of ten, in seconds, with which a typical generation takes 2 to 15 slots.
+
+    A signal crosses any link within one slot, so that a swap or a distillation fits into one.
+    """
+    typical_wait = median_low(1 / link.rate for link in links)
+    signal = max(link.length for link in links) / FIBRE_SPEED
+    return 10.0 ** math.ceil(math.log10(max(typical_wait / 3, signal, SHORTEST_SLOT)))
+
+
+def _hardware(templates: Sequence[Template], slot: float) -> dict[str, Any]:
+    """Return the hardware of the worst router: an instance has one set of figures for all."""
+    times = [each.memory.coherence_time for each in templates]
+    coherence = min((time for time in times if time > 0), default=NO_DECOHERENCE)
+    return {
+        **dict.fromkeys(("slot", "swap", "distillation"), f"{slot * 1e3:g} ms"),
+        "swap_success": min(each.swapping.swapping_success_prob for each in templates),
+        "communication_time": f"{coherence:.12g} s",
+        "link_success": LINK_SUCCESS,
+    }
+
+
+def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int) -> Iterator[str]:
+    """Yield a sentence for each kind of figure that does not come from the file."""
+    if unsized := sum(router.memo_size is None for router in routers):
+        yield f"{unsized} routers give no `memo_size`: {memories} assumed (option `memories`)."
+    named = {node.template for node in topology.nodes if node.template}
+    named |= {link.template for link in topology.qconnections if link.template}
+    if undefined := sorted(named - topology.templates.keys()):
+        yield f"Templates that the file does not define get the defaults: {', '.join(undefined)}."
+    templates = [topology.template(router.template) for router in routers]
+    if any("fidelity" not in each.memory.model_fields_set for each in templates):
+        yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."
+    if all(each.memory.coherence_time <= 0 for each in templates):
+        yield "No memory has a `coherence_time`: as in SeQUeNCe, pairs do not decohere."
+    figures = {(t.memory.coherence_time, t.swapping.swapping_success_prob) for t in templates}
+    if len(figures) > 1:
+        yield "Routers differ in coherence time or swap success: all get the lowest."

@@ -1,0 +1,153 @@
+"""Periods from rates, warnings, and results stored by versions that rounded periods up."""
+
+import csv
+import math
+import random
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+import planner as pl
+from planner.models.entanglement_scheduling.periods import fit_periods, longest_period
+
+STORED = Path(__file__).parent / "stored"
+"""Written by commit 7fda8d9."""
+ROOT = Path(__file__).parents[2]
+
+
+def link(*rates, link_rate=2000, mandatory=False, **more):
+    """Return demands on one link with slots of 10 ms."""
+    demand = {"from": "0", "to": "1", "min_fidelity": 0.7, "mandatory": mandatory}
+    return {
+        "problem": "entanglement_scheduling",
+        "schema_version": 1,
+        "name": "link",
+        "topology": {"kind": "line", "size": 2},
+        "hardware": {"capabilities": [{"fidelity": 0.95, "rate": f"{link_rate} Hz"}]},
+        "workload": {"kind": "demands", "demands": [{**demand, "rate": f"{r} Hz"} for r in rates]},
+        **more,
+    }
+
+
+@pytest.mark.parametrize(
+    ("rate", "period"), [(90, 1), (50, 2), (50.001, 1), (100 / 3, 3), (33.3334, 2), (0.7, 142)]
+)
+def test_periods_round_down(rate, period):
+    assert longest_period(rate, 0.01) == period
+
+
+@pytest.mark.parametrize("method", [m.name for m in pl.methods("entanglement_scheduling")])
+def test_every_method_counts_the_rate(method, tmp_path):
+    """22 Hz is a pair in every fourth slot."""
+    result = pl.solve(link(22), method)
+    assert result.value == 25
+    assert result.metrics["requested_throughput"] == result.metrics["offered_throughput"] == 22
+    pl.export(result, "qos-csv", tmp_path / "qos.csv")
+    (row,) = csv.DictReader((tmp_path / "qos.csv").read_text().splitlines())
+    assert (row["rate"], row["scheduled_rate"]) == ("22.0", "25.0")
+    assert float(row["delivered_rate"]) == pytest.approx(25)
+
+
+def test_a_qubit_has_only_its_slots():
+    result = pl.solve(link(90, 90, mandatory=True))
+    assert result.status == "infeasible"
+    assert pl.verify(result).ok
+
+
+def test_awkward_periods_are_shortened():
+    result = pl.solve(link(1, 3, 0.7))
+    assert result.metrics["scheduled_rate"] == pytest.approx([100 / 99, 100 / 33, 100 / 138])
+    assert any("from 142 to 138 slots" in note for note in result.provenance.notes)
+    assert pl.verify(result).ok
+
+
+@pytest.mark.parametrize("mandatory", [False, True])
+def test_claims_name_the_shortening(mandatory):
+    """Periods 2, 4, 7 and 11 hold 98 % of a qubit; no periods that repeat by slot 11 fit."""
+    data = link(50, 25, 14, 9, mandatory=mandatory, objective="demands")
+    assert pl.solve(data).value == 4
+    result = pl.solve({**data, "limits": {"hyperperiod": 11}})
+    assert result.status == ("infeasible" if mandatory else "optimal")
+    assert result.value == (None if mandatory else 3)
+    assert result.bound_scope == "offered protocols and shortened periods"
+    assert pl.verify(result).ok
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_shortening_is_within_a_percent_of_brute_force(seed):
+    periods = random.Random(seed).sample(range(1, 60), 4)
+    fitted = fit_periods(periods, 100)
+    assert math.lcm(*fitted) <= 100
+    rises = [old / new for old, new in zip(periods, fitted, strict=True)]
+    best = min(
+        sum(p / max(d for d in range(1, p + 1) if slots % d == 0) for p in periods)
+        for slots in range(1, 101)
+    )
+    assert min(rises) >= 1
+    assert sum(rises) / 4 <= best / 4 + 0.01
+
+
+def test_a_suggested_rate_is_served():
+    """Six slots are 16.6666... Hz, and 16.6667 Hz would leave five."""
+    (reason,) = pl.solve(link(50, link_rate=17, mandatory=True)).why
+    suggested = re.search(r"at most ([\d.]+)", reason.message)[1]
+    assert pl.solve(link(suggested, link_rate=17, mandatory=True)).metrics["admitted"] == 1
+
+
+def test_a_stored_schedule_that_misses_its_rate_opens_and_is_refuted():
+    result = pl.Result.load(STORED / "rate_missed.json")
+    assert "solve again" in str(pl.explain(result))
+    verification = pl.verify(result)
+    assert not verification.ok
+    (missed,) = (each for each in verification.violations if each.code == "rate-missed")
+    assert missed.amount == 40
+    assert "solve again" in missed.where
+    assert pl.solve(result.instance.data).value == 100
+
+
+@pytest.mark.parametrize("name", ["fractional_rate_rejected", "task_below_its_period", "unserved"])
+def test_other_stored_results_verify(name):
+    assert pl.verify(STORED / f"{name}.json").ok
+
+
+LOSSY = {"links": "single_click", "single_click": {"loss_db_per_km": 0.2}}
+
+
+@pytest.mark.parametrize(
+    ("code", "field", "hardware", "length", "fix"),
+    [
+        (
+            "fidelity-missed",
+            "protocols.fidelity",
+            {"storage_time": "10 ms"},
+            5,
+            {"storage_time": "1 s"},
+        ),
+        ("success-low", "hardware.link_success", {"link_success": None}, 5, {"link_success": 0.9}),
+        ("success-low", "hardware.swap_success", {"swap_success": 0.4}, 5, {"swap_success": 0.9}),
+        ("fibre-loss-ignored", "hardware.links", {"capabilities": None}, 40, LOSSY),
+        ("heralding-too-slow", "hardware.slot", {}, 20_000, {"slot": "100 ms"}),
+    ],
+)
+def test_warnings_appear_and_can_be_removed(code, field, hardware, length, fix):
+    data = link(0.02, link_rate=100, topology={"kind": "line", "size": 3, "length": f"{length} km"})
+    data["protocols"] = {"schemes": ["published"]}
+    data["workload"]["demands"][0]["to"] = "2"
+    data["hardware"] |= {"link_success": 0.9, "storage_time": "1000 s", **hardware}
+    assert [(w.code, w.field) for w in pl.solve(data, "published").warnings] == [(code, field)]
+    data["hardware"] |= fix
+    fixed = pl.solve(data, "published")
+    assert fixed.metrics["admitted"] == 1
+    assert not fixed.warnings
+
+
+def test_the_template_meets_its_demands():
+    data = yaml.safe_load((ROOT / "models/entanglement_scheduling/template.yaml").read_text())
+    result = pl.solve(data)
+    assert not result.warnings
+    got = result.metrics["delivered_rate"], result.metrics["fidelity_decohered"]
+    for demand, rate, fidelity in zip(data["workload"]["demands"], *got, strict=True):
+        assert rate >= float(demand["rate"].split()[0])
+        assert fidelity >= demand["min_fidelity"]
