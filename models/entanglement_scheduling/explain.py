@@ -53,7 +53,7 @@ def _outdated(view: View, plan: EntanglementPlan) -> list[Reason]:
         Reason(
             code="schedule-outdated",
             constraint=missed.constraint,
-            where=missed.constraint,
+            where="stored schedule",
             message=f"{missed.where}.",
         )
         for missed in (() if rows is None else rate_violations(view, rows))

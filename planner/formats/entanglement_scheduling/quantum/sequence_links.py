@@ -135,6 +135,7 @@ def _link(
     herald = max(delays.get(frozenset((arm.source, arm.destination)), one_way / 2) for arm in arms)
     recovery = max(1 / (memories[end].frequency or math.inf) for end in (a, b))
     # One handshake pairs the memories, and one in every round agrees on the emission time.
+    # They overlap by one message if the router with the earlier name asks; assume they do not.
     signalling = handshake + rounds * (handshake + flight + herald)
     attempt_time = max(signalling, rounds * max(recovery, SHORTEST_ROUND))
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
