@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
+from planner.models.operator_sharding import megatron
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.instance import OperatorSharding
-from planner.models.operator_sharding.layouts import P, text
+from planner.models.operator_sharding.layouts import text
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.stages import offers
 from planner.models.operator_sharding.step import Sharding
 from planner.models.operator_sharding.view import View
+from planner.models.operator_sharding.warnings import megatron_overflow, uncounted_time
 
 METRICS = {
     "step_time": Measure(meaning="Compute and communication of one step.", unit=DURATION),
@@ -34,6 +36,12 @@ METRICS = {
     "memory_states": Measure(meaning="Gradients and optimizer state.", unit=SIZE),
     "memory_saved": Measure(meaning="Operands saved for the backward pass.", unit=SIZE),
     "memory_working": Measure(meaning="Largest working set of an operator.", unit=SIZE),
+    "megatron_memory": Measure(
+        meaning="Peak memory in Megatron-LM, for a plan with its layout made without its policy.",
+        label="memory in Megatron-LM",
+        unit=SIZE,
+        is_main=True,
+    ),
     "sent": Measure(
         meaning="What a device sends along each mesh dimension.",
         unit=SIZE,
@@ -99,16 +107,20 @@ def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Eva
         "sent": sent,
         "reshardings": sum(move.times for move in moves if move.seconds),
     }
+    hidden = math.fsum(move.seconds - move.exposed for move in weights)
+    warnings = list(uncounted_time(sharding, compute, hidden))
+    settings = megatron.settings_of(instance, sharding)
+    if settings and view.training and not view.has_megatron_memory:
+        needed = metrics["megatron_memory"] = megatron.peak_memory(sharding, settings)
+        # Plain data parallelism is no sign that the plan is meant for Megatron-LM.
+        if settings.tensor > 1 and needed > view.capacity:
+            warnings.append(megatron_overflow(view, needed))
     return Evaluation(
         objectives=_time(compute + activations + parameters),
         metrics=metrics,
         violations=tuple(_broken(sharding, memory)),
-        notes=(_INFERENCE,) * (view.training is None)
-        + tuple(
-            f"The result `{each.name}` is left a partial sum; pin it to have it summed."
-            for each in view.tensors.values()
-            if not (view.training or each.readers or each in view.pins) and P in sharding.home(each)
-        ),
+        notes=(_INFERENCE,) * (view.training is None),
+        warnings=tuple(warnings),
     )
 
 

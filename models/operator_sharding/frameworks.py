@@ -9,6 +9,9 @@ _TENSOR_PARALLEL = {
     "up": "f", "act": "f", "down": "f", "head": "v", "loss": "v",
 }  # fmt: skip
 
+MEGATRON = ("megatron", "megatron_sequence")
+FLOAT32 = 4
+
 RULES = {
     "dtensor": "mesh dimensions cut an axis from left to right",
     "jax": "no operator takes a partial sum",
@@ -54,3 +57,14 @@ def holds(framework: str, layout: Layout, used: Layout | None, *, is_state: bool
     if not framework.startswith("megatron") or used is None:
         return framework == "jax" or is_in_order(layout)
     return layout[-1] == used[-1] and (is_state or set(layout[:-1]) <= {B})
+
+
+def megatron_state(optimizer_bytes: float, gradient_bytes: float) -> float:
+    """Return the bytes per parameter that Megatron-LM's distributed optimizer shards.
+
+    The optimizer reads float32 gradients, so it copies narrower ones. With weights and gradients,
+    d ranks then hold 4 + 16/d bytes each for 16-bit gradients and 6 + 12/d for float32 ones
+    (Megatron-Core's guide to the distributed optimizer).
+    """
+    gradient_copy = FLOAT32 if gradient_bytes < FLOAT32 else 0
+    return optimizer_bytes + gradient_copy

@@ -3,11 +3,12 @@
 import functools
 import math
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.operator_sharding.faults import find_faults
+from planner.models.operator_sharding.frameworks import MEGATRON
 from planner.models.operator_sharding.input.fields import Fields
 from planner.models.operator_sharding.search.costs import Costs, build_costs
 from planner.models.operator_sharding.search.elimination import Elimination
@@ -39,10 +40,25 @@ class OperatorSharding(Fields):
         # Tables are known by their `id`, which means nothing in another process.
         return {**super().__getstate__(), "__dict__": self.changed().__dict__}
 
-    def changed(self, **fields: Any) -> "OperatorSharding":
+    def changed(self, **fields: Any) -> Self:
         """Return a copy with other fields, unchecked, and with nothing computed yet."""
         kept = {name: getattr(self, name) for name in type(self).model_fields}
         return self.model_construct(**kept | fields)
+
+    def corrected(self) -> Self:
+        """Send gradients at their own width, and count Megatron-LM's memory under its policy."""
+        training = self.training
+        if training is None or self.pipeline:
+            return self
+        changes: dict[str, Any] = {}
+        narrowest = min([self.model.element_bytes, *self.model.bytes.values()])
+        is_wider = training.gradient_bytes > narrowest
+        if is_wider and "reduce_at_gradient_bytes" not in training.model_fields_set:
+            changes["training"] = training.model_copy(update={"reduce_at_gradient_bytes": True})
+        is_megatron = any(name in MEGATRON for name in self.policy.frameworks)
+        if is_megatron and "framework_memory" not in self.policy.model_fields_set:
+            changes["policy"] = self.policy.model_copy(update={"framework_memory": True})
+        return self.changed(**changes) if changes else self
 
     def summary(self) -> str:
         """Return one line that counts operators, weights and devices."""

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from planner.models.operator_sharding import layouts
@@ -71,7 +71,11 @@ class Sharding:
 
     def held(self, tensor: Tensor, placement: Layout) -> float:
         """Return the bytes of a tensor on one device."""
-        return math.prod(block_shape(tensor.shape, placement, self.view.sizes)) * tensor.width
+        return self.elements(tensor, placement) * tensor.width
+
+    def elements(self, tensor: Tensor, placement: Layout) -> int:
+        """Return the elements of a tensor on one device."""
+        return math.prod(block_shape(tensor.shape, placement, self.view.sizes))
 
     def work(self, node: Node) -> Work:
         """Return the roofline time of an operator, its own collectives and its working set."""
@@ -107,7 +111,9 @@ class Sharding:
             share = 1 - training.hidden if training and tensor.role == "parameter" else 1.0
             for (phase, source, target), times in self._needs(tensor).items():
                 if source != target:
-                    path = self._router.path(tensor, source, target)
+                    width = self.view.sent_width(tensor, phase)
+                    sent = tensor if width == tensor.width else replace(tensor, width=width)
+                    path = self._router.path(sent, source, target)
                     seconds = times * sum(step.seconds for step in path or ())
                     yield Move(tensor, phase, source, target, times, path, seconds, share * seconds)
 
@@ -120,8 +126,9 @@ class Sharding:
         copies, state = {self.chosen[tensor]}, 0.0
         if training is not None:
             copies |= saved if training.keep_gathered else set()
-            elements = math.prod(block_shape(tensor.shape, self.states[tensor], self.view.sizes))
-            state = elements * (training.optimizer_bytes + training.gradient_bytes)
+            widths = self.view.state_widths(tensor)
+            state = self.elements(tensor, self.states[tensor]) * widths.with_state
+            state += self.elements(tensor, self.chosen[tensor]) * widths.with_parameter
         return math.fsum(self.held(tensor, each) for each in copies), state, 0.0
 
     def memory(self) -> dict[str, float]:

@@ -4,6 +4,7 @@ import fnmatch
 import functools
 import math
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from planner.models.base.errors import Issue
 from planner.models.operator_sharding import frameworks, layouts
@@ -17,6 +18,13 @@ FITS = 1 + 1e-12
 """Memory may exceed its limit by this factor, which is rounding."""
 
 
+class StateWidths(NamedTuple):
+    """Bytes of gradient and optimizer state per element, by the placement that they follow."""
+
+    with_parameter: float
+    with_state: float
+
+
 class View:
     """The compiled instance; making it raises `GraphError` for faults of graph and pins."""
 
@@ -26,6 +34,9 @@ class View:
         self.training, self.policy = instance.training, instance.policy
         self.limit = instance.limits.memory
         self.capacity = math.inf if self.limit is None else self.limit * FITS
+        self.has_megatron_memory = self.policy.framework_memory and any(
+            name in frameworks.MEGATRON for name in self.policy.frameworks
+        )
         self.is_named = not instance.model.operators
         model = written_out(instance.model, is_training=self.training is not None)
         self.nodes, self.tensors = build_graph(model, self.training)
@@ -41,6 +52,24 @@ class View:
     def operators(self) -> dict[str, Node]:
         """The operators by name."""
         return {node.name: node for node in self.nodes}
+
+    def sent_width(self, tensor: Tensor, phase: str) -> float:
+        """Return the bytes per element that a tensor is sent with in a phase of the step."""
+        if phase == "gradient" and self.training and self.training.reduce_at_gradient_bytes:
+            return max(tensor.width, self.training.gradient_bytes)
+        return tensor.width
+
+    def state_widths(self, parameter: Tensor) -> StateWidths:
+        """Return where the gradient and the optimizer state of a parameter take memory."""
+        training = self.training
+        if training is None:
+            return StateWidths(with_parameter=0.0, with_state=0.0)
+        if not self.has_megatron_memory:
+            both = training.optimizer_bytes + training.gradient_bytes
+            return StateWidths(with_parameter=0.0, with_state=both)
+        gradient = max(parameter.width, training.gradient_bytes)
+        state = frameworks.megatron_state(training.optimizer_bytes, gradient)
+        return StateWidths(with_parameter=gradient, with_state=state)
 
     def read(self, owner: Node | Tensor, written: str, *, is_pin: bool = False) -> Layout:
         """Return the signature or placement that a text writes; raises `ValueError`."""

@@ -1,6 +1,7 @@
 """Layouts that people and other tools choose. They keep pins and policy, and ignore memory.
 
-Where shards would be uneven or a pin is in the way, an operator gets the nearest signature.
+Where shards would be uneven or a pin is in the way, an operator gets the nearest signature. For
+Megatron-LM such a layout only serves as a warm start: its methods return plans that it can run.
 Optimizer state, and parameters that the layout leaves open, lie where they cost least.
 """
 
@@ -12,14 +13,15 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.operator_sharding import frameworks, layouts
-from planner.models.operator_sharding.graph import Node
+from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.input.fields import Policy
 from planner.models.operator_sharding.input.named import role_of
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout
-from planner.models.operator_sharding.search.costs import Costs, Memo, Point
+from planner.models.operator_sharding.search.costs import Costs, Memo, Point, Variable
 from planner.models.operator_sharding.search.elimination import Elimination
 from planner.models.operator_sharding.search.factors import Region
+from planner.models.operator_sharding.view import View
 from planner.solvers.contract import Answer, Run
 
 NAMES = (
@@ -31,6 +33,23 @@ def refuses(name: str, instance: OperatorSharding) -> str | None:
     """Say why a baseline has no layout for an instance."""
     if name.startswith("megatron") and not frameworks.is_for(name, instance):
         return "it is a layout of a dense `model.transformer`"
+    return None
+
+
+def cannot_run(name: str, instance: OperatorSharding) -> str | None:
+    """Say why a baseline has no layout, or none that the framework of its name can run."""
+    if (why := refuses(name, instance)) or name not in frameworks.MEGATRON:
+        return why
+    view = instance.view
+    owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
+    # Equal layers share their domain, so one of them stands for all.
+    distinct = {(role_of(x.name), id(view.domain(x))): x for x in reversed(owners)}
+    for owner in reversed(distinct.values()):
+        if not any(view.expresses(name, owner, x, is_state=False) for x in view.domain(owner)):
+            cause = (
+                "its pin" if owner in view.pins else "this mesh and policy (shards must be even)"
+            )
+            return f"Megatron-LM's layout of `{owner.name}` is not possible with {cause}"
     return None
 
 
@@ -51,10 +70,23 @@ def layout(name: str, instance: OperatorSharding) -> Point | None:
         if name in NAMES[:2] and number not in fixed and not each.is_state:
             held = each.resident.min() if name == "fully_sharded" else each.resident.max()
             banned |= {(number, value) for value in np.flatnonzero(each.resident != held).tolist()}
+        if name in frameworks.MEGATRON and number not in fixed:
+            key = (role_of(each.owner.name), id(each.domain))
+            banned |= {(number, value) for value in memo.once(key, _foreign, name, view, each)}
     values = Elimination(rest).solve(0.0, Region(banned=frozenset(banned)))
     if values is None:
         return None
     return costs.point([fixed.get(number, value) for number, value in enumerate(values)])
+
+
+def _foreign(framework: str, view: View, variable: Variable) -> list[int]:
+    """Return the values of a variable that a framework cannot express, unless that is all."""
+    found = [
+        value
+        for value, placement in enumerate(variable.domain)
+        if not view.expresses(framework, variable.owner, placement, is_state=variable.is_state)
+    ]
+    return found if len(found) < len(variable.domain) else []
 
 
 def _after(costs: Costs, number: int, fixed: dict[int, int], memo: Memo) -> FloatArray:

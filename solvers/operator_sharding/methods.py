@@ -53,7 +53,7 @@ def _baseline(name: str, summary: str) -> Method:
         proves="baseline",
         summary=summary,
         entry=f"{_ROOM}.baselines:{name}",
-        refuses=lambda x: _STAGES if x.pipeline else baselines.refuses(name, x),
+        refuses=lambda x: _STAGES if x.pipeline else baselines.cannot_run(name, x),
     )
 
 

@@ -235,7 +235,10 @@ class Training(Record):
     optimizer_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 12.0
     """Optimizer state per parameter."""
     gradient_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 2.0
-    """Of a gradient in memory; it travels with the bytes of its tensor."""
+    """Of a gradient in memory."""
+    reduce_at_gradient_bytes: bool = False
+    """Whether a gradient that is wider than its parameter is also sent with `gradient_bytes`.
+    Loading sets it to true unless it is given."""
     keep_gathered: bool = False
     """Whether gathered parameters stay in memory for the backward pass, which saves a gather."""
     recompute: Literal["none", "layer"] = "none"
@@ -259,6 +262,9 @@ class Policy(Record):
     """Whether a copy may be turned into a partial sum, which few frameworks can do."""
     frameworks: tuple[Framework, ...] = ()
     """Only signatures and placements that all of these can express."""
+    framework_memory: bool = False
+    """Whether `megatron` and `megatron_sequence` also count memory as Megatron-LM allocates it,
+    with unsharded gradients. Loading sets it to true unless it is given."""
 
 
 class Fields(Instance):

@@ -256,9 +256,8 @@ class _Builder:
         if isinstance(owner, Node):
             seconds, working = np.array([operator_costs(view, owner.form, x) for x in domain]).T
             return seconds, zero, working
-        width = owner.width
-        if is_state and view.training:
-            width = view.training.optimizer_bytes + view.training.gradient_bytes
+        state = view.state_widths(owner)
+        width = state.with_state if is_state else owner.width + state.with_parameter
         held = [math.prod(owner.shape) // layouts.ways(each, view.sizes) * width for each in domain]
         return zero, np.array(held), zero
 
@@ -326,7 +325,8 @@ class _Builder:
     def _table(
         self, name: str, times: float, tensor: Tensor, sides: list[Side]
     ) -> tuple[FloatArray, list[IntArray]]:
-        view, kind = self.view, (tensor.shape, tensor.width)
+        view = self.view
+        kind = (tensor.shape, view.sent_width(tensor, name))
         number, seconds = self.memo.once(("distances", kind), distances, view, *kind)
         source, *readers = (np.array([number[each] for each in side]) for _, side in sides)
         rows, columns = np.unique(source), np.unique(np.concatenate(readers))

@@ -120,6 +120,7 @@ def write(
         ),
         script.table("SHARD_ORDER", about, orders),
     ]
+    script.warn_of_state(sharding)
     return script.write_script(path, [_HEAD, *script.tables(sharding, _spell), *more, _FUNCTIONS])
 
 

@@ -70,4 +70,5 @@ def write(
         return script.Code(f"PartitionSpec({entries})")
 
     sharding, names = script.sharding_of(result, instance), [x.name for x in instance.view.mesh]
+    script.warn_of_state(sharding)
     return script.write_script(path, [_HEAD, *script.tables(sharding, spell), _FUNCTIONS])

@@ -1,15 +1,18 @@
 """The flags of Megatron-LM that give a transformer the layout of a plan."""
 
-import math
+import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
+from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
+    from planner.models.operator_sharding.input.fields import Training
     from planner.models.operator_sharding.instance import OperatorSharding
+    from planner.models.operator_sharding.megatron import Settings
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -20,36 +23,85 @@ FORMAT = Format(
     write="planner.formats.operator_sharding.megatron:write",
 )
 
+log = logging.getLogger(__name__)
+
 
 def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
-    """Write the flags of layout and batch; those of the model itself stay the user's."""
-    sharding, view, model = script.sharding_of(result, instance), instance.view, instance.model
-    why = script.obstacle("megatron", instance, sharding)
-    has_sequence = why and not script.obstacle("megatron_sequence", instance, sharding)
-    batch = ["b" if size > 1 else "B" for size in view.sizes]
-    is_plain = (
-        model.transformer is not None
-        and all([word for word, _ in sharding.chosen[node]] == batch for node in view.nodes)
-        and all(sharding.home(each) == view.everywhere for each in view.parameters)
-    )
-    if why and not has_sequence and not is_plain:
+    """Write the flags of layout, batch and precision; those of the model stay the user's.
+
+    Raises `CapabilityError` for a plan that Megatron-LM cannot run within the memory limit.
+    """
+    from planner.models.operator_sharding import megatron
+    from planner.models.operator_sharding.warnings import megatron_overflow
+
+    sharding = script.sharding_of(result, instance)
+    settings = megatron.settings_of(instance, sharding)
+    if settings is None:
+        why = script.obstacle(megatron.closest_variant(sharding), instance, sharding)
+        assert why is not None
         raise script.refusal("Megatron-LM", why, "megatron_sequence")
+    needed = megatron.peak_memory(sharding, settings)
+    if needed > instance.view.capacity:
+        raise CapabilityError(megatron_overflow(instance.view, needed).message)
+    model = instance.model
     assert model.batch is not None
-    tensor = 1 if is_plain else view.sizes[-1]
     flags = [
-        f"--tensor-model-parallel-size {tensor}",
+        f"--tensor-model-parallel-size {settings.tensor}",
         "--pipeline-model-parallel-size 1",
         f"--seq-length {model.sequence}",
-        f"--micro-batch-size {model.batch * tensor // math.prod(view.sizes)}",
+        f"--micro-batch-size {model.batch // settings.data}",
         f"--global-batch-size {model.batch}",
     ]
-    if has_sequence:
+    if settings.sequence_parallel:
         flags.append("--sequence-parallel")
-    if any(sharding.states[each] != sharding.home(each) for each in view.parameters):
+    if settings.weight_bytes == 2:
+        flags.append("--bf16")
+    if instance.training is not None:
+        flags += _training_flags(instance.training, settings)
+    _warn_of_precision(instance, settings)
+    return script.write_script(path, [*flags, ""])
+
+
+def _training_flags(training: "Training", settings: "Settings") -> list[str]:
+    flags = []
+    if settings.gradient_bytes == 2:
+        # With `--bf16` alone, gradients are held and reduced in float32.
+        flags.append("--grad-reduce-in-bf16")
+    if settings.distributed_optimizer:
         flags.append("--use-distributed-optimizer")
-    if view.training and view.training.recompute == "layer":
+    if training.hidden:
+        flags.append("--overlap-grad-reduce")
+    if training.hidden and settings.distributed_optimizer:
+        flags.append("--overlap-param-gather")
+    if training.recompute == "layer":
         flags += ["--recompute-granularity full", "--recompute-method uniform"]
         flags.append("--recompute-num-layers 1")
-    return script.write_script(path, [*flags, ""])
+    return flags
+
+
+def _warn_of_precision(instance: "OperatorSharding", settings: "Settings") -> None:
+    """Say where the flags use other number formats than the plan, or than Megatron-LM's usual."""
+    view = instance.view
+    narrowest = min(each.width for each in view.tensors.values())
+    if narrowest < settings.weight_bytes:
+        log.warning(
+            "The plan has %g-byte tensors, but these flags run with %d bytes, which takes more "
+            "time and memory. Add your own quantisation flags.",
+            narrowest,
+            settings.weight_bytes,
+        )
+    if view.training is None:
+        return
+    if any(view.sent_width(x, "gradient") < settings.gradient_bytes for x in view.parameters):
+        log.warning(
+            "Megatron-LM sends %d-byte gradients, more than the step time counts. Solve again "
+            "with that `training.gradient_bytes` and `training.reduce_at_gradient_bytes: true`.",
+            settings.gradient_bytes,
+        )
+    if settings.gradient_bytes == 2:
+        log.warning(
+            "The plan has 2-byte gradients, hence --grad-reduce-in-bf16. For Megatron-LM's usual "
+            "float32 gradients, solve with `training.gradient_bytes: 4`."
+        )

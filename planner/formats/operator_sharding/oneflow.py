@@ -52,4 +52,5 @@ def write(
     sharding = script.sharding_of(result, instance)
     if why := script.obstacle("oneflow", instance, sharding):
         raise script.refusal("OneFlow", why, "oneflow")
+    script.warn_of_state(sharding)
     return script.write_script(path, [_HEAD, *script.tables(sharding, spell), _FUNCTIONS])

@@ -82,6 +82,7 @@ def write(
         script.table("INPUTS", "Which block of each input a device is given.", inputs),
         script.table("PLAN", "The styles of each module, in the order of applying.", plan),
     ]
+    script.warn_of_state(sharding, places_parameters=False)
     return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
 
 

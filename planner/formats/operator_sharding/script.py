@@ -1,5 +1,6 @@
 """What the exports share: the plan of a result, and Python files of tables."""
 
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,6 +12,8 @@ if TYPE_CHECKING:
     from planner.models.operator_sharding.layouts import Layout
     from planner.models.operator_sharding.step import Sharding
     from planner.results.result import Result
+
+log = logging.getLogger(__name__)
 
 
 class Code(str):
@@ -37,7 +40,8 @@ def sharding_of(result: "Result", instance: "OperatorSharding") -> "Sharding":
 
 def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding") -> str | None:
     """Return the first thing in a plan that a framework cannot express."""
-    from planner.models.operator_sharding.frameworks import RULES, is_for
+    from planner.models.operator_sharding.frameworks import MEGATRON, RULES, is_for
+    from planner.models.operator_sharding.graph import Tensor
     from planner.models.operator_sharding.layouts import text
 
     if not is_for(framework, instance):
@@ -45,6 +49,11 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
     for owner, layout, is_state in sharding.choices():
         if not instance.view.expresses(framework, owner, layout, is_state=is_state):
             name = f"{'the state of ' * is_state}`{owner.name}`"
+            if framework in MEGATRON and isinstance(owner, Tensor):
+                return (
+                    f"{name} rests as `{text(layout)}`, but Megatron-LM keeps a weight where its "
+                    "operator uses it, and shards only optimizer state over data-parallel ranks"
+                )
             return f"{name} is `{text(layout)}`, and its rule is: {RULES[framework]}"
     for move in sharding.moves(sharding.view.tensors.values()):
         if any(step.collective == "to_partial" for step in move.path or ()):
@@ -58,6 +67,35 @@ def refusal(target: str, why: str, framework: str) -> CapabilityError:
         f"{target} cannot run this plan: {why}. Where model and mesh suit it, "
         f"`--set 'policy={{frameworks: [{framework}]}}'` solves for one that it can run."
     )
+
+
+def warn_of_state(sharding: "Sharding", *, places_parameters: bool = True) -> None:
+    """Warn if a plan fits only with sharding that the exported file leaves to the user.
+
+    A stock optimizer keeps gradients and state where the parameter is. That is its resting
+    placement if the file `places_parameters`, and otherwise where its operator uses it.
+    """
+    from planner.models.base.quantities import SIZE
+    from planner.models.base.readable import readable
+    from planner.models.operator_sharding.step import Sharding
+
+    view = sharding.view
+    applied = Sharding(view, dict(sharding.chosen))
+    for parameter in view.parameters:
+        if parameter.readers and not places_parameters:
+            applied.chosen[parameter] = sharding.at(*sharding.readers(parameter)[0])
+        applied.states[parameter] = applied.chosen[parameter]
+    needed = sum(applied.memory().values())
+    if needed > view.capacity:
+        log.warning(
+            "With this file alone a device needs %s of %s. To reach the plan's %s, %s.",
+            readable(needed, SIZE),
+            readable(view.capacity, SIZE),
+            readable(sum(sharding.memory().values()), SIZE),
+            "place gradients and optimizer state as its table STATES says"
+            if places_parameters
+            else "also shard parameters and optimizer state, for example with fully_shard",
+        )
 
 
 def tables(sharding: "Sharding", spell: "Callable[[Layout], object]") -> list[str]:

@@ -25,13 +25,21 @@ def write(
     result: "Result", instance: "OperatorSharding", path: Path, options: Options
 ) -> list[Path]:
     """Write a verdict per framework; for each that cannot run the plan, solve again."""
-    from planner.models.operator_sharding.frameworks import RULES
+    from planner.models.operator_sharding import megatron
+    from planner.models.operator_sharding.frameworks import MEGATRON, RULES
+    from planner.models.operator_sharding.warnings import megatron_overflow
 
     sharding, rows = script.sharding_of(result, instance), []
     own = {"step_time": result.value, "memory": sum(sharding.memory().values())}
     for name in RULES:
         why = script.obstacle(name, instance, sharding)
-        nearest = _nearest(instance, name) if why else own
+        as_run = own
+        if not why and name in MEGATRON and (settings := megatron.settings_of(instance, sharding)):
+            needed = megatron.peak_memory(sharding, settings)
+            as_run = own | {"memory": needed}
+            if needed > instance.view.capacity:
+                why = megatron_overflow(instance.view, needed).message
+        nearest = _nearest(instance, name) if why else as_run
         seconds = nearest.get("step_time")
         lost = None if seconds is None or result.value is None else seconds - result.value
         verdict = {"framework": name, "expressible": not why, "reason": why, "lost_time": lost}
@@ -48,7 +56,7 @@ def _nearest(instance: "OperatorSharding", framework: str) -> dict[str, Any]:
     from planner.solvers.contract import Budget, Run
     from planner.solvers.operator_sharding import pricing
 
-    narrow = instance.changed(policy=Policy.model_validate({"frameworks": [framework]}))
+    narrow = instance.changed(policy=Policy.model_validate({"frameworks": [framework]})).corrected()
     if issue := next(narrow.cross_check(), None):
         return {"status": "infeasible", "why": issue.message}
     if pricing.tightest(narrow) is None:
