@@ -14,6 +14,7 @@ from planner.models.checkpoint_resharding.instance import CheckpointResharding
 from planner.models.checkpoint_resharding.plan import ReshardingPlan, StoragePlan, TransfersPlan
 from planner.models.checkpoint_resharding.ranges import Ranges, uncovered
 from planner.models.checkpoint_resharding.view import View
+from planner.models.checkpoint_resharding.warnings import missing_rates, split_groups
 
 METRICS = {
     "moved_bytes": Measure(meaning="Bytes that devices receive.", unit=SIZE),
@@ -96,7 +97,7 @@ def evaluate(instance: CheckpointResharding, plan: ReshardingPlan) -> Evaluation
             objectives=_objectives(None, None), metrics={}, violations=tuple(shape[:SHOWN])
         )
     if isinstance(plan, StoragePlan):
-        return _through_storage(instance)
+        return _through_storage(instance, plan)
     amount = plan.stop - plan.start
     ports = _load_ports(view, instance.rates, plan.sender, plan.receiver, amount)
     moved = sum(amount.tolist())
@@ -104,6 +105,10 @@ def evaluate(instance: CheckpointResharding, plan: ReshardingPlan) -> Evaluation
         objectives=_objectives(moved * view.weight, ports.time),
         metrics=_metrics(instance, moved, ports, len(amount)),
         violations=tuple(_range_faults(view, plan)),
+        warnings=(
+            *split_groups(instance, plan.device),
+            *missing_rates(instance, moved, ports.between_nodes),
+        ),
     )
 
 
@@ -175,7 +180,7 @@ def _lack(view: View, code: str, field: str, where: str, missing: int) -> Violat
     )
 
 
-def _through_storage(instance: CheckpointResharding) -> Evaluation:
+def _through_storage(instance: CheckpointResharding, plan: StoragePlan) -> Evaluation:
     view, rates = instance.view, instance.rates
     moved = 2 * view.parameters + view.total
     time = _storage_seconds(view, rates, moved)
@@ -186,7 +191,11 @@ def _through_storage(instance: CheckpointResharding) -> Evaluation:
         "convert_time": _convert_seconds(view, rates),
         "storage_time": time,
     }
-    return Evaluation(objectives=_objectives(moved * view.weight, time), metrics=metrics)
+    return Evaluation(
+        objectives=_objectives(moved * view.weight, time),
+        metrics=metrics,
+        warnings=tuple(split_groups(instance, plan.device)),
+    )
 
 
 def _metrics(

@@ -16,6 +16,7 @@ from planner.models.heterogeneous_training.layer_graph import (
 from planner.models.heterogeneous_training.placements import SCOPE, in_turn
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.view import View
+from planner.models.heterogeneous_training.warnings import warnings_of
 
 VIOLATIONS = {
     "stages-malformed": (
@@ -51,7 +52,7 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
                 metrics=(metrics := _metrics(played)),
                 violations=tuple(broken),
                 scope=SCOPE if in_turn(instance.view, played.places) else "stages placed freely",
-                notes=tuple(_cautions(played, metrics.get("mfu"))),
+                warnings=tuple(warnings_of(played, metrics.get("mfu"))),
             )
         cut = [
             f"replicas of stage {at}" for at, x in enumerate(played.stages) if math.isinf(x.sync)
@@ -189,18 +190,3 @@ def _metrics(played: Iteration) -> dict[str, Metric]:
         found["tokens_per_second"] = samples * view.model.sequence
         found["mfu"] = samples * model_flops(view.model) / peak
     return found
-
-
-def _cautions(played: Iteration, mfu: Metric) -> Iterator[str]:
-    view, places = played.view, played.places
-    if isinstance(mfu, float) and mfu > 0.6:
-        yield (
-            f"The predicted MFU of {mfu:.0%} is above the 56 % of the best published runs; "
-            "fit the constants to your own with `planner import training-runs`."
-        )
-    if view.model and view.model.tied and len(places) > 1:
-        send = view.network.send(places[0], places[-1], played.plan.data)
-        size = view.model.vocabulary * view.model.hidden * view.training.gradient_bytes
-        if send is None or size * send.busy > 0.01 * played.time:
-            cost = f"about {size * send.busy:.2g} s" if send else "they share no fabric"
-            yield f"Not counted: the first and last stage exchange the tied embedding ({cost})."

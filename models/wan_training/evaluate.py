@@ -10,6 +10,7 @@ from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.metrics import figures
 from planner.models.wan_training.plan import RingPlan, SchedulePlan, allowed_variants, plan_of
 from planner.models.wan_training.ring import hops, on_ring
+from planner.models.wan_training.warnings import warnings_of
 
 VIOLATIONS = {
     "ring-broken": ("The ring lacks a site or a link, or has a site too many.", "no link A - B"),
@@ -53,6 +54,7 @@ def evaluate(instance: WanTraining, plan: SchedulePlan) -> Evaluation:
         objectives=_objectives(instance, worth.value, worth.costs),
         metrics=metrics,
         violations=tuple(_limit_faults(instance, plan, worth.value)),
+        warnings=tuple(warnings_of(instance, plan, worth.value)),
     )
 
 

@@ -1,0 +1,135 @@
+"""Why a real iteration may take longer, or need more memory, than a plan says."""
+
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import Metric, PlanWarning
+from planner.models.base.quantities import RATE
+from planner.models.base.readable import readable
+from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.machines import Gpu
+
+WARNINGS = {
+    "mfu-implausible": (
+        "The predicted model FLOP utilisation is above 60 %.",
+        "`calibration: ideal`",
+        "Fit the calibration with `planner import training-runs`.",
+    ),
+    "tied-embedding-uncounted": (
+        "The exchange of a tied embedding is not counted, and exceeds 1 % of the iteration.",
+        "the first and the last stage in different clusters",
+        "Untie the embedding, or add the stated time.",
+    ),
+    "gpu-link-assumed": (
+        "The plan sends between GPUs of a node at the default rate, that of an A100's NVLink.",
+        "tensor parallelism on PCIe GPUs without `link_bandwidth`",
+        "Set `gpu.link_bandwidth` of the cluster.",
+    ),
+    "profile-size-missing": (
+        "No layer of a profile in use has parameters, activations or an output size.",
+        "layers with `forward` and `backward` only",
+        "Add the field to the layers of the profile.",
+    ),
+}
+
+PLAUSIBLE_MFU = 0.6
+NOTICEABLE_SHARE = 0.01
+
+
+def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
+    """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
+    if isinstance(mfu, float) and mfu > PLAUSIBLE_MFU:
+        used = sorted({part.cluster for place in played.places for part in place.parts})
+        fastest = max(used, key=lambda at: played.view.constants[at].matrix_efficiency)
+        yield PlanWarning(
+            code="mfu-implausible",
+            field=f"clusters[{fastest}].calibration",
+            message=f"The predicted MFU of {100 * mfu:.0f} % is above the 56 % of the best "
+            "published runs. Fit the calibration to your runs with `planner import training-runs`.",
+        )
+    yield from _tied_embedding(played)
+    yield from _assumed_links(played)
+    yield from _missing_sizes(played)
+
+
+def _tied_embedding(played: Iteration) -> Iterator[PlanWarning]:
+    view = played.view
+    if not (view.model and view.model.tied and len(played.places) > 1):
+        return
+    send = view.network.send(played.places[0], played.places[-1], played.plan.data)
+    size = view.model.vocabulary * view.model.hidden * view.training.gradient_bytes
+    if send is None:
+        cost = "but they share no fabric"
+    elif size * send.busy > NOTICEABLE_SHARE * played.time:
+        cost = f"which adds about {size * send.busy:.2g} s that are not counted"
+    else:
+        return
+    yield PlanWarning(
+        code="tied-embedding-uncounted",
+        field="model.tied",
+        message=f"The first and last stage exchange the gradient of the tied embedding, {cost}. "
+        "`model.tied: false` or `search.pipeline: 1` avoids this.",
+    )
+
+
+def _assumed_links(played: Iteration) -> Iterator[PlanWarning]:
+    # Stored data omits defaults, so only the name can tell that the default is the true rate.
+    default = Gpu.model_fields["link_bandwidth"].default
+    for at in sorted(_clusters_using_gpu_links(played)):
+        cluster = played.view.clusters[at]
+        if cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():
+            field = f"clusters[{at}].gpu.link_bandwidth"
+            yield PlanWarning(
+                code="gpu-link-assumed",
+                field=field,
+                message=f"GPUs in a node of `{cluster.name}` are taken to communicate at "
+                f"{readable(default, RATE)}, as over an A100's NVLink; PCIe is far slower. "
+                f"Set `{field}`, or `gpu.name: A100` if that is the GPU.",
+            )
+
+
+def _clusters_using_gpu_links(played: Iteration) -> set[int]:
+    """Return the clusters whose `gpu.link_bandwidth` enters the iteration time."""
+    view = played.view
+    used: set[int] = set()
+    if view.fits:
+        return used
+    for place, stage in zip(played.places, played.stages, strict=True):
+        for part in place.parts:
+            per_node = view.clusters[part.cluster].gpus_per_node
+            has_tensor_traffic = stage.collectives > 0 and per_node > 1
+            has_gradient_traffic = stage.sync > 0 and part.replicas > 1 and per_node > place.tensor
+            if has_tensor_traffic or has_gradient_traffic:
+                used.add(part.cluster)
+    for place, boundary in zip(played.places, played.boundaries, strict=False):
+        if boundary.fabric == INSIDE and boundary.busy > 0:
+            used.update(part.cluster for part in place.parts)
+    return used
+
+
+def _missing_sizes(played: Iteration) -> Iterator[PlanWarning]:
+    view = played.view
+    if view.model:
+        return
+    used = set()
+    for place in played.places:
+        for part in place.parts:
+            cluster = view.clusters[part.cluster]
+            setting = (place.tensor, played.plan.micro_batch)
+            own = (cluster.name, *setting)
+            used.add(own if own in view.profiles else (cluster.gpu.name, *setting))
+    effects = {
+        "parameters": "model state and gradient synchronisation",
+        "activations": "activation memory",
+    }
+    if len(played.places) > 1:
+        effects["output"] = "transfers between stages"
+    for at, (key, profile) in enumerate(view.profiles.items()):
+        missing = [name for name in effects if not any(getattr(x, name) for x in profile.layers)]
+        if key in used and missing:
+            yield PlanWarning(
+                code="profile-size-missing",
+                field=f"profiles[{at}].layers",
+                message=f"Counted as zero: {', '.join(effects[name] for name in missing)}. "
+                f"Add {', '.join(f'`{name}`' for name in missing)} to `profiles[{at}].layers`.",
+            )
