@@ -5,13 +5,15 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import RATE
 from planner.models.base.readable import readable
+from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import Gpu
+from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "mfu-implausible": (
-        "The predicted model FLOP utilisation is above 60 %.",
+        "The predicted model FLOP utilisation is above 60 %, skipped attention scores aside.",
         "`calibration: ideal`",
         "Fit the calibration with `planner import training-runs`.",
     ),
@@ -38,7 +40,7 @@ NOTICEABLE_SHARE = 0.01
 
 def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
-    if isinstance(mfu, float) and mfu > PLAUSIBLE_MFU:
+    if isinstance(mfu, float) and mfu * _executed_share(played.view) > PLAUSIBLE_MFU:
         used = sorted({part.cluster for place in played.places for part in place.parts})
         fastest = max(used, key=lambda at: played.view.constants[at].matrix_efficiency)
         yield PlanWarning(
@@ -50,6 +52,15 @@ def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     yield from _tied_embedding(played)
     yield from _assumed_links(played)
     yield from _missing_sizes(played)
+
+
+def _executed_share(view: View) -> float:
+    """Return the share of MFU's FLOP that is executed: FlashAttention skips masked scores."""
+    model = view.model
+    if model is None or not view.training.flash_attention:
+        return 1.0
+    masked = 6 * model.layers * model.sequence**2 * model.hidden
+    return 1 - masked / model_flops(model)
 
 
 def _tied_embedding(played: Iteration) -> Iterator[PlanWarning]:

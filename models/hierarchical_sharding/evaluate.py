@@ -11,6 +11,7 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.warnings import framework_costs, missing_inputs
 
 VIOLATIONS = {
     "memory-over-limit": (
@@ -54,7 +55,10 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         **_bytes_per_level(view, schedule, spent),
     }
     return Evaluation(
-        objectives=_objectives(view, time, used), metrics=metrics, violations=tuple(violations)
+        objectives=_objectives(view, time, used),
+        metrics=metrics,
+        violations=tuple(violations),
+        warnings=(*missing_inputs(instance, plan.schedule), *framework_costs(view, shares, memory)),
     )
 
 
@@ -65,6 +69,15 @@ def shares_of(view: View, plan: ShardingPlan) -> tuple[Share, ...]:
     return tuple(
         Share(layer=layer.name, count=layer.count, sharding=plan.sharding) for layer in view.layers
     )
+
+
+def memory_terms(found: Evaluation) -> dict[str, float]:
+    """Return the bytes per device of an evaluated plan by kind; they add up to its memory."""
+    return {
+        name.removeprefix("memory_"): value
+        for name, value in found.metrics.items()
+        if name.startswith("memory_") and name != "memory_headroom" and isinstance(value, float)
+    }
 
 
 def _objectives(view: View, time: float | None, memory: float | None) -> tuple[Objective, ...]:

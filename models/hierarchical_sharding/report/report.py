@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation
-from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
+from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.report.cautions import cautions
@@ -69,7 +69,7 @@ def plan_values(plan: UniformPlan, view: View) -> dict[str, Any]:
 def verdict_values(verdict: Verdict, view: View) -> dict[str, Any]:
     """Return a verdict as plain values."""
     near = verdict.nearest
-    figures = ("time", "memory", "lost_time", "lost_memory")
+    figures = ("time", "memory", "lost_time", "lost_memory", "overhead", "fits")
     return {
         "framework": verdict.framework,
         "expressible": verdict.expressible,
@@ -102,16 +102,11 @@ def _states(view: View, share: Any) -> dict[str, Any]:
 
 
 def _memory(view: View, found: Evaluation) -> dict[str, Any]:
-    terms = {
-        name.removeprefix("memory_"): value
-        for name, value in found.metrics.items()
-        if name.startswith("memory_") and name != "memory_headroom"
-    }
     return {
         "total": found.metrics["memory"],
         "limit": view.memory,
         "headroom": found.metrics["memory_headroom"],
-        "terms": terms,
+        "terms": memory_terms(found),
         "conventions": {
             "zero_paper": memory_by_stage(view),
             "deepspeed_estimator": deepspeed_estimate(view),

@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass, replace
 
-from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
+from planner.models.base.evaluation import Evaluation
+from planner.models.hierarchical_sharding import framework_memory
+from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.search.exhaustive import Space, has_uniform_plans
@@ -28,6 +30,10 @@ class Nearest:
     """Seconds more than the plan takes."""
     lost_memory: float
     """Bytes more than the plan takes; negative where it takes less."""
+    overhead: float | None
+    """Bytes that the framework allocates beyond `memory`; `None` where that is unknown."""
+    fits: bool | None
+    """Whether the memory limit has room for these too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +57,8 @@ class Verdict:
 
 def verdicts(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Verdict, ...]:
     """Return the verdict of every framework on a plan that fits the machine."""
-    costs = _costs(instance, plan)
-    return tuple(_verdict(instance, name, plan, costs) for name in FRAMEWORKS)
+    found = evaluate(instance, plan)
+    return tuple(_verdict(instance, name, plan, found) for name in FRAMEWORKS)
 
 
 def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) -> Verdict:
@@ -62,25 +68,37 @@ def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) 
     within the memory limit, smallest among equals, with the bits and kept gathers of the policy.
     Raises `ValueError` for a plan that does not fit the machine.
     """
-    return _verdict(instance, framework, plan, _costs(instance, plan))
+    return _verdict(instance, framework, plan, evaluate(instance, plan))
 
 
 def _verdict(
-    instance: HierarchicalSharding, framework: str, plan: ShardingPlan, costs: tuple[float, float]
+    instance: HierarchicalSharding, framework: str, plan: ShardingPlan, found: Evaluation
 ) -> Verdict:
-    refused = refusal(instance.view, framework, shares_of(instance.view, plan))
-    if refused is None:
-        return Verdict(framework, None, Nearest(plan, *costs, 0.0, 0.0), None)
-    nearest, reason = _nearest(instance.view, framework)
-    if nearest is None:
-        return Verdict(framework, refused, None, reason)
-    time, memory = _costs(instance, nearest)
-    loss = Nearest(nearest, time, memory, time - costs[0], memory - costs[1])
-    return Verdict(framework, refused, loss, None)
+    view = instance.view
+    own_time, own_memory = _costs(found)
+    refused = refusal(view, framework, shares_of(view, plan))
+    if refused is not None:
+        other, reason = _nearest(view, framework)
+        if other is None:
+            return Verdict(framework, refused, None, reason)
+        plan = other
+        found = evaluate(instance, plan)
+    time, memory = _costs(found)
+    extra = framework_memory.overhead(view, framework, shares_of(view, plan), memory_terms(found))
+    nearest = Nearest(
+        plan=plan,
+        time=time,
+        memory=memory,
+        lost_time=time - own_time,
+        lost_memory=memory - own_memory,
+        overhead=extra,
+        fits=None if extra is None else framework_memory.fits(view, memory, extra),
+    )
+    return Verdict(framework, refused, nearest, None)
 
 
-def _costs(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[float, float]:
-    time, memory = (objective.value for objective in evaluate(instance, plan).objectives)
+def _costs(found: Evaluation) -> tuple[float, float]:
+    time, memory = (objective.value for objective in found.objectives)
     if time is None or memory is None:
         raise ValueError("the plan does not fit the machine")
     return time, memory

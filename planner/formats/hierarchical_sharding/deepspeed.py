@@ -76,6 +76,8 @@ def write(
     the nearest it can, and for number formats it does not have.
     """
     from planner.models.hierarchical_sharding.evaluate import shares_of
+    from planner.models.hierarchical_sharding.framework_memory import uses_bf16_optimizer
+    from planner.models.hierarchical_sharding.warnings import SENDS_MORE
 
     view, release = instance.view, _release(options)
     name = "deepspeed_mics" if release is not None and release < MICS_ENDS else "deepspeed"
@@ -106,6 +108,8 @@ def write(
     if "zero_quantized_gradients" in zero:
         # The kernels take gradients for half precision, whatever they are.
         values["communication_data_type"] = "fp16"
+    if uses_bf16_optimizer(view, sharding):
+        log.warning("%s", SENDS_MORE)
     values["zero_optimization"] = zero
     text = json.dumps(values, indent=2) + "\n"
     path.write_text(text, encoding="utf-8", newline="\n")
@@ -114,12 +118,18 @@ def write(
 
 def zero_settings(view: "View", sharding: "Sharding", node: int) -> dict[str, Any]:
     """Return the block `zero_optimization` for a sharding that DeepSpeed can run."""
+    from planner.models.hierarchical_sharding.framework_memory import zero_stage
+
     s, devices = sharding, math.prod(view.layers[0].fanout)
-    held, owners = math.prod(s.parameters), math.prod(s.optimizer)
-    if held == 1:
-        stage = 0 if owners == 1 else 1 if max(s.gradients) == 1 else 2
-        return {"stage": stage, **BUCKETS, "overlap_comm": view.overlap}
-    settings: dict[str, Any] = {"stage": 3, **BUCKETS, "overlap_comm": view.overlap, **STAGE_3}
+    held = math.prod(s.parameters)
+    stage = zero_stage(s)
+    settings: dict[str, Any] = {"stage": stage, **BUCKETS, "overlap_comm": view.overlap}
+    if stage in (1, 2):
+        # By default DeepSpeed all-reduces each bucket, which sends twice the planned bytes.
+        settings["use_multi_rank_bucket_allreduce"] = False
+    if stage < 3:
+        return settings
+    settings |= STAGE_3
     if s.secondary != s.parameters:
         settings["zero_hpz_partition_size"] = math.prod(s.secondary)
     if held < devices:

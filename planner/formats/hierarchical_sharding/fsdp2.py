@@ -55,6 +55,8 @@ def write(
         f"{name}: {frameworks.describe(plan, view)}.",
         f"Expected: {frameworks.losses(found)}.",
     ]
+    if found.overhead:
+        about.append(f"PyTorch's own buffers add about {found.overhead / 1e9:.3g} GB.")
     if plan != result.plan:
         about.append("This is the nearest plan that FSDP2 can run, not the plan itself.")
     path.write_text(script(view, plan, device, about), encoding="utf-8", newline="\n")

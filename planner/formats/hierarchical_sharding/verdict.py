@@ -26,7 +26,8 @@ FORMAT = Format(
 VERSION = "planner-verdict/1"
 _FIGURES = ("framework", "expressible", "time", "memory", "lost_time", "lost_memory")
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
-_HEAD = (*_FIGURES, *_STATES, "keep", "schedule", "refusal", "reason")
+_REMARKS = ("refusal", "reason", "overhead", "fits")
+_HEAD = (*_FIGURES, *_STATES, "keep", "schedule", *_REMARKS)
 
 
 def write(
@@ -73,4 +74,4 @@ def _cells(row: dict[str, Any]) -> tuple[object, ...]:
     plan = row["nearest"] or {}
     shards = ("x".join(map(str, plan.get(state, []))) for state in _STATES)
     chosen = (plan.get("keep"), plan.get("schedule"))
-    return (*(row[name] for name in _FIGURES), *shards, *chosen, row["refusal"], row["reason"])
+    return (*(row[name] for name in _FIGURES), *shards, *chosen, *(row[name] for name in _REMARKS))

@@ -1,0 +1,125 @@
+"""Peak memory of a plan in DeepSpeed and PyTorch, with the settings that the exports write.
+
+The search counts what any implementation must hold. A framework adds copies and buffers of its own.
+The terms are those of DeepSpeed 0.20.3 and PyTorch 2.13; `tests/peers` measures them.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+
+from planner.models.hierarchical_sharding.plan import Sharding, Share
+from planner.models.hierarchical_sharding.view import TIE, View
+
+FLOAT32 = 4
+ADAM_MOMENTS = 2 * FLOAT32
+
+# Defaults of DeepSpeed, in parameters.
+BUCKET = 500_000_000
+LIVE_PARAMETERS = 1_000_000_000
+SUB_GROUP = 1_000_000_000
+
+
+def overhead(
+    view: View, framework: str, shares: Sequence[Share], terms: Mapping[str, float]
+) -> float | None:
+    """Return the bytes per device that a framework needs beyond the plan; `None` if unknown.
+
+    Parameters
+    ----------
+    view
+        The instance.
+    framework
+        A name of `policy.frameworks` that can express the plan.
+    shares
+        The plan.
+    terms
+        Its bytes per device by kind: the metrics `memory_*` without that prefix.
+
+    """
+    if framework == "fsdp2":
+        peak = _pytorch_peak(view, shares, terms)
+    elif framework in ("deepspeed", "deepspeed_mics"):
+        peak = _deepspeed_peak(view, shares[0].sharding, terms)
+    else:
+        return None
+    planned = sum(terms.values()) - terms["reserve"]
+    return max(0.0, peak - planned)
+
+
+def fits(view: View, planned: float, extra: float) -> bool:
+    """Return whether a plan of `planned` bytes has room for `extra`, which may use its reserve."""
+    return view.memory is None or planned - view.reserve + extra <= view.memory * (1 + TIE)
+
+
+def zero_stage(sharding: Sharding) -> int:
+    """Return how many of optimizer state, gradients and parameters are sharded."""
+    return sum(max(x) > 1 for x in (sharding.optimizer, sharding.gradients, sharding.parameters))
+
+
+def uses_bf16_optimizer(view: View, sharding: Sharding) -> bool:
+    """Return whether DeepSpeed runs a plan with its `BF16_Optimizer` instead of that of ZeRO."""
+    return zero_stage(sharding) == 1 and view.parameter_bytes < view.gradient_bytes
+
+
+def _moment_bytes(view: View) -> float:
+    """Return `optimizer_bytes` without the float32 master weights, where it includes them."""
+    has_master = view.parameter_bytes < FLOAT32 or view.optimizer_bytes > ADAM_MOMENTS
+    return max(0.0, view.optimizer_bytes - has_master * FLOAT32)
+
+
+def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -> float:
+    """Return the larger peak of two: backward pass, and update, when activations are freed."""
+    stage = zero_stage(sharding)
+    owned = view.parameters / math.prod(sharding.optimizer)
+    has_master = stage in (1, 2) or view.parameter_bytes < FLOAT32
+    optimizer = owned * (_moment_bytes(view) + has_master * FLOAT32)
+    resident = terms["parameters"] + terms["secondary"] + terms["gradients"] + optimizer
+    bucket = BUCKET * view.gradient_bytes
+    # What is sent is flattened into a temporary copy first.
+    flattened = min(BUCKET, view.parameters) * view.gradient_bytes
+    float32_copy = FLOAT32 if view.gradient_bytes < FLOAT32 else 0
+    backward = terms["activations"] + terms["gather_buffer"] + terms["scatter_buffer"]
+    if stage == 0:
+        update = max(flattened, float32_copy * owned)
+    elif uses_bf16_optimizer(view, sharding):
+        resident += view.parameter_bytes * view.parameters  # Autograd's gradients are never freed.
+        update = flattened
+    elif stage < 3:
+        buckets = (2 if view.overlap else 1) * bucket
+        # The rank's reduced partition is assembled beside the gradients that it is made from.
+        partition = view.gradient_bytes * owned
+        backward += buckets + flattened + partition
+        update = partition + float32_copy * owned
+    else:
+        resident += bucket
+        backward += flattened + min(LIVE_PARAMETERS, view.parameters) * view.parameter_bytes
+        update = (view.gradient_bytes + float32_copy) * min(SUB_GROUP, owned)
+    return resident + max(backward, update)
+
+
+def _pytorch_peak(view: View, shares: Sequence[Share], terms: Mapping[str, float]) -> float:
+    """Return the peak of the backward pass; the model is built in the format of the gradients."""
+    gradients = terms["gradients"]
+    weights = gradients
+    moments = gradients * _moment_bytes(view) / FLOAT32
+    resident = weights + gradients + moments + terms["secondary"] + terms["kept"]
+    largest, neighbour = _largest_units(view)
+    if all(zero_stage(share.sharding) == 0 for share in shares):
+        # The buckets of DistributedDataParallel, and a gradient before it is accumulated.
+        buffers = gradients + largest * view.gradient_bytes
+    else:
+        # The current unit has gathered weights, their gradient and the input of its reduction.
+        current = largest * (2 * view.parameter_bytes + view.gradient_bytes)
+        # Meanwhile the next unit is gathered, and the previous one reduced.
+        in_flight = neighbour * (view.parameter_bytes + view.gradient_bytes)
+        buffers = current + in_flight
+    return resident + buffers + terms["activations"]
+
+
+def _largest_units(view: View) -> list[float]:
+    """Return the parameters of the two largest units; the second is 0 if there is only one."""
+    units = [0.0]
+    for layer in view.layers:
+        has_several = layer.count * layer.parameters > layer.unit
+        units += [layer.unit] * (2 if has_several else 1)
+    return sorted(units, reverse=True)[:2]

@@ -1,0 +1,102 @@
+"""Why the time or the memory of a plan may not hold in a training run."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import SIZE
+from planner.models.base.readable import limit, readable
+from planner.models.hierarchical_sharding import framework_memory
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import Share
+from planner.models.hierarchical_sharding.search.frameworks import refusal
+from planner.models.hierarchical_sharding.view import View
+
+WARNINGS = {
+    "compute-time-missing": (
+        "The objective is the step time, but a pass counts as 0 s.",
+        "`objective: step_time` without `training`",
+        "Set `forward` and `backward`.",
+    ),
+    "activation-memory-missing": (
+        "Memory is limited, but activations count as 0 B.",
+        "a named cluster without `training`",
+        "Set `activations`.",
+    ),
+    "framework-out-of-memory": (
+        "The plan exceeds the memory limit once a framework of the policy adds its own buffers.",
+        "ZeRO stage 1 with float32 gradients in DeepSpeed",
+        "Raise `limits.reserve` as the message says, and solve again.",
+    ),
+    "framework-sends-more": (
+        "DeepSpeed all-reduces gradients that the plan reduce-scatters.",
+        "ZeRO stage 1 with `gradient_bytes: 4`",
+        "Set `model.gradient_bytes: 2`, or use stage 2.",
+    ),
+}
+
+SENDS_MORE = PlanWarning(
+    code="framework-sends-more",
+    field="model.gradient_bytes",
+    message="At stage 1 DeepSpeed all-reduces the float32 gradients of a 16-bit model, which sends "
+    "twice what `sync_time` counts. Set `model.gradient_bytes: 2`, or use `--method zero2`.",
+)
+
+
+def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[PlanWarning]:
+    """Yield what the schedule with this number leaves at zero although the answer depends on it."""
+    view = instance.view
+    schedule = view.schedules[number]
+    path = "training"
+    if instance.training.batch is not None:
+        path = "training.batch"
+    elif instance.training.schedules:
+        path = f"training.schedules[{number}]"
+    passes = [name for name in ("forward", "backward") if not getattr(schedule, name)]
+    if view.is_step and passes:
+        fields = " and ".join(f"`{path}.{name}`" for name in passes)
+        yield PlanWarning(
+            code="compute-time-missing",
+            field=f"{path}.{passes[0]}",
+            message=f"The step time counts 0 s of compute for the {' and '.join(passes)} pass, "
+            f"so a real step takes longer. Set {fields}.",
+        )
+    if view.memory is not None and not schedule.activations:
+        yield PlanWarning(
+            code="activation-memory-missing",
+            field=f"{path}.activations",
+            message="Activations count as 0 B, so the plan may not fit in "
+            f"{readable(view.memory, SIZE)}. Set `{path}.activations`.",
+        )
+
+
+def framework_costs(
+    view: View, shares: Sequence[Share], terms: Mapping[str, float]
+) -> Iterator[PlanWarning]:
+    """Yield what the frameworks of the policy add to a plan with `terms` bytes of each kind."""
+    able = [x for x in view.frameworks if x != "any" and refusal(view, x, shares) is None]
+    planned = sum(terms.values())
+    for name in able:
+        extra = framework_memory.overhead(view, name, shares, terms)
+        if extra and not framework_memory.fits(view, planned, extra):
+            yield out_of_memory(view, name, planned, extra)
+    is_deepspeed = any(name.startswith("deepspeed") for name in able)
+    if is_deepspeed and framework_memory.uses_bf16_optimizer(view, shares[0].sharding):
+        yield SENDS_MORE
+
+
+def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
+    """Return the warning for a plan of `planned` bytes without room for a framework's `extra`."""
+    assert view.memory is not None
+    needed = planned - view.reserve + extra
+    changes = []
+    if view.frameworks != (framework,):
+        changes.append(f"`policy.frameworks: [{framework}]`")
+    if extra > view.reserve:
+        changes.append(f"`limits.reserve: {limit(extra, SIZE, upper=False)}`")
+    return PlanWarning(
+        code="framework-out-of-memory",
+        field="limits.reserve",
+        message=f"With its own copies and buffers, {framework} needs about "
+        f"{readable(needed, SIZE)} of {readable(view.memory, SIZE)} per device. "
+        f"Solve again with {' and '.join(changes) or '`--method auto`'}.",
+    )

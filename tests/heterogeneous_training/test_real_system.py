@@ -1,0 +1,94 @@
+"""Plans against the capacity of GPUs and trunks, and the figures that a plan assumes."""
+
+import copy
+
+import numpy as np
+import pytest
+
+import planner as pl
+
+# The gated feed-forward block, queries and output, and keys and values of 4 heads in 16.
+LAYER = 3 * 1024 * 2048 + 2 * 1024 * 1024 + 2 * 1024 * 256
+EMBEDDING = 8192 * 1024
+TOKENS = 8 * 512
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 25))]
+
+
+def job(peaks=(50, 30), trunk=1.0, memory=8.0):
+    """Return four layers on two nodes of two GPUs; TFLOP/s of each node's GPUs, GB/s and GB."""
+    gpu = {"memory": f"{memory} GB", "memory_bandwidth": "1 TB/s", "link_bandwidth": "30 GB/s"}
+    node = {"nodes": 1, "gpus_per_node": 2, "nics": [{"fabric": "ib", "profile": "EDR"}]}
+    shape = {"layers": 4, "hidden": 1024, "heads": 16, "key_value_heads": 4, "gated": True}
+    return {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": "job",
+        "clusters": [
+            node | {"name": name, "gpu": gpu | {"peak": f"{peak} TFLOP/s"}}
+            for name, peak in zip("ab", peaks, strict=True)
+        ],
+        "links": [{"a": "a", "b": "b", "trunk": f"{trunk} GB/s"}],
+        "model": shape | {"feed_forward": 2048, "sequence": 512, "vocabulary": 8192},
+        "training": {"global_batch": 8},
+        "search": {"tensor": [1, 2], "micro_batch": 1, "every_cluster": True},
+    }
+
+
+def fields(data):
+    return [each.field for each in pl.solve(data).warnings]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_capacity_conservation_and_monotonicity(seed):
+    rng = np.random.default_rng(seed)
+    peaks = rng.uniform(1, 60, 2)
+    trunk = 10 ** rng.uniform(-2, 1)
+    memory = rng.uniform(0.4, 1)
+    result = pl.solve(job(peaks, trunk, memory))
+    plan = result.plan
+    assert result.value * 2 * peaks.sum() * 1e12 >= 6 * TOKENS * (4 * LAYER + EMBEDDING)
+    # Every token's activation crosses the trunk, or else the gradients of a layer, which are more.
+    assert result.value * trunk * 1e9 >= 2 * 1024 * TOKENS
+    held = zip(result.metrics["stage_memory"], plan.stages, strict=True)
+    replica = sum(size * stage.tensor for size, stage in held)
+    assert replica >= (6 + 12 / plan.data) * (4 * LAYER + 2 * EMBEDDING)
+    assert result.metrics["peak_memory"] <= memory * 1e9
+    for better in ((2 * peaks, trunk, memory), (peaks, 2 * trunk, memory), (peaks, trunk, 2)):
+        assert pl.solve(job(*better)).value <= result.value * (1 + 1e-4)
+
+
+@pytest.mark.parametrize(
+    ("tensor", "pipeline", "replicas", "is_used"),
+    [(2, 2, 1, True), (1, 4, 1, True), (1, 2, 2, True), (1, 2, 1, False)],
+)
+def test_an_assumed_gpu_link_is_named_where_it_matters(tensor, pipeline, replicas, is_used):
+    given = job()
+    given["search"] |= {"tensor": tensor, "pipeline": pipeline, "data": replicas}
+    assumed = copy.deepcopy(given)
+    del assumed["clusters"][1]["gpu"]["link_bandwidth"]
+    result = pl.solve(assumed)
+    assert [x.field for x in result.warnings] == ["clusters[1].gpu.link_bandwidth"] * is_used
+    given["clusters"][1]["gpu"]["link_bandwidth"] = "1 MB/s"
+    slow = pl.evaluate(given, result.plan)
+    assert (slow.value > result.value) == is_used
+    assert not slow.warnings
+
+
+def test_costs_that_are_left_out():
+    data = job()
+    data["search"] |= {"tensor": 1, "pipeline": 2, "data": 1}
+    data["model"]["tied"] = True
+    assert fields(data) == ["model.tied"]
+    del data["model"]
+    layer = {"count": 2, "forward": "1 ms", "backward": "2 ms", "parameters": 1e6, "output": "1 MB"}
+    data["profiles"] = [
+        {"gpu": "a", "layers": [layer | {"activations": "1 MB"}]},
+        {"gpu": "b", "layers": [layer]},
+    ]
+    assert fields(data) == ["profiles[1].layers"]
+
+
+def test_the_data_sheet_is_no_calibration():
+    data = job() | {"links": []}
+    data["clusters"] = [data["clusters"][0] | {"calibration": "ideal", "gpus_per_node": 1}]
+    assert fields(data) == ["clusters[0].calibration"]

@@ -1,0 +1,73 @@
+"""Frameworks allocate and send what a plan predicts for them, measured on four CPU ranks."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+import planner as pl
+from planner.models.hierarchical_sharding import framework_memory
+from planner.models.hierarchical_sharding.report.verdict import verdict
+
+pytestmark = pytest.mark.slow
+
+LAYER = 128**2
+PARAMETERS = 16 * LAYER
+# Method, and bytes of a parameter and of a gradient.
+CASES = {
+    "deepspeed": [
+        ("ddp", 2, 2),
+        *((f"zero{stage}", *x) for stage in (1, 2, 3) for x in ((2, 2), (2, 4), (4, 4))),
+    ],
+    "fsdp2": [("ddp", 2, 4), ("zero3", 2, 4), ("zero3", 4, 4), ("shard_grad_op", 4, 4)],
+}
+
+
+def load(framework, parameter_bytes, gradient_bytes):
+    level = {"name": "gpu", "fanout": 4, "unit_bandwidth": "1 GB/s"}
+    return pl.load(
+        {
+            "problem": "hierarchical_sharding",
+            "schema_version": 1,
+            "name": framework,
+            "topology": {"kind": "hierarchy", "levels": [level]},
+            "model": {
+                "parameters": PARAMETERS,
+                "unit_parameters": LAYER,
+                "parameter_bytes": parameter_bytes,
+                "gradient_bytes": gradient_bytes,
+                "optimizer_bytes": 12 if parameter_bytes == 2 else 8,
+            },
+            "training": {"microbatches": 2},
+            "policy": {"frameworks": [framework]},
+        }
+    )
+
+
+@pytest.mark.parametrize("framework", CASES)
+def test_peak_memory_and_traffic(run_worker, monkeypatch, tmp_path, framework):
+    pytest.importorskip("torch" if framework == "fsdp2" else framework)
+    monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")
+    monkeypatch.setattr(framework_memory, "BUCKET", LAYER)
+    monkeypatch.setattr(framework_memory, "LIVE_PARAMETERS", LAYER)
+    options = {"device": "cpu"} if framework == "fsdp2" else {}
+    predicted = {}
+    for method, parameter_bytes, gradient_bytes in CASES[framework]:
+        instance = load(framework, parameter_bytes, gradient_bytes)
+        result = pl.solve(instance, method)
+        path = tmp_path / f"{method}_{parameter_bytes}_{gradient_bytes}"
+        pl.export(result, framework, path, options=options)
+        found = verdict(instance, framework, result.plan).nearest
+        seconds = result.value
+        if any(each.code == "framework-sends-more" for each in result.warnings):
+            seconds += result.metrics["sync_time"]
+        predicted[path] = {"peak": found.memory + found.overhead, "sent": seconds * 1e9}
+    run_worker("memory.py", framework, *predicted)
+    ratios = {
+        (path.name, name): value / figures[name]
+        for path, figures in predicted.items()
+        for name, value in json.loads(Path(f"{path}.measured").read_text()).items()
+    }
+    print("RATIOS", ratios)
+    # One percent is for the activations, which the instance leaves out.
+    assert {key: ratio for key, ratio in ratios.items() if not 0.8 <= ratio <= 1.01} == {}

@@ -1,0 +1,68 @@
+"""Schedules replayed for far longer than the planner counts, and their warnings."""
+
+import runpy
+from collections import defaultdict
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.wan_training.samples import draw
+
+replay = runpy.run_path(str(Path(__file__).with_name("reference.py")))["utilisation"]
+SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 100))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_long_run_reaches_the_stated_utilisation(seed):
+    data = draw(np.random.default_rng(seed))
+    data |= {"objective": "utilisation", "rules": "table", "limits": {}}
+    data["choices"]["schedules"] = [("dp", "diloco", "streaming", "overlap")[seed % 4]]
+    instance = pl.load(data)
+    result = pl.solve(instance)
+    plan = result.plan
+    link = instance.link
+    # A ring passes one chunk per round: M - 1 rounds to reduce, as many to gather.
+    chunk = instance.model.parameters * plan.bits / 8 / link.participants
+    transfer = 2 * (link.participants - 1) * chunk / link.bandwidth
+    sends = defaultdict(list)
+    for fragment, step in enumerate(plan.send_step):
+        sends[step].append(np.flatnonzero(plan.fragment == fragment).tolist())
+    reached = replay(
+        layers=instance.model.layers,
+        step_time=instance.model.step_time,
+        transfer=transfer,
+        period=plan.inner_steps,
+        sends=sends,
+        delay=plan.overlap_steps,
+        steps=200 * plan.inner_steps,
+        latency=link.latency,
+        number=float,
+    )
+    assert reached >= result.value * (1 - 1e-9)
+    assert transfer <= plan.inner_steps * instance.model.step_time / result.value
+    data["link"]["bandwidth"] = f"{2 * link.bandwidth} B/s"
+    assert pl.solve(data).value >= result.value * (1 - 1e-9)
+
+
+@pytest.mark.parametrize(
+    ("change", "fields"),
+    [
+        ({}, []),
+        ({"search__rule": "grid"}, []),
+        ({"search__rule": "published"}, ["search.rule"]),
+        ({"link__bandwidth": "1 Gbit/s"}, ["link.bandwidth"]),
+        ({"link__bandwidth": "1 Gbit/s", "objective": "utilisation"}, ["link.bandwidth"]),
+        ({"link__latency": "0 s"}, ["link.latency"]),
+    ],
+)
+def test_warnings(make, change, fields):
+    sound = {
+        "objective": "required_bandwidth",
+        "target_utilisation": 0.8,
+        "choices__schedules": ["dp"],
+        "link__bandwidth": "400 Gbit/s",
+        "link__latency": "1 ms",
+    }
+    assert [each.field for each in pl.solve(make(**sound | change)).warnings] == fields
