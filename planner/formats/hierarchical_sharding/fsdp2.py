@@ -56,6 +56,8 @@ def write(
         f"{name}: {frameworks.describe(plan, view)}.",
         f"Expected: {frameworks.losses(found)}.",
     ]
+    if found.overhead:
+        about.append(f"PyTorch's own buffers add about {found.overhead / 1e9:.3g} GB.")
     if plan != result.plan:
         about.append("This is the nearest plan that FSDP2 can run, not the plan itself.")
     return write_file(path, script(view, plan, device, about))
