@@ -37,6 +37,16 @@ def peaks(
     return np.asarray((slot_loads(weights, placed, shares).sum(axis=2) / speed).max(axis=1))
 
 
+def shares_of(view: View, placed: IntArray, planned: FloatArray | None = None) -> FloatArray | None:
+    """Return the slots' shares under `split`: the engine's or the `planned`; `None` if equal."""
+    return planned if view.rule is None else view.rule.shares(placed)
+
+
+def split_peaks(view: View, weights: FloatArray, placed: IntArray) -> FloatArray:
+    """Return the `peaks` [n] under the instance's replica rule, or with equal shares."""
+    return peaks(weights, placed, view.speed, shares_of(view, placed))
+
+
 def homes(placed: IntArray, experts: int) -> IntArray:
     """Return [L, E]: the GPU of each expert; of one with copies the first."""
     return np.asarray(holdings(placed, experts).argmax(axis=1))
@@ -52,7 +62,7 @@ def dispatch(view: View, demand: FloatArray, slots: IntArray) -> tuple[FloatArra
 
     `demand` [G, E] are the tokens on each GPU for each expert, `slots` [G, c] is one layer. Returns
     the traffic [G, G] and the tokens [G, E] that each GPU's copies take. This is the order of
-    SGLang and of GRACE-MoE (arXiv 2509.25041), in expectation.
+    GRACE-MoE (arXiv 2509.25041), in expectation.
     """
     copies = by_expert(slots, view.experts).astype(np.float64)
     is_near = (view.node[:, None] == view.node).astype(np.float64)
@@ -106,7 +116,7 @@ def layer_costs(
     """Return the objective without the price of moves, by layer or by pair of layers."""
     goal = view.fields.objective
     if view.fields.balances:
-        return peaks(routing.weights, placed, view.speed, shares)
+        return peaks(routing.weights, placed, view.speed, shares_of(view, placed, shares))
     if goal == "distance":
         return np.asarray((slot_loads(routing.loads, placed).sum(axis=2) * view.detour).sum(axis=1))
     if goal == "fan_out":
@@ -127,6 +137,7 @@ def gpu_loads(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> FloatArray:
     """Return the tokens [L, G]; for `affinity` they go to the nearest copy."""
+    shares = shares_of(view, placed, shares)
     loads: FloatArray = slot_loads(routing.loads, placed, shares).sum(axis=2)
     if view.fields.objective == "affinity" and view.has_copies:
         share = whereabouts(view, placed[0])
@@ -156,7 +167,9 @@ def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Ite
             yield from (np.outer(source, load), np.outer(load, target))
             continue
         out = np.tile(load / gpus, (gpus, 1))
-        if is_traced:
+        if view.rule is not None:
+            out = view.rule.traffic(routing.loads[layer], placed[layer])
+        elif is_traced:
             chosen, home = routing.records[:, layer], homes(placed[[layer]], view.experts)[0]
             to_gpu = np.pad(reached(chosen, home), (0, gpus))[:gpus]
             out[:] = to_gpu / gpus

@@ -66,8 +66,8 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
     is_missing = costs.by_expert(experts, view.experts) == 0
     yield from _first("expert-uncovered", "model.experts", "expert", is_missing)
     if shares is not None:
-        is_even = view.fields.split == "even"
-        yield from _first("expert-shares", "split", "slot", (shares < 0) | is_even)
+        are_fixed = view.fields.split != "uneven"
+        yield from _first("expert-shares", "split", "slot", (shares < 0) | are_fixed)
         is_off = np.abs(costs.by_expert(experts, view.experts, shares) - 1) > 1e-6
         yield from _first("expert-shares", "split", "expert", is_off)
 

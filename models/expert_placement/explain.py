@@ -25,7 +25,8 @@ def explain(
     ratios = peak_to_average(view, load)
     layer = int(ratios.argmax())
     gpu, mean = int((load[layer] / view.speed).argmax()), load[layer].mean()
-    slots = costs.slot_loads(view.profile.loads, placed, plan.shares)[layer, gpu]
+    shares = costs.shares_of(view, placed, plan.shares)
+    slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
     field = "limits.redundant_experts" if instance.balances else "objective"
     message = (
         f"GPU {view.working[gpu]} takes {ratios[layer]:.4g} times the mean of {mean:.6g} tokens; "

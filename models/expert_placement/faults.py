@@ -45,6 +45,9 @@ def _topology(fields: Fields) -> Iterator[Issue]:
     if gpus % topology.nodes:
         message = f"{gpus} GPUs do not fill {topology.nodes} equal nodes"
         yield _size("topology.nodes", message, "Count all GPUs; list lost ones in `failed_gpus`.")
+    if gpus % topology.tensor_parallel:
+        message = f"{gpus} GPUs do not form groups of {topology.tensor_parallel}"
+        yield _size("topology.tensor_parallel", message, "Give a divisor of `topology.gpus`.")
     if topology.speeds is not None and len(topology.speeds) != gpus:
         message = f"there are {len(topology.speeds)} speeds for {gpus} GPUs"
         yield _size("topology.speeds", message, "Give one for each GPU.")
@@ -102,6 +105,22 @@ def _conflicts(fields: Fields) -> Iterator[Issue]:
             yield _issue("placement-conflict", path, message, "Remove one of them.")
 
 
+def _rule_conflicts(fields: Fields) -> Iterator[Issue]:
+    """Yield the settings that replicas cannot be planned with under an engine's rule."""
+    is_chained = fields.runtime_model == "context_coherent"
+    may_repeat = fields.split == "by_rank" and not fields.limits.distinct_gpus
+    for conflicts, given, needed in (
+        (fields.objective != "load", f"objective: {fields.objective}", "objective: load"),
+        (is_chained, "runtime_model: context_coherent", "runtime_model: dispatch_combine"),
+        (may_repeat, "limits.distinct_gpus: false", "limits.distinct_gpus: true"),
+    ):
+        if conflicts:
+            message = f"replicas cannot be planned for `split: {fields.split}` with `{given}`"
+            yield _issue(
+                "placement-conflict", "split", message, f"Set `{needed}` or `split: even`."
+            )
+
+
 def find_misfits(view: View) -> Iterator[Issue]:
     """Yield the faults that show once the sizes of the arrays are known."""
     fields, experts = view.fields, view.experts
@@ -111,6 +130,8 @@ def find_misfits(view: View) -> Iterator[Issue]:
         message = f"{experts} experts and {spare} redundant ones do not fill {gpus} GPUs evenly"
         fix = f"Write {more - gpus} or {more}." if more >= gpus else f"Write {more}."
         yield _size("limits.redundant_experts", message, fix)
+    if view.rule is not None:
+        yield from _rule_conflicts(fields)
     choice = experts // view.nodes if view.groups else experts
     if view.groups and experts % view.groups:
         message = f"{experts} experts do not make {view.groups} equal groups"

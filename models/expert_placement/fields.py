@@ -31,6 +31,7 @@ Few = Annotated[int, Field(strict=True, ge=1, le=MOST), WHOLE]
 FewOrNone = Annotated[int, Field(strict=True, ge=0, le=MOST), WHOLE]
 Cost = Annotated[float, Field(ge=0, le=1e15), NUMBER]
 Factor = Annotated[float, Field(ge=1e-6, le=1e9), NUMBER]
+Split = Literal["even", "uneven", "nearest", "by_rank"]
 Goal = Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"]
 
 
@@ -105,6 +106,8 @@ class Topology(Record):
     """GPUs in all nodes together."""
     nodes: Few = 1
     """Nodes, each with as many GPUs."""
+    tensor_parallel: Few = 1
+    """vLLM-Ascend's `--tensor-parallel-size`, which changes the replica that each rank uses."""
     intra_node_cost: Cost = 1.0
     """Cost of sending a token to another GPU of the same node."""
     inter_node_cost: Cost = 2.0
@@ -193,8 +196,11 @@ class Fields(Instance):
     """`dispatch_combine`: a token returns to its GPU after every layer (vLLM, SGLang,
     TensorRT-LLM). `hierarchical`: so too, and it crosses the network once per node (DeepEP).
     `context_coherent`: it stays where its expert was (ExFlow)."""
-    split: Literal["even", "uneven"] = "even"
-    """Whether the copies of an expert take equal shares of its tokens, or those of the plan."""
+    split: Split = "even"
+    """How the engine divides an expert's tokens among its replicas. `even`: equally (TensorRT-LLM,
+    vLLM, SGLang without an all-to-all backend). `nearest`: a rank prefers its own GPU, then its
+    node (SGLang with an all-to-all backend such as DeepEP). `by_rank`: each rank uses one fixed
+    replica (vLLM-Ascend). `uneven`: in shares that the plan chooses."""
     topology: Topology
     """The GPUs."""
     workload: Workload

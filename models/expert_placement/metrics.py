@@ -8,6 +8,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.plan import Placement, contiguous
+from planner.models.expert_placement.replica_rules import Nearest
 from planner.models.expert_placement.routing import Routing
 from planner.models.expert_placement.view import LARGEST, View
 
@@ -45,7 +46,12 @@ METRICS = {
     "peak_to_average_worst": Measure(meaning="Max / mean load in the worst layer."),
     "peak_to_average_weighted": Measure(meaning="Sum of max / sum of mean over layers."),
     "peak_to_average_nearest": Measure(
-        meaning="Mean of max / mean if tokens from all GPUs alike take the nearest copy."
+        meaning="Mean of max / mean if each rank spreads its tokens over all its nearest replicas "
+        "(GRACE-MoE). This is not SGLang's rule, `split: nearest`."
+    ),
+    "peak_to_average_sglang": Measure(
+        meaning="`peak_to_average` under `split: nearest`, for a plan made for another split.",
+        is_main=True,
     ),
     "balancedness_vllm": Measure(
         meaning="Sum of mean / sum of max over layers (vLLM).", sense="max"
@@ -97,6 +103,9 @@ def measure(view: View, plan: Placement) -> dict[str, Metric]:
     if metrics["redundant_experts"]:
         nearest = peak_to_average(view, _nearest_loads(view, placed))
         metrics["peak_to_average_nearest"] = float(nearest.mean())
+        if view.fields.split != "nearest":
+            in_sglang = Nearest(ranks=view.gpus, node=view.node).shares(placed)
+            metrics["peak_to_average_sglang"] = balance_with(view, view.profile, placed, in_sglang)
     elif view.profile.trace is not None:
         home, tokens = costs.homes(placed, view.experts), len(view.profile.trace)
         for name, part in (("gpus_per_token", home), ("nodes_per_token", view.node[home])):
@@ -116,6 +125,14 @@ def peak_to_average(view: View, load: FloatArray) -> FloatArray:
     """Return [L] of tokens [L, G]: the slowest GPU's time over that of a perfect balance."""
     peak, mean = (load / view.speed).max(axis=1), load.sum(axis=1) / view.speed.sum()
     return np.asarray(np.divide(peak, mean, out=np.ones_like(peak), where=mean > 0))
+
+
+def balance_with(
+    view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
+) -> float:
+    """Return the mean `peak_to_average` of the layers with these `shares`; `None` means equal."""
+    load = costs.slot_loads(routing.loads, placed, shares).sum(axis=2)
+    return float(peak_to_average(view, load).mean())
 
 
 def resident(view: View, placed: IntArray) -> IntArray:
@@ -154,9 +171,8 @@ def _by_step(view: View, routing: Routing, plan: Placement) -> dict[str, Metric]
     if view.fields.objective != "load" or steps * view.layers * view.width > LARGEST:
         return {}
     placed, ratios = plan.by_gpu(view), []
-    for layer, parts in enumerate(
-        costs.slot_loads(np.ones_like(routing.loads), placed, plan.shares)
-    ):
+    shares = costs.shares_of(view, placed, plan.shares)
+    for layer, parts in enumerate(costs.slot_loads(np.ones_like(routing.loads), placed, shares)):
         load = (routing.by_step(layer)[:, placed[layer]] * parts).sum(axis=2)
         peak = (load / view.speed).max(axis=1).sum()
         ratios.append(peak * view.speed.sum() / load.sum() if peak else 1.0)

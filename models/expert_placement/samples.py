@@ -23,6 +23,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         limits["distinct_gpus"] = bool(rng.integers(2))
     elif goal != "distance" and rng.random() < 0.3:
         limits["peak_to_average"] = 1.3
+    splits = ["even", "nearest", *(["by_rank"] if limits.get("distinct_gpus") else [])]
     return {
         "problem": "expert_placement",
         "schema_version": 1,
@@ -32,6 +33,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "workload": {"trace": trace.argsort(axis=2)[:, :, :2].tolist()},
         "objective": goal,
         "limits": limits,
+        "split": str(rng.choice(splits)),
     }
 
 

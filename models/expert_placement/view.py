@@ -7,8 +7,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.fields import Fields, Model
+from planner.models.expert_placement.fields import Fields, Model, Split
 from planner.models.expert_placement.numbers import UnfitError, amounts_of, array_of, ids_of
+from planner.models.expert_placement.replica_rules import ByRank, Nearest, ReplicaRule
 from planner.models.expert_placement.routing import Routing, misshapen, moe_rows, read_routing
 
 BoolArray = NDArray[np.bool_]
@@ -59,6 +60,38 @@ class View:
     def width(self) -> int:
         """Slots of a layer, G x c."""
         return self.gpus * self.slots
+
+    def rule_of(self, split: Split) -> ReplicaRule | None:
+        """Return the replica rule that a value of `split` names, if it names one."""
+        if split == "nearest":
+            return Nearest(ranks=self.gpus, node=self.node)
+        if split == "by_rank":
+            degree = self.fields.topology.tensor_parallel
+            return ByRank(ranks=self.gpus, node=self.node, tensor_parallel=degree)
+        return None
+
+    @property
+    def has_replicas(self) -> bool:
+        """Whether some expert is in several slots."""
+        return self.has_copies and self.width > self.experts
+
+    @functools.cached_property
+    def rule(self) -> ReplicaRule | None:
+        """The replica rule that plans are evaluated under; `None` without one or any replicas."""
+        return self.rule_of(self.fields.split) if self.has_replicas else None
+
+    @property
+    def planning_rule(self) -> ReplicaRule | None:
+        """`rule`, or `None` if it gives equal shares in every placement within the limits."""
+        on_one_node = self.nodes == 1 or self.groups > 0
+        if self.fields.split == "nearest" and on_one_node and self.fields.limits.distinct_gpus:
+            return None
+        return self.rule
+
+    @property
+    def splits_evenly(self) -> bool:
+        """Whether replicas take equal shares in every placement within the limits."""
+        return self.fields.split != "uneven" and self.planning_rule is None
 
     @property
     def price(self) -> float:
@@ -135,7 +168,10 @@ class View:
 
     @functools.cached_property
     def twins(self) -> list[IntArray]:
-        """Classes of GPUs that can change places, in all layers at once, at no cost."""
+        """Classes of GPUs that can change places, in all layers at once, at no cost.
+
+        Under a replica rule their order can still matter; callers have to check that.
+        """
         classes: list[list[int]] = []
         for gpu in range(self.gpus):
             home = next((each for each in classes[::-1] if self._alike(each[0], gpu)), None)
@@ -150,7 +186,7 @@ class View:
         if self.speed[one] != self.speed[other] or fields.objective == "distance":
             return False
         if fields.balances:
-            return is_near or not self.groups
+            return is_near or not (self.groups or isinstance(self.planning_rule, Nearest))
         if fields.objective == "fan_out":
             return is_near or fields.runtime_model != "hierarchical"
         order = np.arange(self.gpus)
@@ -175,10 +211,6 @@ def compile_view(fields: Fields) -> View:
     node = np.unique(working // (topology.gpus // topology.nodes), return_inverse=True)[1]
     groups, sizes = (model.groups or 0) * fields.limits.groups_on_nodes, np.bincount(node)
     if groups and (groups % len(sizes) or np.ptp(sizes)):
-        notes.append(
-            f"`limits.groups_on_nodes` lapses, as in EPLB: {groups} groups cannot be dealt evenly "
-            f"to {len(sizes)} nodes with {len(working)} GPUs."
-        )
         groups = 0
     needed = experts + (fields.limits.redundant_experts or 0)
     return View(

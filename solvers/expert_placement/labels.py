@@ -3,6 +3,7 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.costs import split_peaks
 from planner.models.expert_placement.view import View, holdings
 
 
@@ -58,6 +59,12 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
     else:
         for layer, each in enumerate(kept):
             result[layer, symmetry.best(-each)] = placed[layer]
+    if view.planning_rule is not None:
+        # The order of the GPUs decides which replica a rank takes.
+        weights = view.profile.weights
+        allowed = split_peaks(view, weights, placed) * (1 + 1e-14)
+        is_worse = split_peaks(view, weights, result) > allowed
+        result[is_worse] = placed[is_worse]
     return _in_old_slots(result, view.current)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from planner.models.expert_placement.certificate import PartitionCertificate, WindowCertificate
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.proofs import partitions
+from planner.models.expert_placement.proofs import partitions, replica_sets
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
@@ -42,6 +42,8 @@ def _no_programme(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.width > 96 or (instance.limits.moves is not None and view.layers * view.width > 1024):
         return "it takes 96 slots a layer, and 1024 in all under a limit on moves; take `balance`"
+    if view.planning_rule and not replica_sets.are_few(view):
+        return f"`split: {instance.split}` leaves too many ways to place an expert; take `balance`"
     return None
 
 

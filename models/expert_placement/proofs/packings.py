@@ -1,4 +1,4 @@
-"""Tries every number of copies and every packing of one small layer, with even shares."""
+"""Tries every number of copies and every packing of one small layer."""
 
 import functools
 import itertools
@@ -6,7 +6,9 @@ import math
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.proofs.peaks import experts_of, group_deals, slot_weights
+from planner.models.expert_placement.proofs.replica_sets import GaveUpError, RuleSearch, are_few
 from planner.models.expert_placement.view import View
 
 SLOTS = 32
@@ -15,19 +17,16 @@ STEPS = 150_000
 """Partial packings of a layer after which the search gives up: about half a second."""
 
 
-class _GaveUpError(Exception):
-    """The steps are used up."""
-
-
 class _Search:
-    """Depth-first search, heaviest expert first, for a packing with no load above `most`."""
+    """Depth-first search, heaviest expert first, for even shares with no load above `most`."""
 
-    def __init__(self, view: View, most: float) -> None:
+    def __init__(self, view: View, weights: FloatArray, most: float) -> None:
+        self.weights = weights
         self.slots, self.most, self.steps = view.slots, most, 0
         self.distinct = view.fields.limits.distinct_gpus
 
-    def fits(self, weights: list[float], speeds: tuple[float, ...]) -> bool:
-        weights = sorted(weights, reverse=True)
+    def fits(self, experts: tuple[int, ...], speeds: tuple[float, ...]) -> bool:
+        weights = sorted(self.weights[list(experts)].tolist(), reverse=True)
         choose = (
             itertools.combinations if self.distinct else itertools.combinations_with_replacement
         )
@@ -54,7 +53,7 @@ class _Search:
                 for chosen in choose(able, copies):
                     self.steps += 1
                     if self.steps > STEPS:
-                        raise _GaveUpError
+                        raise GaveUpError
                     after = list(gpus)
                     for at in chosen:
                         after[at] = (after[at][0] - load, after[at][1] - 1)
@@ -73,17 +72,20 @@ def can_pack(view: View, layer: int, most: float) -> bool | None:
     is_uneven = view.fields.split == "uneven" and view.width > view.experts
     if is_uneven or view.width > SLOTS * nodes:
         return None
-    weights, search = slot_weights(view)[layer], _Search(view, most)
+    if view.planning_rule and not are_few(view):
+        return None
+    weights = slot_weights(view)[layer]
+    search = (RuleSearch if view.planning_rule else _Search)(view, weights, most)
     deals = np.arange(len(weights)).reshape(1, 1, -1)
     if view.groups:
         if (groups := group_deals(view)) is None:
             return None
         deals = experts_of(view, groups)
     speeds = [tuple(row) for row in view.speed.reshape(nodes, -1).tolist()]
-    fits = functools.cache(lambda held, speed: search.fits(weights[list(held)].tolist(), speed))
+    fits = functools.cache(search.fits)
     try:
         return any(all(map(fits, map(tuple, deal), speeds)) for deal in deals.tolist())
-    except _GaveUpError:
+    except GaveUpError:
         return None
 
 

@@ -12,22 +12,41 @@ DEALS = 3_000
 """Ways of dealing groups to nodes up to which each has a bound of its own."""
 
 
-def counting_bound(
-    weights: FloatArray, speed: FloatArray, slots: int, *, distinct: bool, even: bool
-) -> FloatArray:
+def _share_divisors(view: View, most: int) -> tuple[FloatArray, FloatArray]:
+    """Return two tables [most] by replica count - 1, for an expert with at most so many replicas.
+
+    Its heaviest replica carries at least its load over the first, and every replica at least its
+    load over the second.
+    """
+    counts = np.arange(1.0, most + 1)
+    rule = view.planning_rule
+    if view.splits_evenly:
+        return counts, counts
+    if rule is None or not view.fields.limits.distinct_gpus:
+        return counts, np.full(most, np.inf)
+    shares = np.minimum.accumulate([rule.least_shares(count) for count in range(1, most + 1)])
+    with np.errstate(divide="ignore"):
+        heaviest, lightest = 1 / shares.T
+    return heaviest, lightest
+
+
+def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatArray:
     """Return [n]: peaks that no filling of all slots with `weights` [n, E] is below."""
+    slots = view.slots
+    distinct = view.fields.limits.distinct_gpus
     gpus, spare = len(speed), len(speed) * slots - weights.shape[1]
     if not spare:
         return _without_copies(weights, speed, slots)
     # While the heaviest copy is lighter than it was before step j of the greedy replication,
     # those j copies are all needed; only the others can make its companions lighter.
     rows, most = np.arange(len(weights)), gpus if distinct else spare + 1
-    copies, least = np.ones(weights.shape), np.full(len(weights), np.inf)
+    copies, least = np.ones(weights.shape, dtype=np.int64), np.full(len(weights), np.inf)
+    heavy_divisor, light_divisor = _share_divisors(view, most)
     for left in range(spare, -1, -1):
-        each = weights / copies
+        each = weights / heavy_divisor[copies - 1]
         load = each.max(axis=1)
-        if even and slots > 1:
-            lightest = np.sort(weights / np.minimum(copies + left, most), axis=1)
+        if slots > 1:
+            lightest = np.sort(weights / light_divisor[np.minimum(copies + left, most) - 1], axis=1)
             load += (
                 lightest[:, : slots - 1].sum(axis=1) if distinct else (slots - 1) * lightest[:, 0]
             )
@@ -77,7 +96,7 @@ def deal_bounds(view: View, deals: IntArray) -> FloatArray:
     kinds, kind = np.unique(view.speed.reshape(view.nodes, -1), axis=0, return_inverse=True)
     sets, which = np.unique(deals.reshape(-1, deals.shape[2]), axis=0, return_inverse=True)
     weights = view.profile.weights[:, experts_of(view, sets)].reshape(view.layers * len(sets), -1)
-    bounds = np.stack([_bound(view, weights, speed) for speed in kinds], axis=1)
+    bounds = np.stack([counting_bound(view, weights, speed) for speed in kinds], axis=1)
     table = bounds.reshape(view.layers, len(sets), len(kinds))
     return np.asarray(table[:, which.reshape(deals.shape[:2]), kind.ravel()].max(axis=2))
 
@@ -92,17 +111,12 @@ def least_peaks(view: View) -> FloatArray:
     """Return [L]: a peak that no placement of the layer is below, up to rounding."""
     if view.groups and (deals := group_deals(view)) is not None:
         return np.asarray(deal_bounds(view, deals).min(axis=1))
-    least = _bound(view, slot_weights(view), view.speed)
+    least = counting_bound(view, slot_weights(view), view.speed)
     if view.groups:
         totals = view.profile.weights.reshape(view.layers, view.groups, -1).sum(axis=2)
         speeds = view.speed.reshape(view.nodes, -1).sum(axis=1)
         least = np.maximum(least, _without_copies(totals, speeds, view.groups // view.nodes))
     return least
-
-
-def _bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatArray:
-    distinct, even = view.fields.limits.distinct_gpus, view.fields.split == "even"
-    return counting_bound(weights, speed, view.slots, distinct=distinct, even=even)
 
 
 def needed_moves(view: View) -> IntArray:
@@ -142,7 +156,7 @@ def _peaks_by_moves(view: View) -> FloatArray:
     fields, current = view.fields, view.current
     assert current is not None
     table, has_spare = np.zeros((view.layers, view.gpus + 1)), view.width > view.experts
-    is_loose = has_spare and not (fields.limits.distinct_gpus and fields.split == "even")
+    is_loose = has_spare and not (fields.limits.distinct_gpus and view.splits_evenly)
     if current.shape[2] != view.slots or is_loose:
         return table
     load = slot_loads(view.profile.weights, current).sum(axis=2) / view.speed

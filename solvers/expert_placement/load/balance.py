@@ -8,7 +8,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import refuse
 from planner.models.base.readable import counted
 from planner.models.expert_placement.certificate import PeakCertificate
-from planner.models.expert_placement.costs import by_expert, peaks
+from planner.models.expert_placement.costs import by_expert, peaks, split_peaks
 from planner.models.expert_placement.proofs.peaks import (
     deal_bounds,
     experts_of,
@@ -22,6 +22,7 @@ from planner.solvers.expert_placement.answers import answer_of, effort, method, 
 from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load.greedy import eplb, pick
 from planner.solvers.expert_placement.load.migration import within_moves
+from planner.solvers.expert_placement.load.replica_layout import replications
 from planner.solvers.expert_placement.load.steady import SLACK, steadied
 from planner.solvers.expert_placement.load.swaps import Rows, descend, paired, search
 
@@ -61,10 +62,10 @@ def solve(view: View, run: Run) -> Answer:
 def _steadies(view: View, run: Run) -> bool:
     """Return the option `steady`, or its default; raises `InputError`."""
     fields, wanted = view.fields, switch(run, "steady")
-    can = fields.objective == "load" and fields.split == "even" and not view.counts_moves
+    can = fields.objective == "load" and fields.split != "uneven" and not view.counts_moves
     can &= len(view.profile.records) > 2
     if wanted and not can:
-        message = "it needs `load`, even shares, free moves, and a trace or three steps"
+        message = "it needs `load`, no `split: uneven`, free moves, and a trace or three steps"
         raise refuse("option-value", message, "Leave it out.", "options.steady")
     return can and view.evaluation is not None if wanted is None else wanted
 
@@ -88,7 +89,7 @@ def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> 
 
 def with_shares(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> Answer:
     """Return the answer for a placement, with the best shares where they may be uneven."""
-    if view.fields.split == "even":
+    if view.fields.split != "uneven":
         return answer_of(view, placed, proof)
     from planner.solvers.expert_placement.load.shares import best_shares
 
@@ -104,6 +105,9 @@ class _Nodes:
         weights = view.profile.weights[layers.repeat(self.count)[:, None], self.members]
         speed = np.tile(view.speed.reshape(self.count, -1), (len(layers), 1))
         self.rows = Rows(weights, speed, view.slots, view.fields.limits.distinct_gpus)
+        if rule := view.planning_rule:
+            rule = rule.within_node() if view.groups else rule
+            self.rows = replace(self.rows, rule=rule, ids=self.members)
 
     @classmethod
     def of(cls, view: View, layers: IntArray, placed: IntArray) -> tuple["_Nodes", IntArray]:
@@ -122,7 +126,7 @@ class _Nodes:
         """Put the rows into `placed` in the layers whose peak they lower."""
         view, new = self.view, self.whole(local)
         weights = view.profile.weights[self.layers]
-        is_less = peaks(weights, new, view.speed) < peaks(weights, placed[self.layers], view.speed)
+        is_less = split_peaks(view, weights, new) < split_peaks(view, weights, placed[self.layers])
         placed[self.layers[is_less]] = new[is_less]
 
     def searched(self, local: IntArray, enough: FloatArray, turns: int, run: Run) -> IntArray:
@@ -149,8 +153,12 @@ def quick_placement(view: View, run: Run) -> IntArray:
     placed = nodes.whole(descend(rows, rows.separated(local), 3, 4))
     if np.ptp(view.speed):
         nodes.offer(descend(rows, rows.greedy(), 3, 4), placed)
+    if rows.rule is not None:
+        for owner in replications(rows.rule, rows.weights, rows.gpus * rows.slots):
+            nodes.offer(descend(rows, rows.packed(owner), 3, rows.gpus), placed)
+    # An engine that runs EPLB itself can split evenly, so that is the peak to reach.
     target = peaks(weights, theirs, view.speed) * (1 + 1e-12)
-    behind = np.flatnonzero(peaks(weights, placed, view.speed) > target)
+    behind = np.flatnonzero(split_peaks(view, weights, placed) > target)
     if len(behind):
         nodes, local = _Nodes.of(view, behind, placed)
         nodes.offer(search(nodes.rows, local, target[behind].repeat(nodes.count), 12, run), placed)
@@ -181,7 +189,7 @@ def _deal_groups(view: View, placed: IntArray, enough: FloatArray, turns: int, r
         order = np.argsort(bounds, axis=1, kind="stable")[:, :DEALS]
         tried, bounds = deals[order], np.take_along_axis(bounds, order, axis=1)
     for rank in range(bounds.shape[1]):
-        layers = np.flatnonzero(bounds[:, rank] * (1 + 1e-4) < peaks(weights, placed, view.speed))
+        layers = np.flatnonzero(bounds[:, rank] * (1 + 1e-4) < split_peaks(view, weights, placed))
         if not len(layers) or run.stopping():
             return
         nodes = _Nodes(view, layers, experts_of(view, tried[layers, rank]))

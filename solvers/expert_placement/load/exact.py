@@ -2,6 +2,7 @@
 
 y[e, r] = 1 if expert e has r copies, x[e, r, h] of them on GPU h; each carries w[e] / r. CP-SAT
 solves it where loads times lcm(1..r) are whole numbers, HiGHS otherwise and with free shares.
+Under a replica rule each expert instead picks one of its replica sets, whose shares are known.
 """
 
 import math
@@ -17,6 +18,7 @@ from planner.models.expert_placement.certificate import PeakCertificate
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.proofs.packings import is_least
 from planner.models.expert_placement.proofs.peaks import least_peaks, load_bound
+from planner.models.expert_placement.proofs.replica_sets import most_replicas, replica_sets
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.outcome import Outcome, Status
@@ -89,7 +91,7 @@ class _Proofs:
 
     def extend(self, placed: IntArray, layers: list[int]) -> None:
         """Try to show that these layers of a placement have the least peaks."""
-        peaks = costs.peaks(self.view.profile.weights, placed, self.view.speed)
+        peaks = costs.split_peaks(self.view, self.view.profile.weights, placed)
         for layer in layers:
             begun, is_open = time.monotonic(), peaks[layer] > self.least[layer] * (1 + 1e-12)
             if (
@@ -112,12 +114,13 @@ class _Programme:
         self.view, self.variables = view, 0
         limits, weights = view.fields.limits, view.profile.weights[layers]
         self.repeats = 1 if limits.distinct_gpus else view.slots
-        nodes = view.nodes if view.groups else 1
-        self.most = min((view.width - view.experts) // nodes + 1, view.gpus // nodes * self.repeats)
+        self.most = most_replicas(view)
         self.scale: float = math.lcm(*range(1, self.most + 1))
+        if view.planning_rule:
+            self.scale *= view.gpus
         numbers = np.append(weights, view.price)
         self.is_whole = (
-            view.fields.split == "even"
+            view.fields.split != "uneven"
             and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
             and max(float(numbers.sum()), 1.0) * self.scale < 1e13
         )
@@ -160,7 +163,9 @@ class _Programme:
         view, weights, add = self.view, self.view.profile.weights[layer], self.model.add
         count = [[self._variable(self.repeats) for _ in weights] for _ in range(view.gpus)]
         self.counts.append(count)
-        loads = [self._expert(w, [row[e] for row in count]) for e, w in enumerate(weights.tolist())]
+        loads = [
+            self._expert(e, w, [row[e] for row in count]) for e, w in enumerate(weights.tolist())
+        ]
         peak = self._variable(self._scaled(weights.sum() / view.speed.min()) + 1, "Continuous")
         add(peak >= self._scaled(least * (1 - 1e-12)))
         for gpu, speed in enumerate(view.speed.tolist()):
@@ -174,7 +179,7 @@ class _Programme:
                     add(copies <= self.repeats * has[expert * view.groups // view.experts])
         return peak
 
-    def _expert(self, weight: float, count: list[Any]) -> list[Any]:
+    def _expert(self, expert: int, weight: float, count: list[Any]) -> list[Any]:
         """Add the rows of an expert with `count` copies on each GPU; return its load on each."""
         add, numbers = self.model.add, range(1, self.most + 1)
         if self.view.fields.split == "uneven":
@@ -183,6 +188,8 @@ class _Programme:
             for share, copies in zip(shares, count, strict=True):
                 add(share <= copies)
             return [self._scaled(weight) * share for share in shares]
+        if self.view.planning_rule:
+            return self._replica_set(expert, weight, count)
         y = {r: self._variable(1) for r in numbers}
         x = [{r: self._variable(min(r, self.repeats)) for r in numbers} for _ in count]
         add(sum(y.values()) == 1)
@@ -191,6 +198,20 @@ class _Programme:
         for here, copies in zip(x, count, strict=True):
             add(sum(here.values()) == copies)
         return [sum(self._scaled(weight / r) * here[r] for r in numbers) for here in x]
+
+    def _replica_set(self, expert: int, weight: float, count: list[Any]) -> list[Any]:
+        """Do the same under a replica rule, with a binary variable for each replica set."""
+        replicas, shares = replica_sets(self.view, expert)
+        is_chosen = [self._variable(1) for _ in replicas]
+        self.model.add(sum(is_chosen) == 1)
+        loads = []
+        for gpu, held in enumerate(count):
+            ways = np.flatnonzero(replicas[:, gpu])
+            self.model.add(sum(int(replicas[way, gpu]) * is_chosen[way] for way in ways) == held)
+            loads.append(
+                sum(self._scaled(weight * shares[way, gpu]) * is_chosen[way] for way in ways)
+            )
+        return loads
 
     def solve(self, run: Run) -> Outcome:
         if self.is_whole:

@@ -5,12 +5,15 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import by_expert, peaks
+from planner.models.expert_placement.costs import by_expert, split_peaks
 from planner.models.expert_placement.evaluate import surplus_groups
 from planner.models.expert_placement.proofs.peaks import least_peaks
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.labels import cheapest
+
+SHORTLIST = 24
+"""Changes of each kind that a step evaluates exactly under a replica rule."""
 
 
 def within_moves(view: View, fresh: IntArray, run: Run) -> IntArray | None:
@@ -32,7 +35,7 @@ def within_moves(view: View, fresh: IntArray, run: Run) -> IntArray | None:
         is_new = ~view.held[layer]
         moves.append(np.array([(holdings(each, view.experts) & is_new).sum() for each in path]))
         weights = np.tile(view.profile.weights[layer], (len(path), 1))
-        costs.append(peaks(weights, np.array(path), view.speed) + view.price * moves[-1])
+        costs.append(split_peaks(view, weights, np.array(path)) + view.price * moves[-1])
     chosen = _knapsack(moves, costs, budget)
     return None if chosen is None else np.array([paths[at][step] for at, step in enumerate(chosen)])
 
@@ -131,7 +134,11 @@ class _Step:
         self.count = by_expert(slots, view.experts)
         self.copies = self.count.sum(axis=0)
         self.each = self.weights / self.copies
-        self.load = self.each[slots].sum(axis=1)
+        self.rule = view.planning_rule
+        self.slot_load = self.each[slots]
+        if self.rule is not None:
+            self.slot_load = self.weights[slots] * self.rule.shares(slots[None])[0]
+        self.load = self.slot_load.sum(axis=1)
         self.top = int((self.load / self.speed).argmax())
         self.may = allowed & ((self.count == 0) | (not view.fields.limits.distinct_gpus))
         self.gpu, self.expert = np.arange(slots.size) // view.slots, slots.ravel()
@@ -145,11 +152,14 @@ class _Step:
         """Exchange one of its copies for one of another GPU."""
         top, gpu, taken, is_new = self.top, self.gpu, self.expert, self.is_new
         given, before = self.slots[top, :, None], self.strain(self.load)
-        shift = self.each[given] - self.each[taken]
+        shift = self.slot_load[top, :, None] - self.slot_load.ravel()
         after = self.strain(self.load[top] - shift, top) + self.strain(self.load[gpu] + shift, gpu)
         moves = is_new[gpu, given] + is_new[top, taken] - is_new[top, given] - is_new[gpu, taken]
         gain = (before[top] + before[gpu] - after) / np.maximum(moves, 0.5)
-        gain *= self.may[gpu, given] & self.may[top, taken] & (gpu != top)
+        is_legal = self.may[gpu, given] & self.may[top, taken] & (gpu != top)
+        gain *= is_legal
+        if self.rule is not None:
+            return self._best_of(self._swap_trials(np.where(is_legal, gain, -np.inf)))
         here, there = np.unravel_index(gain.argmax(), gain.shape)
         slots = self.slots.copy()
         slots[top, here], slots.ravel()[there] = taken[there], given[here, 0]
@@ -173,6 +183,45 @@ class _Step:
         load[np.arange(len(gpu)), gpu] += more - fewer
         gain = (self.strain(self.load) - self.strain(load)).sum(axis=1)
         gain /= np.maximum(self.is_new[gpu, new] - self.is_new[gpu, old], 0.5)
+        if self.rule is not None:
+            best = np.argsort(-gain)[:SHORTLIST]
+            trials = np.tile(self.expert, (len(best), 1))
+            trials[np.arange(len(best)), spare[which[best]]] = new[best]
+            return self._best_of(trials)
         slots = self.slots.copy()
         slots.ravel()[spare[which[gain.argmax()]]] = new[gain.argmax()]
         return float(gain.max()), slots
+
+    def _swap_trials(self, estimate: FloatArray) -> IntArray:
+        """Return layers [m, G c] after one swap each; `estimate` [c, G c] assumes fixed shares."""
+        per_gpu = self.slots.shape[1]
+        partners = np.argsort(-estimate, axis=1)[:, : max(SHORTLIST // per_gpu, 2)]
+        source = (self.top * per_gpu + np.arange(per_gpu)).repeat(partners.shape[1])
+        target = partners.ravel()
+        # A replica with more than an equal share is also relieved if another of its expert moves.
+        surplus = self.slot_load[self.top] - self.each[self.slots[self.top]]
+        if surplus.max() > 1e-9 * self.load[self.top]:
+            expert = self.slots[self.top, surplus.argmax()]
+            siblings = np.flatnonzero(self.expert == expert)
+            load_after = self.load[:, None] - self.slot_load + self.each[expert]
+            given_back = np.abs(load_after - self.least * self.speed[:, None]).argmin(axis=1)
+            hosts = np.argsort(self.load / self.speed)[: max(2 * SHORTLIST // len(siblings), 1)]
+            source = np.append(source, siblings.repeat(len(hosts)))
+            target = np.append(target, np.tile(hosts * per_gpu + given_back[hosts], len(siblings)))
+        trials = np.tile(self.expert, (len(source), 1))
+        trials[np.arange(len(source)), source] = self.expert[target]
+        trials[np.arange(len(source)), target] = self.expert[source]
+        may_go = self.may[self.gpu[target], self.expert[source]]
+        may_come = self.may[self.gpu[source], self.expert[target]]
+        return np.asarray(trials[may_go & may_come])
+
+    def _best_of(self, trials: IntArray) -> tuple[float, IntArray]:
+        """Return the highest gain per move among layers [m, G c] under the rule, and that layer."""
+        assert self.rule is not None
+        if not len(trials):
+            return 0.0, self.slots
+        placed = trials.reshape(-1, *self.slots.shape)
+        load = (self.weights[placed] * self.rule.shares(placed)).sum(axis=2)
+        moves = (self.is_new[self.gpu, trials] - self.is_new[self.gpu, self.expert]).sum(axis=1)
+        gain = (self.strain(self.load) - self.strain(load)).sum(axis=1) / np.maximum(moves, 0.5)
+        return float(gain.max()), placed[gain.argmax()].copy()

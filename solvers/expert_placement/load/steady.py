@@ -7,11 +7,12 @@ the variance x' C x. So experts that are busy together are parted. Only the prof
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import peaks, slot_loads
+from planner.models.expert_placement.costs import peaks, shares_of, slot_loads, split_peaks
 from planner.models.expert_placement.routing import Routing, pair_counts
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.greedy import eplb
+from planner.solvers.expert_placement.load.replica_layout import out_of_range, swap_ranges
 
 SLACK = 0.005
 """Share by which a peak on the profile may rise."""
@@ -60,9 +61,9 @@ def steadied(view: View, best: IntArray, greedy: IntArray, rounds: int, run: Run
     rng, result, weights = run.rng("steady"), best.copy(), view.profile.weights
     groups, nodes = (view.groups, view.nodes) if view.groups else (1, 1)
     theirs = peaks(weights, eplb(weights, view.gpus, view.slots, groups, nodes), view.speed)
-    least = peaks(weights, best, view.speed)
+    least = split_peaks(view, weights, best)
     most = np.clip(theirs, least, least * (1 + SLACK))
-    start = np.where((peaks(weights, greedy, view.speed) <= most)[:, None, None], greedy, best)
+    start = np.where((split_peaks(view, weights, greedy) <= most)[:, None, None], greedy, best)
     size, together = view.gpus // nodes, max(CELLS // view.experts**2, 1)
     for first in range(0, view.layers if min(size, view.slots) > 1 else 0, together):
         layers = np.arange(first, min(first + together, view.layers))
@@ -92,9 +93,13 @@ class _Packings:
     ) -> None:
         weights = view.profile.weights[layers]
         self.view, self.tables, self.placed = view, tables, placed.reshape(-1, view.slots)
-        self.each = slot_loads(weights, placed).reshape(self.placed.shape)
-        self.share = slot_loads(np.ones_like(weights), placed).reshape(self.placed.shape)
+        shares = shares_of(view, placed)
+        self.each = slot_loads(weights, placed, shares).reshape(self.placed.shape)
+        self.share = slot_loads(np.ones_like(weights), placed, shares).reshape(self.placed.shape)
         self.most = np.outer(most, view.speed).ravel()
+        self.ranges = None
+        if rule := view.planning_rule:
+            self.ranges = swap_ranges(rule, placed).reshape(-1, view.slots, 2)
 
     def _blocks(self, gpus: IntArray) -> FloatArray:
         """Return [n, m c, m c]: the covariances of the slots of GPUs [n, m], of one layer each."""
@@ -131,8 +136,14 @@ class _Packings:
             change[load + sign * shift > self.most[gpus]] = np.inf
         is_same = experts[:, :slots, None] == experts[:, None, slots:]
         change[is_same.any(axis=2)[:, :, None] | is_same.any(axis=1)[:, None]] = np.inf
+        if self.ranges is not None:
+            first, second = pairs.T
+            cannot_go = out_of_range(self.ranges[first], second % view.gpus)
+            cannot_come = out_of_range(self.ranges[second], first % view.gpus)
+            change[cannot_go[:, :, None] | cannot_come[:, None]] = np.inf
         gains = change.min(axis=(1, 2)) < 0
         out, back = np.divmod(change.reshape(count, -1).argmin(axis=1)[gains], slots)
         one, other = pairs[gains].T
-        for table in (self.placed, self.each, self.share):
-            table[one, out], table[other, back] = table[other, back], table[one, out]
+        for table in (self.placed, self.each, self.share, self.ranges):
+            if table is not None:
+                table[one, out], table[other, back] = table[other, back], table[one, out]

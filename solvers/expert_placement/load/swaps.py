@@ -5,10 +5,16 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import by_expert, peaks, slot_loads
+from planner.models.expert_placement.costs import by_expert, slot_loads
+from planner.models.expert_placement.replica_rules import Nearest, ReplicaRule
 from planner.models.expert_placement.view import holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.greedy import longest_first, pick, replicate
+from planner.solvers.expert_placement.load.replica_layout import (
+    out_of_range,
+    packed_by_node,
+    swap_ranges,
+)
 
 PARTNERS = 128
 """Slots of the lightest GPUs that the busiest one looks for a swap in."""
@@ -24,9 +30,14 @@ class Rows:
     """[n, G]."""
     slots: int
     distinct: bool
+    rule: ReplicaRule | None = None
+    """Without one, replicas take equal shares."""
+    ids: IntArray | None = None
+    """[n, E] the model's number of each expert, for the rule."""
 
     def __getitem__(self, rows: IntArray) -> "Rows":
-        return replace(self, weights=self.weights[rows], speed=self.speed[rows])
+        ids = None if self.ids is None else self.ids[rows]
+        return replace(self, weights=self.weights[rows], speed=self.speed[rows], ids=ids)
 
     @property
     def gpus(self) -> int:
@@ -38,9 +49,16 @@ class Rows:
         """Copies that an expert may have."""
         return self.gpus if self.distinct else self.gpus * self.slots + 1
 
+    def slot_loads(self, placed: IntArray) -> FloatArray:
+        """Return the load [n, G, c] of each slot."""
+        if self.rule is None:
+            return slot_loads(self.weights, placed)
+        whole = self.weights[np.arange(len(placed))[:, None, None], placed]
+        return whole * self.rule.shares(placed, self.ids)
+
     def peaks(self, placed: IntArray) -> FloatArray:
         """Return [n] peak loads."""
-        return peaks(self.weights, placed, self.speed)
+        return np.asarray((self.slot_loads(placed).sum(axis=2) / self.speed).max(axis=1))
 
     def greedy(self) -> IntArray:
         """Return the placements of greedy replication and packing."""
@@ -48,6 +66,8 @@ class Rows:
 
     def packed(self, owner: IntArray) -> IntArray:
         """Return placements of the copies `owner` [n, G c], longest first."""
+        if isinstance(self.rule, Nearest):
+            return self.separated(packed_by_node(self.rule, self.weights, owner, self.speed))
         loads = slot_loads(self.weights, owner[:, None])[:, 0]
         speed = self.speed if np.ptp(self.speed) else None
         return self.separated(pick(owner, longest_first(loads, self.gpus, speed)))
@@ -81,9 +101,12 @@ class _Swaps:
     def __init__(self, rows: Rows, placed: IntArray) -> None:
         self.rows, self.speed = rows, rows.speed.ravel()
         self.placed = placed.reshape(-1, rows.slots).copy()
-        self.each = slot_loads(rows.weights, placed).reshape(self.placed.shape)
+        self.each = rows.slot_loads(placed).reshape(self.placed.shape)
         self.load = self.each.sum(axis=1)
         self.held = holdings(self.placed, rows.weights.shape[1])
+        self.ranges = None
+        if rows.rule is not None:
+            self.ranges = swap_ranges(rows.rule, placed, rows.ids).reshape(-1, rows.slots, 2)
 
     def ranked(self, rows: IntArray) -> IntArray:
         """Return the GPUs of some rows, the lightest first."""
@@ -93,7 +116,10 @@ class _Swaps:
     def offers(self, high: IntArray, low: IntArray) -> tuple[FloatArray, IntArray]:
         """Return, for pairs of GPUs, by how much a swap lowers their peak, and the swap."""
         given, taken, load, speed = self.each[high], self.each[low], self.load, self.speed
-        if self.rows.distinct:
+        if self.ranges is not None:
+            given[out_of_range(self.ranges[high], low % self.rows.gpus)] = np.inf
+            taken[out_of_range(self.ranges[low], high % self.rows.gpus)] = -np.inf
+        if self.rows.distinct or self.ranges is not None:
             given[self.held[low[:, None], self.placed[high]]] = np.inf
             taken[self.held[high[:, None], self.placed[low]]] = -np.inf
         ideal = (load[high] * speed[low] - load[low] * speed[high]) / (speed[high] + speed[low])
@@ -109,8 +135,9 @@ class _Swaps:
         for gpu, slot, other in ((high, out, low), (low, back, high)):
             expert = self.placed[gpu, slot]
             self.held[gpu, expert], self.held[other, expert] = False, True
-        for table in (self.placed, self.each):
-            table[high, out], table[low, back] = table[low, back], table[high, out]
+        for table in (self.placed, self.each, self.ranges):
+            if table is not None:
+                table[high, out], table[low, back] = table[low, back], table[high, out]
         for gpu in (high, low):
             self.load[gpu] = self.each[gpu].sum(axis=1)
 
@@ -151,13 +178,14 @@ def search(rows: Rows, placed: IntArray, enough: FloatArray, turns: int, run: Ru
     width = placed[0].size
     least, walker, score = rows.peaks(best), best.copy(), _score(rows, best)
     stuck = np.zeros(len(best), dtype=np.int64)
+    period = 2 if rows.rule is None else 4  # Of packing anew, which discards a tuned layout.
     for turn in range(min(turns, width**3 // 8)):
         active = np.flatnonzero(least > enough)
         if not len(active) or run.stopping():
             break
         tries = int(np.clip(40_000 // (len(active) * width * rows.slots), 1, 32))
         many = rows[active.repeat(tries)]
-        trial = _shaken(many, walker[active.repeat(tries)], rng, anew=turn % 2 == 1)
+        trial = _shaken(many, walker[active.repeat(tries)], rng, anew=turn % period == 1)
         trial = descend(many, trial, 2, 12)
         scores = _score(many, trial)
         chosen = scores.reshape(-1, tries).argmin(axis=1) + tries * np.arange(len(active))
@@ -190,17 +218,19 @@ def _soft_peak(times: FloatArray) -> FloatArray:
 
 
 def _score(rows: Rows, placed: IntArray) -> FloatArray:
-    times = slot_loads(rows.weights, placed).sum(axis=2) / rows.speed
+    times = rows.slot_loads(placed).sum(axis=2) / rows.speed
     return np.asarray(_soft_peak(times) + 0.2 * times.max(axis=1))
 
 
 def _shaken(rows: Rows, placed: IntArray, rng: np.random.Generator, *, anew: bool) -> IntArray:
     count, experts = rows.weights.shape
     at, flat = np.arange(count), placed.reshape(count, -1)
-    busiest = (slot_loads(rows.weights, placed).sum(axis=2) / rows.speed).argmax(axis=1)
+    busiest = (rows.slot_loads(placed).sum(axis=2) / rows.speed).argmax(axis=1)
     hot = busiest * rows.slots + rng.integers(rows.slots, size=count)
     has_spare = flat.shape[1] > experts
-    for chance in (0.9, 0.3, 0.2) if has_spare else ():
+    # Under a rule, moving a replica changes shares too, so more trials keep their counts.
+    chances = (0.9, 0.3, 0.2) if rows.rule is None or anew else (0.5, 0.15)
+    for chance in chances if has_spare else ():
         copies = by_expert(flat, experts)
         slot = ((copies[at[:, None], flat] > 1) * rng.uniform(1, 2, flat.shape)).argmax(axis=1)
         light = (rows.weights / copies * rng.random(copies.shape)).argmin(axis=1)

@@ -1,0 +1,107 @@
+"""Exhaustive search of a small layer under a replica rule, where GPUs are not interchangeable."""
+
+import functools
+import itertools
+import math
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.view import View
+
+MOST_SETS = 10_000
+"""Replica sets of all experts of a layer up to which they are listed."""
+STEPS = 20_000
+"""Partial placements of a layer after which the search gives up: about half a second."""
+
+
+class GaveUpError(Exception):
+    """The steps of a search are used up."""
+
+
+def most_replicas(view: View) -> int:
+    """Return the number of replicas that one expert can have."""
+    nodes = view.nodes if view.groups else 1
+    per_gpu = 1 if view.fields.limits.distinct_gpus else view.slots
+    return min((view.width - view.experts) // nodes + 1, view.gpus // nodes * per_gpu)
+
+
+def are_few(view: View) -> bool:
+    """Return whether the replica sets of a layer are few enough to list."""
+    nodes = view.nodes if view.groups else 1
+    gpus = view.gpus // nodes
+    distinct = view.fields.limits.distinct_gpus
+    sets = sum(
+        math.comb(gpus if distinct else gpus + count - 1, count)
+        for count in range(1, most_replicas(view) + 1)
+    )
+    return sets * nodes * view.experts <= MOST_SETS
+
+
+def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
+    """Return every way to place an expert, as replicas [ways, G] and token shares [ways, G]."""
+    assert view.rule is not None
+    distinct = view.fields.limits.distinct_gpus
+    choose = itertools.combinations if distinct else itertools.combinations_with_replacement
+    domains = np.arange(view.gpus).reshape(view.nodes if view.groups else 1, -1).tolist()
+    replicas = np.array(
+        [
+            np.bincount(chosen, minlength=view.gpus)
+            for gpus in domains
+            for count in range(1, most_replicas(view) + 1)
+            for chosen in choose(gpus, count)
+        ]
+    )
+    replicas = replicas[replicas.max(axis=1) <= view.slots]
+    alone = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
+    return replicas, view.rule.shares(alone).sum(axis=2)
+
+
+class RuleSearch:
+    """Depth-first search, heaviest expert first, for a layer with no load above `most`."""
+
+    def __init__(self, view: View, weights: FloatArray, most: float) -> None:
+        self.view = view
+        self.weights = weights
+        self.most = most
+        self.steps = 0
+        # With groups on nodes one node is searched at a time, and all nodes have the same sets.
+        gpus = view.gpus // (view.nodes if view.groups else 1)
+        self.sets = []
+        for expert, weight in enumerate(weights):
+            replicas, shares = replica_sets(view, expert)
+            is_inside = replicas[:, :gpus].any(axis=1)
+            self.sets.append((replicas[is_inside, :gpus], weight * shares[is_inside, :gpus]))
+
+    def fits(self, experts: tuple[int, ...], speeds: tuple[float, ...]) -> bool:
+        """Return whether the experts can fill GPUs of these speeds; raises `GaveUpError`."""
+        order = sorted(experts, key=lambda expert: -self.weights[expert])
+        weights = [*self.weights[order], 0.0]
+
+        @functools.cache
+        def place(done: int, gpus: tuple[tuple[float, int], ...]) -> bool:
+            """`gpus` holds the load that each GPU can still take, and its free slots."""
+            room, free = np.array(gpus).T
+            if done == len(order):
+                return not free.any()
+            replicas, loads = self.sets[order[done]]
+            rooms = room - loads
+            frees = free - replicas
+            spare = frees.sum(axis=1) - (len(order) - done - 1)
+            usable = np.minimum(rooms, frees * weights[done + 1]).sum(axis=1)
+            # Without spare slots, every free slot takes a whole expert.
+            lightest = np.where(spare == 0, self.weights[order[-1]] * (1 - 1e-14), 0.0)
+            is_open = ((frees >= 0) & (rooms >= frees * lightest[:, None])).all(axis=1)
+            is_open &= (spare >= 0) & (usable >= math.fsum(weights[done + 1 :]) * (1 - 1e-14))
+            for way in np.flatnonzero(is_open):
+                self.steps += 1
+                if self.steps > STEPS:
+                    raise GaveUpError
+                useful_room = rooms[way] * (frees[way] > 0)
+                after = zip(useful_room.tolist(), frees[way].tolist(), strict=True)
+                # The order of the GPUs matters only while an expert can still be replicated.
+                if place(done + 1, tuple(after if spare[way] else sorted(after))):
+                    return True
+            return False
+
+        return place(0, tuple((self.most * speed, self.view.slots) for speed in speeds))
