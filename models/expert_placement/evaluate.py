@@ -1,18 +1,19 @@
 """What a placement is worth, and which rules it breaks."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.base.evaluation import Evaluation, Objective, Violation
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import METRICS, measure, resident
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
+from planner.models.expert_placement.warnings import find_warnings
 
 VIOLATIONS = {
     "expert-unknown": ("A slot holds an expert that the layer does not have.", "expert 8 of 8"),
@@ -50,7 +51,8 @@ def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
         objectives=objectives,
         metrics=metrics,
         violations=tuple(broken_rules(view, plan.by_gpu(view))),
-        notes=(*view.notes, *_warnings(view, metrics)),
+        notes=view.notes,
+        warnings=tuple(find_warnings(view, plan, metrics)),
     )
 
 
@@ -117,29 +119,3 @@ def _first(
         where = f"{entity} {at if names is None else names[at]} in MoE layer {layer}"
         where += f" and {len(found) - 1} more" if len(found) > 1 else ""
         yield Violation(code=code, constraint=field, where=where, amount=float(excess[layer, at]))
-
-
-def _warnings(view: View, metrics: Mapping[str, Metric]) -> Iterator[str]:
-    goal, runtime = view.fields.objective, view.fields.runtime_model
-    if goal in ("affinity", "max_link") and runtime != "context_coherent":
-        yield (
-            f"Warning: `{goal}` saves no traffic with `runtime_model: {runtime}`, where a token "
-            "returns to its own GPU after every layer. Take `load` or `fan_out`."
-        )
-    if goal in ("fan_out", "distance") and runtime == "context_coherent":
-        yield (
-            f"Warning: `{goal}` counts dispatch and combine, which `runtime_model: {runtime}` "
-            "does not have. Take `affinity`."
-        )
-    if goal == "fan_out" and view.profile.records.shape[2] == 1:
-        yield "Warning: with one expert per token in the trace, all placements have one fan-out."
-    is_free = goal in ("affinity", "max_link", "fan_out") and not view.has_copies
-    ratio, cap = metrics["peak_to_average"], view.fields.limits.peak_to_average
-    if is_free and cap is None and view.slots > 1 and isinstance(ratio, float) and ratio > 1.25:
-        yield f"Busiest GPUs take {ratio:.2f} times the mean; `limits.peak_to_average` caps that."
-    seen, unseen = metrics["profile_to_contiguous"], metrics.get("evaluation_to_contiguous")
-    if isinstance(seen, float) and isinstance(unseen, float) and seen < 1 <= unseen:
-        yield (
-            "Warning: the plan beats the contiguous placement on the profile tokens only, not on "
-            "those held back. Record more tokens before using it."
-        )

@@ -29,7 +29,7 @@ def test_steps_are_weighed_and_held_back(make):
     assert worth(make(1, {"loads": steps}, "activated_experts"), [[0, 1]]).value == 1.5
     result = worth(make(2, {"loads": [[[5, 5, 1, 1]]] * 4 + [[[5, 1, 5, 1]]]}), [[0, 2, 1, 3]])
     assert (result.value, result.metrics["evaluation_objective"]) == (24, 10)
-    assert "profile tokens only" in result.provenance.notes[-1]
+    assert "profile tokens only" in " ".join(map(str, result.warnings))
 
 
 def test_tokens_follow_the_nearest_copy(make):
@@ -39,7 +39,7 @@ def test_tokens_follow_the_nearest_copy(make):
     )
     result = worth(instance, [[0, 1, 1, 1], [0, 1, 1, 1], [1, 1, 0, 0]])
     assert (result.value, result.metrics["peak_load"]) == (6 * (1 + 2), [6, 6, 3])
-    assert "saves no traffic" in result.provenance.notes[-1]
+    assert "saves no traffic" in " ".join(map(str, result.warnings))
 
 
 def test_nearest_loads_agree_with_the_recursion(make):

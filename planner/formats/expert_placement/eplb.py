@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.expert_placement import costs
@@ -29,4 +30,6 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     slots = np.full((*copies.shape, copies.max()), -1)
     slots[np.arange(copies.max()) < copies[:, :, None]] = rows.argsort(kind="stable").ravel()
     values = {"phy2log": rows.tolist(), "log2phy": slots.tolist(), "logcnt": copies.tolist()}
-    return maps.save(result, view, path, json.dumps(values) + "\n", maps.from_json)
+    written = maps.save(result, view, path, json.dumps(values) + "\n", maps.from_json)
+    state_balance(view, result.plan, "If the engine splits tokens evenly among replicas", "even")
+    return written

@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.loading.csv_table import read_csv
@@ -34,4 +35,6 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         gpus = read_csv(draft.read_bytes(), path.name)[0]["Node"]
         return into_slots(view, gpus.reshape(view.layers, -1)).reshape(view.layers, -1)
 
-    return maps.save(result, view, path, "".join(["Expert,Node\n", *lines]), read)
+    written = maps.save(result, view, path, "".join(["Expert,Node\n", *lines]), read)
+    state_balance(view, result.plan, "In ExFlow", "even")
+    return written

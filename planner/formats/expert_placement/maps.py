@@ -99,7 +99,9 @@ def save(
         raise AuditError(f"`{path}` would not read back as the plan, and was not written")
     path.write_bytes(raw)
     if result.plan.shares is not None:
-        log.warning("The file holds no shares: the engine must dispatch by linear programme.")
+        log.warning("The file holds the placement only, not the shares of `split: uneven`.")
+    if view.fields.topology.failed_gpus:
+        log.warning("The file numbers the %d working GPUs from 0, in their order.", view.gpus)
     return [path]
 
 
@@ -111,6 +113,7 @@ def from_json(path: Path) -> IntArray:
         rows = np.array([[device["device_expert"] for device in layer] for layer in layers])
         return rows.reshape(len(rows), -1)
     if isinstance(values, dict):
+        values = values.get("target", values)
         values = values["phy2log" if "phy2log" in values else "physical_to_logical_map"]
     return np.atleast_2d(np.asarray(values))
 

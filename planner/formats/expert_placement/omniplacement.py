@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -27,6 +28,8 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     held = holdings(maps.placement_of(result, view, filled=False, distinct=True), view.experts)
     maps.need_whole_model(view)
     np.save(file, np.ascontiguousarray(held.swapaxes(0, 1), dtype=np.int32))
-    return maps.save(
+    written = maps.save(
         result, view, path, file.getvalue(), lambda draft: maps.from_pattern(draft, view.slots)
     )
+    state_balance(view, result.plan, "If the engine splits tokens evenly among replicas", "even")
+    return written

@@ -1,9 +1,13 @@
-"""TensorRT-LLM's `moe_config.load_balancer`: the slots of each layer, by its decoder number."""
+"""TensorRT-LLM's `moe_config.load_balancer`: the slots of each layer, by its decoder number.
+
+Its `moeComputeRouteKernel` deals tokens to the replicas in turn, which is an even split.
+"""
 
 from pathlib import Path
 from typing import Any
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -31,4 +35,6 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         "initial_global_assignments:",
         *(f"  {layer}: {row}" for layer, row in zip(layers, rows, strict=True)),
     ]
-    return maps.save(result, view, path, "\n".join(lines) + "\n", maps.from_yaml)
+    written = maps.save(result, view, path, "\n".join(lines) + "\n", maps.from_yaml)
+    state_balance(view, result.plan, "In TensorRT-LLM", "even")
+    return written

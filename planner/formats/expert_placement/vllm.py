@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
@@ -27,4 +28,6 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     rows = maps.placement_of(result, view).reshape(view.layers, -1).tolist()
     maps.need_whole_model(view)
     log.warning("No release of vLLM up to 0.35.0 reads a placement; pull request 49572 would.")
-    return maps.save(result, view, path, json_text(rows) + "\n", maps.from_json)
+    written = maps.save(result, view, path, json_text(rows) + "\n", maps.from_json)
+    state_balance(view, result.plan, "In vLLM", "even")
+    return written

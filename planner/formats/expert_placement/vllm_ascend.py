@@ -1,13 +1,16 @@
-"""vLLM-Ascend's `expert_map_path`: the experts of each device in each MoE layer."""
+"""vLLM-Ascend's `expert_map_path` (0.23.0), or the snapshot that replaces it in 0.35.0rc1."""
 
+import logging
 from pathlib import Path
 from typing import Any
 
 from planner.formats.expert_placement import maps
+from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.view import View
 
 FORMAT = Format(
     name="vllm-ascend",
@@ -15,7 +18,10 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",
+    options={"snapshot": "`true` writes the file for `expert_placement_path` of 0.35.0rc1."},
 )
+
+log = logging.getLogger(__name__)
 
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
@@ -23,6 +29,8 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     view = instance.view
     placed = maps.placement_of(result, view, distinct=True)
     maps.need_whole_model(view)
+    if options.flag("snapshot"):
+        return _write_snapshot(result, view, path)
     layers = [
         {
             "layer_id": layer,
@@ -32,4 +40,34 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         for layer, gpus in enumerate(placed.tolist())
     ]
     text = json_text({"moe_layer_count": view.layers, "layer_list": layers}) + "\n"
-    return maps.save(result, view, path, text, maps.from_json)
+    written = maps.save(result, view, path, text, maps.from_json)
+    log.warning(
+        "vLLM-Ascend reads `expert_map_path` only with Model Runner V1 and expert parallelism "
+        "over %d devices. For 0.35.0rc1, export with `--option snapshot=true`.",
+        view.gpus,
+    )
+    degree = instance.topology.tensor_parallel
+    where = f"In vLLM-Ascend 0.23.0 with TP {degree} (`topology.tensor_parallel`)"
+    state_balance(view, result.plan, where, "by_rank")
+    return written
+
+
+def _write_snapshot(result: Any, view: View, path: Path) -> list[Path]:
+    """Write the newer format, whose runner rotates through the replicas token by token."""
+    redundant = view.width - view.experts
+    target = {
+        "num_logical_experts": view.experts,
+        "num_redundant_experts": redundant,
+        "physical_to_logical_map": result.plan.experts.tolist(),
+    }
+    text = json_text({"version": 1, "ep_size": view.gpus, "target": target}) + "\n"
+    written = maps.save(result, view, path, text, maps.from_json)
+    log.warning(
+        "Serve with `--enable-expert-parallel --enable-eplb` on %d devices with %d redundant "
+        "experts. In `additional_config.eplb_config`, set `mode: static` and "
+        "`expert_placement_path`.",
+        view.gpus,
+        redundant,
+    )
+    state_balance(view, result.plan, "In vLLM-Ascend 0.35.0rc1", "even")
+    return written

@@ -27,6 +27,8 @@ from planner.solvers.expert_placement.load.steady import SLACK, steadied
 from planner.solvers.expert_placement.load.swaps import Rows, descend, paired, search
 
 TURNS = 120
+RULE_GAP = 1e-4
+"""Gap at which a large layer rests under a replica rule (slower turns), unless `effort` > 1."""
 DEALS = 8
 """Ways of dealing the groups that are packed, those with the lowest bounds."""
 
@@ -132,9 +134,13 @@ class _Nodes:
     def searched(self, local: IntArray, enough: FloatArray, turns: int, run: Run) -> IntArray:
         """Return better rows; `enough` [L] are the peaks at which a layer rests."""
         rows = self.rows
+        enough = enough[self.layers].repeat(self.count)
         if rows.slots == 2 and rows.gpus >= 8 and self.view.width > self.view.experts:
-            local = paired(rows, local, turns * min(rows.gpus, 100), run)
-        return search(rows, local, enough[self.layers].repeat(self.count), turns, run)
+            above = np.flatnonzero(rows.peaks(local) > enough)
+            if len(above):
+                local = local.copy()
+                local[above] = paired(rows[above], local[above], turns * min(rows.gpus, 100), run)
+        return search(rows, local, enough, turns, run)
 
 
 def quick_placement(view: View, run: Run) -> IntArray:
@@ -167,7 +173,10 @@ def quick_placement(view: View, run: Run) -> IntArray:
 
 def searched_placement(view: View, turns: int, run: Run) -> IntArray:
     """Return [L, G, c] after so many turns of local search."""
-    placed, enough = quick_placement(view, run), least_peaks(view) * (1 + run.budget.gap)
+    gap = run.budget.gap
+    if view.planning_rule and turns <= TURNS and view.width > 32:
+        gap = max(gap, RULE_GAP)
+    placed, enough = quick_placement(view, run), least_peaks(view) * (1 + gap)
     if view.groups:
         _deal_groups(view, placed, enough, turns // 12, run)
     nodes, local = _Nodes.of(view, np.arange(view.layers), placed)

@@ -1,0 +1,53 @@
+"""States the balance that an engine will have with an exported placement."""
+
+import logging
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.expert_placement import costs
+from planner.models.expert_placement.fields import Split
+from planner.models.expert_placement.metrics import balance_with, peak_to_average
+from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.view import View
+
+log = logging.getLogger(__name__)
+
+DIGITS = 4
+
+
+def state_balance(
+    view: View, plan: Placement, where: str, split: Split, shares: FloatArray | None = None
+) -> None:
+    """Log the plan's peak-to-average load in an engine, and how to plan for it if that is worse.
+
+    `where` opens the sentence, as in "In vLLM". `split` is the value that describes the engine;
+    `shares` [L, G, c] replace the shares that follow from it.
+    """
+    placed = plan.by_gpu(view)
+    if shares is None and (rule := view.rule_of(split)):
+        shares = rule.shares(placed)
+    actual = balance_with(view, view.profile, placed, shares)
+    text = f"{where}, the busiest GPU takes {actual:.{DIGITS}f} times the mean load"
+    if np.ptp(view.speed):
+        text += ", adjusted for speed"
+    if view.evaluation is not None:
+        held_out = balance_with(view, view.evaluation, placed, shares)
+        text += f" ({held_out:.{DIGITS}f} on the held-out tokens)"
+    planned = peak_to_average(view, costs.gpu_loads(view, view.profile, placed, plan.shares)).mean()
+    if round(actual, DIGITS) > round(planned, DIGITS):
+        text += f", not the planned {planned:.{DIGITS}f}. "
+        text += f"To plan for that, solve with `{_settings_for(view, split)}`"
+    log.warning("%s.", text)
+
+
+def _settings_for(view: View, split: Split) -> str:
+    fields = view.fields
+    settings = [f"split={split}"]
+    if fields.objective != "load":
+        settings.append("objective=load")
+    if fields.runtime_model == "context_coherent":
+        settings.append("runtime_model=dispatch_combine")
+    if split == "by_rank" and not fields.limits.distinct_gpus:
+        settings.append("limits.distinct_gpus=true")
+    return " ".join(f"--set {setting}" for setting in settings)

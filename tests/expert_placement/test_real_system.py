@@ -1,0 +1,304 @@
+"""Plans, bounds and exports against a rank-by-rank replay that shares no code with them."""
+
+import csv
+import itertools
+import json
+import math
+import re
+from collections import Counter
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.expert_placement.proofs.packings import is_least
+from planner.solvers.expert_placement.load.replica_layout import swap_ranges
+
+RULES = ["nearest", "by_rank"]
+
+
+def seeds(quick, total):
+    slow = (pytest.param(seed, marks=pytest.mark.slow) for seed in range(quick, total))
+    return [*range(quick), *slow]
+
+
+def replay(layer, loads, split, node, tensor_parallel=1):
+    """Return the tokens by (sender, receiver); `layer` lists the experts of each GPU."""
+    sent = Counter()
+    for expert, tokens in enumerate(loads):
+        hosts = [gpu for gpu, held in enumerate(layer) for each in held if each == expert]
+        for rank in range(len(layer)):
+            near = [gpu for gpu in hosts if node[gpu] == node[rank]]
+            chosen = hosts
+            if split == "by_rank":
+                key = rank if tensor_parallel == 1 else sum(divmod(rank, tensor_parallel)) + expert
+                chosen = [hosts[key % len(hosts)]]
+            elif split == "nearest" and rank in hosts:
+                chosen = [rank]
+            elif split == "nearest" and 0 < len(near) < len(hosts):
+                chosen = near[:1]
+            for gpu in chosen:
+                sent[rank, gpu] += tokens / len(layer) / len(chosen)
+    return sent
+
+
+def peak(sent, speeds):
+    received = Counter()
+    for (_, gpu), tokens in sent.items():
+        received[gpu] += tokens / speeds[gpu]
+    return max(received.values())
+
+
+@pytest.fixture
+def three_replicas(make):
+    def instance(**fields):
+        defaults = {"model": {"dense_layers": []}, "limits": {"redundant_experts": 2}}
+        return make({"gpus": 4, "nodes": 2}, {"loads": [[90, 30]]}, **defaults | fields)
+
+    return instance
+
+
+@pytest.mark.parametrize("split", RULES)
+def test_two_of_four_ranks_share_one_of_three_replicas(three_replicas, split):
+    result = pl.solve(three_replicas(split=split), "balance")
+    assert (result.status, result.value, result.bound) == ("optimal", 45, 45)
+
+
+@pytest.mark.parametrize(
+    ("format", "split"), [("sglang", "nearest"), ("vllm-ascend", "by_rank"), ("trtllm", None)]
+)
+def test_an_export_names_the_split_of_its_engine(three_replicas, tmp_path, caplog, format, split):
+    result = pl.solve(three_replicas(), "quick")
+    assert result.metrics["peak_to_average_sglang"] == 1.5
+    pl.export(result, format, tmp_path / "map")
+    assert re.findall(r"--set split=(\w+)", caplog.text) == ([split] if split else [])
+    assert ("takes 1.5000" if split else "takes 1.0000") in caplog.text
+
+
+def test_lp_dispatch_and_its_preconditions(three_replicas, make, tmp_path, caplog):
+    plan = {"kind": "placement", "experts": [[0, 0, 1, 1]], "shares": [[1, 0, 0.5, 0.5]]}
+    pl.export(pl.evaluate(three_replicas(split="uneven"), plan), "sglang", tmp_path / "a.json")
+    assert "--ep-dispatch-algorithm lp --moe-a2a-backend deepep" in caplog.text
+    assert "takes 2.2500" in caplog.text  # Rank 1 keeps its quarter of the 90 tokens.
+    fields = {"model": "gpt-oss-20b", "split": "uneven", "limits": {"redundant_experts": 2}}
+    result = pl.solve(make(2, {"loads": [[1] * 32] * 24}, **fields), "quick")
+    with pytest.raises(pl.CapabilityError, match="lacks for gpt-oss-20b"):
+        pl.export(result, "sglang", tmp_path / "b.json")
+    assert not (tmp_path / "b.json").exists()
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"objective": "activated_experts"},
+        {"runtime_model": "context_coherent"},
+        {"limits": {"slots_per_gpu": 2, "distinct_gpus": False}},
+    ],
+)
+def test_what_a_rule_cannot_be_planned_with(make, fields):
+    workload = {"loads": [[[3, 1]], [[2, 2]]]}
+    with pytest.raises(pl.InputError, match="cannot be planned for `split: by_rank`"):
+        make(4, workload, split="by_rank", **fields)
+
+
+@pytest.mark.parametrize("seed", seeds(4, 120))
+def test_exported_maps_replay_to_the_stated_loads_and_traffic(make, tmp_path, seed):
+    rng = np.random.default_rng(seed)
+    split = [*RULES, "even"][seed % 3]
+    nodes = int(rng.choice([1, 2, 3, 4, 6]))
+    failed = rng.choice(12, rng.choice([0, 0, 1, 2]), replace=False).tolist()
+    working = [gpu for gpu in range(12) if gpu not in failed]
+    speeds = rng.choice([0.7, 1.0] if rng.random() < 0.4 else [1.0], 12)
+    degree = int(rng.choice([1, 2, 4]))
+    steps = rng.poisson(rng.lognormal(2, 1.5, (2, 12)), (5, 2, 12))
+    topology = {"gpus": 12, "nodes": nodes, "failed_gpus": failed, "tensor_parallel": degree}
+    instance = make(
+        topology | {"speeds": speeds.tolist()},
+        {"loads": steps.tolist()},
+        split=split,
+        model={"groups": 4},
+        migration={"placement": [list(range(12)) * 2] * 2, "price": int(rng.integers(2))},
+        limits={
+            "slots_per_gpu": int(rng.integers(2, 4)),
+            "groups_on_nodes": bool(rng.random() < 0.3),
+            "distinct_gpus": bool(split == "by_rank" or rng.random() < 0.7),
+        },
+    )
+    node = [gpu * nodes // 12 for gpu in working]
+    for method, options in (("balance", {"effort": 0.05}), ("eplb", {}), ("random", {})):
+        result = pl.solve(instance, method, options=options)
+        assert method != "balance" or result.status in ("optimal", "feasible")
+        pl.export(result, "vllm", tmp_path / f"{method}.json")
+        rows = json.loads((tmp_path / f"{method}.json").read_text())
+        layers = np.reshape(rows, (2, len(working), -1)).tolist()
+        profile, held_out = (
+            [replay(*each, split, node, degree) for each in zip(layers, loads, strict=True)]
+            for loads in (steps[:4].sum(axis=0), steps[4])
+        )
+        paid = instance.migration.price * result.metrics["moves"]
+        assert result.value - paid == pytest.approx(sum(peak(s, speeds[working]) for s in profile))
+        unseen = sum(peak(sent, speeds[working]) for sent in held_out)
+        assert result.metrics["evaluation_objective"] == pytest.approx(unseen)
+        pl.export(result, "expert-traffic", tmp_path / f"{method}.csv")
+        for row in csv.DictReader((tmp_path / f"{method}.csv").read_text().splitlines()):
+            link = working.index(int(row["from"])), working.index(int(row["to"]))
+            dispatch_and_combine = sum(sent[link] + sent[link[::-1]] for sent in profile)
+            assert float(row["tokens"]) == pytest.approx(dispatch_and_combine)
+
+
+@pytest.mark.parametrize("seed", seeds(4, 160))
+def test_plans_and_bounds_against_brute_force(make, seed):
+    rng = np.random.default_rng(seed)
+    split = RULES[seed % 2]
+    shapes = [(4, 2, 2, 3), (6, 2, 1, 3), (6, 3, 1, 3), (4, 2, 2, 4), (6, 2, 1, 4), (8, 2, 1, 2)]
+    gpus, nodes, slots, experts = shapes[seed // 2 % 6]
+    grouped = bool(experts == 4 and rng.random() < 0.5)
+    failed = [int(rng.integers(gpus))] if not grouped and rng.random() < 0.3 else []
+    working = [gpu for gpu in range(gpus) if gpu not in failed]
+    node = [gpu * nodes // gpus for gpu in working]
+    distinct = bool(split == "by_rank" or rng.random() < 0.7)
+    degree = int(rng.integers(1, 3))
+    speeds = rng.choice([0.6, 1.0, 1.3] if rng.random() < 0.3 else [1.0], gpus)
+    loads = rng.lognormal(2, 1.2, experts).round().tolist()
+    old = np.array([rng.permutation(experts)[:slots] for _ in range(gpus)])
+    price = int(rng.choice([0, 0, 1]))
+    budget = int(rng.integers(4)) if rng.random() < 0.3 else None
+
+    least_peak = optimum = math.inf
+    choose = itertools.combinations if distinct else itertools.combinations_with_replacement
+    for layer in itertools.product(choose(range(experts), slots), repeat=len(working)):
+        homes = {(node[gpu], expert // 2) for gpu, held in enumerate(layer) for expert in held}
+        if len(set().union(*layer)) < experts or (grouped and len(homes) > 2):
+            continue
+        value = peak(replay(layer, loads, split, node, degree), speeds[working])
+        least_peak = min(least_peak, value)
+        moves = sum(len(set(a) - set(b)) for a, b in zip(layer, old[working], strict=True))
+        if budget is None or moves <= budget:
+            optimum = min(optimum, value + price * moves)
+
+    topology = {"gpus": gpus, "nodes": nodes, "failed_gpus": failed, "tensor_parallel": degree}
+    limits = {"slots_per_gpu": slots, "distinct_gpus": distinct, "groups_on_nodes": grouped}
+    instance = make(
+        topology | {"speeds": speeds.tolist()},
+        {"loads": [loads]},
+        split=split,
+        model={"groups": 2},
+        migration={"placement": [old.ravel().tolist()], "price": price},
+        limits=limits | {"moves": budget},
+    )
+    assert is_least(instance.view, 0, least_peak)
+    assert not is_least(instance.view, 0, least_peak * (1 + 1e-9))
+    exact = pl.solve(instance, "packing")
+    if math.isinf(optimum):
+        assert exact.status == "infeasible"
+        return
+    assert (exact.status, exact.value) == ("optimal", pytest.approx(optimum))
+    quick = pl.solve(instance, "quick")
+    if quick.plan is not None or not grouped:
+        assert quick.bound <= optimum * (1 + 1e-9) <= quick.value * (1 + 2e-9)
+
+
+@pytest.mark.parametrize("split", RULES)
+@pytest.mark.parametrize(("gpus", "nodes", "failed"), [(9, 3, []), (8, 2, []), (8, 4, [2])])
+def test_share_bounds_and_swap_ranges_hold_for_every_replica_set(make, split, gpus, nodes, failed):
+    topology = {"gpus": gpus, "nodes": nodes, "failed_gpus": failed}
+    rule = make(topology, {"loads": [[1]]}, split=split).view.rule
+    placed = np.array(list(itertools.product([0, -1], repeat=rule.ranks)))[:-1, :, None]
+    shares = {tuple(np.flatnonzero(row)): row for row in rule.shares(placed)[:, :, 0]}
+    ranges = swap_ranges(rule, placed)[:, :, 0]
+    for (hosts, share), allowed in zip(shares.items(), ranges, strict=True):
+        largest, smallest = rule.least_shares(len(hosts))
+        assert math.isclose(share.sum(), 1)
+        assert share.max() >= largest - 1e-15
+        assert share[list(hosts)].min() >= smallest - 1e-15
+        for gpu in hosts:
+            lowest, highest = allowed[gpu]
+            for target in set(range(lowest, highest + 1)) - set(hosts):
+                assert shares[tuple(sorted({*hosts, target} - {gpu}))][target] == share[gpu]
+
+
+@pytest.mark.parametrize("seed", seeds(1, 24))
+def test_more_moves_or_a_faster_gpu_never_hurt(make, seed):
+    loads = np.random.default_rng(seed).lognormal(3, 1, (1, 5)).round()
+
+    def optimum(moves, speed):
+        instance = make(
+            {"gpus": 4, "nodes": 2, "speeds": [speed, 1, 1, 1]},
+            {"loads": loads.tolist()},
+            split=[*RULES, "even", "uneven"][seed % 4],
+            migration={"placement": [[0, 1, 2, 3, 4, 0, 1, 2]]},
+            limits={"moves": moves},
+        )
+        return round(pl.solve(instance, "packing").value, 6)
+
+    assert optimum(1, 1) >= optimum(None, 1) >= optimum(None, 2) >= round(loads.sum() / 5, 6)
+
+
+@pytest.mark.parametrize("split", RULES)
+def test_planning_for_a_rule_beats_eplb_with_even_shares(make, split):
+    loads = np.random.default_rng(0).lognormal(7, 1, (3, 256)).round().tolist()
+    sizes = {"gpus": 32, "nodes": 4}, {"loads": loads}
+    limits = {"redundant_experts": 32}
+    ours = pl.solve(make(*sizes, limits=limits, split=split), "quick")
+    assert ours.value < pl.solve(make(*sizes, limits=limits), "eplb").value
+
+
+TWO_NODES = {"gpus": 4, "nodes": 2}
+SIZES = {"hidden": 8, "intermediate": 8}
+
+
+@pytest.mark.parametrize(
+    ("topology", "fields", "field", "fix", "text"),
+    [
+        # Each GPU holds both experts, and 50 tokens all but surely reach both replicas.
+        (
+            2,
+            {"objective": "activated_experts", "limits": {"redundant_experts": 2}},
+            "limits.redundant_experts",
+            0,
+            "activates 2.",
+        ),
+        (
+            TWO_NODES | {"failed_gpus": [0]},
+            {"split": "nearest"},
+            "topology.failed_gpus",
+            [0, 2],
+            "1 to 2 working",
+        ),
+        (
+            TWO_NODES,
+            {"model": {"groups": 1}, "limits": {"groups_on_nodes": True}},
+            "limits.groups_on_nodes",
+            False,
+            "is ignored",
+        ),
+        (
+            TWO_NODES | {"gpu_bandwidth": "1 GB/s"},
+            {"model": SIZES, "migration": {"placement": [[0, 0, 0, 0]]}},
+            "topology.node_bandwidth",
+            "1 Gb/s",
+            "between nodes",
+        ),
+        (
+            TWO_NODES | {"gpu_compute": "1 TFLOP/s"},
+            {"model": SIZES | {"shared_experts": 1}},
+            "model.experts_per_token",
+            2,
+            "one routed expert",
+        ),
+        (
+            2,
+            {"model": {"experts": 2, "experts_per_token": 2}, "workload": {"trace": [[0], [1]]}},
+            "workload.trace",
+            [[[0, 1]]],
+            "1 of the 2",
+        ),
+    ],
+)
+def test_a_warning_goes_when_its_field_is_changed(make, topology, fields, field, fix, text):
+    instance = make(topology, **{"workload": {"loads": [[[50, 50]]] * 2}} | fields)
+    (warning,) = pl.solve(instance, "quick").warnings
+    assert warning.field == field
+    assert text in warning.message
+    fixed = pl.replace(instance, {field: fix})
+    assert not pl.solve(fixed, "quick").warnings
