@@ -64,9 +64,9 @@ class Instance(Record):
         """Return the instance with the cost terms and rules that were added after a release.
 
         Stored data omits defaults, so the default of a field never changes. A correction is a new
-        field whose default keeps the released behaviour. Problems override this method to switch
-        it on where the user has not set it. The loader calls it before `cross_check`, and never
-        for the instance inside a stored result.
+        field whose default, `None`, keeps the released behaviour, so that `data` also keeps a
+        user's `false`. Problems override this method to switch it on where it is `None`. The loader
+        calls it before `cross_check`, and never for the instance inside a stored result.
         """
         return self
 

@@ -28,7 +28,7 @@ class Measure:
     sense: Literal["min", "max"] = "min"
     """Whether less or more of it is better, where studies rank their cases by it."""
     limit: float | None = None
-    """The value at 100 % of capacity, which plots of a study mark."""
+    """The value at 100 % of capacity, which plots of a study mark where it has no unit."""
     is_main: bool = False
     """Whether `planner solve` and `planner compare` show it; `planner evaluate` shows all."""
 

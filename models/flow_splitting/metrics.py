@@ -4,6 +4,7 @@ Times are bare where the instance is normalised; so is the utilisation of links 
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from planner.models.base.measures import Measure, Unit
 from planner.models.base.quantities import DURATION, LINK_RATE, SIZE
@@ -35,7 +36,7 @@ def _time(meaning: str, label: str | None = None, *, is_main: bool = False) -> M
 
 METRICS = {
     "completion_time": _time("Time until the last flow is through, all steps together."),
-    "max_utilisation": _time("Load over rate of the busiest link."),
+    "max_utilisation": replace(_time("Load over rate of the busiest link."), limit=1.0),
     "parts": Measure(
         meaning="Parts of all flows; a flow that is not cut, or stays within its rack, is one part."
     ),

@@ -53,10 +53,10 @@ class OperatorSharding(Fields):
         changes: dict[str, Any] = {}
         narrowest = min([self.model.element_bytes, *self.model.bytes.values()])
         is_wider = training.gradient_bytes > narrowest
-        if is_wider and "reduce_at_gradient_bytes" not in training.model_fields_set:
+        if is_wider and training.reduce_at_gradient_bytes is None:
             changes["training"] = training.model_copy(update={"reduce_at_gradient_bytes": True})
         is_megatron = any(name in MEGATRON for name in self.policy.frameworks)
-        if is_megatron and "framework_memory" not in self.policy.model_fields_set:
+        if is_megatron and self.policy.framework_memory is None:
             changes["policy"] = self.policy.model_copy(update={"framework_memory": True})
         return self.changed(**changes) if changes else self
 

@@ -34,7 +34,7 @@ class View:
         self.training, self.policy = instance.training, instance.policy
         self.limit = instance.limits.memory
         self.capacity = math.inf if self.limit is None else self.limit * FITS
-        self.has_megatron_memory = self.policy.framework_memory and any(
+        self.has_megatron_memory = bool(self.policy.framework_memory) and any(
             name in frameworks.MEGATRON for name in self.policy.frameworks
         )
         self.is_named = not instance.model.operators

@@ -57,7 +57,7 @@ class Fields(Instance):
     """Lanes and halls by name; every other place holds one robot at a time."""
     clearance: Time = 0.0
     """From one robot's leaving to the entry of the one that takes its room."""
-    own_clearance: bool = True
+    own_clearance: bool | None = None
     """Whether a robot that re-enters a hall takes a second space there until its own clearance is
     over. Unless given, loading sets it to `false` wherever it matters."""
     headway: Time = 0.0

@@ -44,7 +44,7 @@ class PassingOrder(Fields):
 
     def corrected(self) -> Self:
         """Return the instance in which no robot waits for its own clearance in a hall."""
-        if "own_clearance" in self.model_fields_set or not self.clearance:
+        if self.own_clearance is not None or not self.clearance:
             return self
         if all(place.robots == 1 for place in self.places.values()):
             return self

@@ -59,7 +59,7 @@ class View:
         self.room = {name: fields.places.get(name, plain).robots for name in shared}
         self.lanes = {name for name, place in fields.places.items() if place.following}
         self.exclusive = {name for name in shared - self.lanes if self.room[name] == 1}
-        self.re_entry = {} if fields.own_clearance else self._re_entries()
+        self.re_entry = self._re_entries() if fields.own_clearance is False else {}
         """For a stay in a hall, the robot's next stay there, which may take over its space."""
         self._stretches: dict[tuple[int, int], list[tuple[int, int]]] = {}
         self._entered: dict[int, set[str]] = defaultdict(set)

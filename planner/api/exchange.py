@@ -1,5 +1,6 @@
 """`import_`, `convert` and `export`: files of other tools."""
 
+import logging
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -8,6 +9,7 @@ from planner.api.sources import ResultSource, result_of
 from planner.models.base.errors import refuse
 from planner.results.result import Result
 from planner.results.verify import reload_instance
+from planner.results.warnings import warnings_of
 
 FAULTS = {
     "file-is-input": (
@@ -109,6 +111,11 @@ def export(
         with_npz = ".json" in get_format(format).suffixes
         keep_inputs(Path(path), [Path(result), *sidecars], with_npz=with_npz)
     instance = reload_instance(found, data_dir)
+    if "warnings" not in found.model_fields_set:
+        # The version that solved it showed none, and the plan is about to be carried out.
+        found._instance = instance
+        for warning in warnings_of(found):
+            logging.getLogger(__name__).warning("warning: %s", warning)
     return export_file(format, found, instance, path, options)
 
 

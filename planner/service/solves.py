@@ -3,12 +3,16 @@
 import contextlib
 import io
 import json
+import logging
 import re
+import sys
 import tempfile
 import zipfile
 import zlib
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -190,8 +194,8 @@ def report(solved: Solved) -> str:
     return str(present.report(solved.result()))
 
 
-def exported(solved: Solved, format: str, options: list[str]) -> tuple[str, bytes]:
-    """Return suffix and content of an export; several files are one `.zip`."""
+def exported(solved: Solved, format: str, options: list[str]) -> tuple[str, bytes, list[str]]:
+    """Return suffix, content and notes of an export; several files are one `.zip`."""
     given: dict[str, Any] = {}
     for option in options:
         name, _, given[name] = (part.strip() for part in option.partition("="))
@@ -199,14 +203,26 @@ def exported(solved: Solved, format: str, options: list[str]) -> tuple[str, byte
             message = f"{quote(given[name])} may name a file of the server"
             raise refuse("file-not-sent", message, _NO_FILES, name)
     result, kind = solved.result(), get_format(format)
-    with empty_folder():
+    with empty_folder(), _logged() as records:
         try:
             export(result, format, kind.name + "".join(kind.suffixes[:1]), options=given)
         except InputError as error:
             if error.findings[0].code != "import-missing":
                 raise
             raise refuse("file-not-sent", "no option can name a file here", _NO_FILES) from None
-        return _gathered()
+        return *_gathered(), [record.getMessage() for record in records]
+
+
+@contextmanager
+def _logged() -> Iterator[list[logging.LogRecord]]:
+    """Collect what the command line would print to stderr while the block runs."""
+    handler = BufferingHandler(capacity=sys.maxsize)
+    handler.setLevel(logging.WARNING)
+    logging.getLogger("planner").addHandler(handler)
+    try:
+        yield handler.buffer
+    finally:
+        logging.getLogger("planner").removeHandler(handler)
 
 
 def saved(solved: Solved) -> tuple[str, bytes]:

@@ -63,7 +63,7 @@ class Cases:
     def mark_limit(self, draw_line: Callable[..., object]) -> None:
         """Draw the value above which a plan is overloaded, if the cases come near it."""
         measure = measures_of(self.run.study.problem.name).get(self.series.name)
-        limit = None if measure is None else measure.limit
+        limit = measure.limit if measure is not None and self.series.unit == "1" else None
         if limit is not None and np.nanmax(self.values) >= limit / 2:
             draw_line(limit, color=RED, linestyle="--", linewidth=1, label="100 % of capacity")
 

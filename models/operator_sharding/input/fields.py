@@ -236,7 +236,7 @@ class Training(Record):
     """Optimizer state per parameter."""
     gradient_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 2.0
     """Of a gradient in memory."""
-    reduce_at_gradient_bytes: bool = False
+    reduce_at_gradient_bytes: bool | None = None
     """Whether a gradient that is wider than its parameter is also sent with `gradient_bytes`.
     Loading sets it to true unless it is given."""
     keep_gathered: bool = False
@@ -262,7 +262,7 @@ class Policy(Record):
     """Whether a copy may be turned into a partial sum, which few frameworks can do."""
     frameworks: tuple[Framework, ...] = ()
     """Only signatures and placements that all of these can express."""
-    framework_memory: bool = False
+    framework_memory: bool | None = None
     """Whether `megatron` and `megatron_sequence` also count memory as Megatron-LM allocates it,
     with unsharded gradients. Loading sets it to true unless it is given."""
 

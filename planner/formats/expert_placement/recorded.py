@@ -2,7 +2,7 @@
 
 import math
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import numpy as np
 from numpy.typing import NDArray
@@ -11,7 +11,7 @@ from pydantic_core import PydanticCustomError
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.fields import MOST, Model, known_name
+from planner.models.expert_placement.fields import MOST, Model, Split, known_name
 from planner.models.expert_placement.numbers import amounts_of, ids_of
 
 OPTIONS = {
@@ -21,7 +21,12 @@ OPTIONS = {
     "nodes": "Nodes that they are in; 1 by default.",
     "redundant_experts": "Further copies in a layer; by default as in force, else the fewest.",
     "placement": "File with the placement in force, as an engine loads it.",
+    "split": "How the engine chooses among replicas; `nearest` for SGLang's files, else `even`.",
 }
+_SPLITS = (
+    "`nearest`: SGLang with an all-to-all backend such as DeepEP; it depends on `topology.nodes`.\n"
+    "`even`: SGLang without such a backend, vLLM, TensorRT-LLM. `by_rank`: vLLM-Ascend."
+)
 INLINE = 500
 """Numbers of an array that is written into the instance; longer ones go beside it."""
 
@@ -43,21 +48,19 @@ def instance_of(
     *,
     current: NDArray[Any] | None = None,
     note: str = "",
+    split: Split = "even",
 ) -> InstanceData:
     """Return the instance whose workload has `array` as its `trace`, `loads` or `transitions`.
 
-    `current` is the placement that the recording was made under. Call it while `reading`.
+    `current` is the placement that the recording was made under, and `split` the rule of the engine
+    that made it. Call it while `reading`.
     """
     if array.dtype.kind not in "iuf" or not 1 + (kind != "loads") <= array.ndim <= 3:
         raise ValueError(f"{array.dtype} of the shape {list(array.shape)} cannot be the {kind}")
     if not (array > 0).any():
         raise ValueError("no token was recorded")
     if "placement" in options:
-        current = read_placement(Path(options.text("placement", "")))
-        placed = int(current.max()) + 1
-        if kind == "loads" and current.min() >= 0 and placed < array.shape[-1] == current.shape[1]:
-            message = f"it has {placed} experts, and the loads count its {array.shape[-1]} slots"
-            raise options.refuse("placement", message, "Add up the replicas of each expert.")
+        current = _given_placement(options, kind, array)
     model, experts, guessed = _model(options, kind, array, current)
     if kind == "trace":
         array = array if array.dtype.itemsize == 1 else ids_of(array, kind, experts)
@@ -80,12 +83,24 @@ def instance_of(
     if spare or "redundant_experts" in options:
         data["limits"] = {"redundant_experts": spare}
     comments = {"model": guessed, "workload": note}
+    if (rule := options.choice("split", get_args(Split), split)) != "even":
+        data["split"] = rule
+        comments["split"] = _SPLITS
     if "gpus" not in options:
         comments["topology"] = "The recording does not tell the GPUs: put in yours."
     if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
         data["migration"] = {"placement": _stored(current)}
         comments["migration"] = "In force on these same GPUs; remove it if they were others."
     return InstanceData(data, comments=comments)
+
+
+def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
+    current = read_placement(Path(options.text("placement", "")))
+    placed = int(current.max()) + 1
+    if kind == "loads" and current.min() >= 0 and placed < array.shape[-1] == current.shape[1]:
+        message = f"it has {placed} experts, and the loads count its {array.shape[-1]} slots"
+        raise options.refuse("placement", message, "Add up the replicas of each expert.")
+    return current
 
 
 def _stored(array: NDArray[Any]) -> Any:

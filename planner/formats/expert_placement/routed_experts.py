@@ -30,7 +30,7 @@ from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.npz import read_npy
-from planner.models.expert_placement.fields import MOST
+from planner.models.expert_placement.fields import MOST, Split
 
 FORMAT = Format(
     name="routed-experts",
@@ -46,6 +46,7 @@ FORMAT = Format(
 )
 
 _EXPECTED = "responses of a server that runs with --enable-return-routed-experts"
+_NPY_IN_BASE64 = base64.b64encode(b"\x93NUMPY").decode()
 _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")
 """What stands between responses, in a stream of server-sent events too."""
 
@@ -53,11 +54,14 @@ _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance with the tokens of all responses in their order; raises `InputError`."""
     parts: list[NDArray[Any]] = []
+    split: Split = "even"
     for path in sources(source, "*.json", "*.jsonl"):
         with reading(path, _EXPECTED):
             for line, document in _documents(pasted_text(read_bytes(path))):
                 with reading(path, _EXPECTED, line):
                     for value in _fields(document):
+                        if isinstance(value, str) and not value.lstrip().startswith(_NPY_IN_BASE64):
+                            split = "nearest"
                         parts.append(
                             _decoded(value, options, parts[0].shape[1:] if parts else None)
                         )
@@ -66,7 +70,7 @@ def read(source: Path, options: Options) -> InstanceData:
             raise ValueError("no response has `routed_experts`")
         note = f"Responses with routed experts: {len(parts)}."
         return of_whole_decoder(
-            instance_of(source, options, "trace", np.concatenate(parts), note=note)
+            instance_of(source, options, "trace", np.concatenate(parts), note=note, split=split)
         )
 
 

@@ -67,7 +67,9 @@ def read(source: Path, options: Options) -> InstanceData:
             log.warning(left_out)
             note += f"\n{left_out}"
         return of_whole_decoder(
-            instance_of(source, options, kind, array, current=recording.current, note=note)
+            instance_of(
+                source, options, kind, array, current=recording.current, note=note, split="nearest"
+            )
         )
 
 

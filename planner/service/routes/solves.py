@@ -1,7 +1,9 @@
 """Routes that start a solve and hand out what it found."""
 
+import json
 import time
 import zlib
+from itertools import accumulate
 from typing import Annotated
 
 from fastapi import APIRouter, Query, Response
@@ -96,8 +98,17 @@ async def export(
     option: Annotated[list[str], Query(default_factory=list, description="`name=value`")],
 ) -> Response:
     """Give what `planner export` writes; several files as one `.zip`."""
-    suffix, content = await service.slow(solves.exported, _solved(service, id), format, option)
-    return download(service.jobs.get(id), f".{format}{suffix}", content, _BYTES)
+    suffix, content, notes = await service.slow(
+        solves.exported, _solved(service, id), format, option
+    )
+    response = download(service.jobs.get(id), f".{format}{suffix}", content, _BYTES)
+    # JSON escapes all but printable ASCII, and proxies refuse headers above 4 kB.
+    sizes = accumulate(len(json.dumps(note)) for note in notes)
+    shown = [note for note, size in zip(notes, sizes, strict=True) if size < 3000]
+    if len(shown) < len(notes):
+        shown.append(f"`planner export` prints {len(notes) - len(shown)} more.")
+    response.headers["Planner-Notes"] = json.dumps(shown)
+    return response
 
 
 def adopt(service: Service, found: solves.Adopted, key: str | None = None) -> Job:

@@ -45,6 +45,7 @@ export async function api(path, options) {
 export async function download(path) {
   const response = await request(path);
   save(await response.blob(), response.headers.get("Content-Disposition").split('"')[1]);
+  return JSON.parse(response.headers.get("Planner-Notes") ?? "[]");
 }
 
 export function save(blob, name) {

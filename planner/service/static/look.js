@@ -193,12 +193,13 @@ const Figures = ({ figures }) => html`<dl>
 function Downloads({ path, formats, view: { plan } }) {
   const [chosen, choose] = useState(plan ? "table" : "certificate-json");
   const { run, error, isBusy, clear } = useAction();
+  const [notes, setNotes] = useState({});
   const format = formats.find((each) => each.name === chosen);
   function send(event) {
     event.preventDefault();
     const given = [...new FormData(event.target)].filter(([, value]) => value.trim());
     const query = new URLSearchParams(given.map((option) => ["option", option.join("=")]));
-    run(() => download(`${path}/exports/${format.name}?${query}`));
+    run(async () => setNotes({ [chosen]: await download(`${path}/exports/${chosen}?${query}`) }));
   }
   return html`<h3>Take it with you</h3>
     <p>
@@ -225,6 +226,7 @@ function Downloads({ path, formats, view: { plan } }) {
       </details>`
       }
       <${Trouble} error=${error} />
+      ${notes[chosen]?.map((note) => html`<p class="warning" role="status">${words(note)}</p>`)}
     </form>`
     }`;
 }
