@@ -87,6 +87,7 @@ def sglang_checker(requests):
 
     parser = argparse.ArgumentParser()
     ServerArgs.add_cli_args(parser)
+    parser.set_defaults(moe_a2a_backend="none")  # SGLang fills this in later, with the model.
 
     def loads(args):
         """Return the adapters that SGLang's pool loads on its second pass over the requests."""
