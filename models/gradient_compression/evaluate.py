@@ -76,6 +76,7 @@ def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
         objectives=(objective,),
         metrics=metrics,
         violations=tuple(broken),
+        notes=tuple(instance.view.lookalikes()),
         warnings=tuple(warnings(instance, chosen)) if metrics else (),
     )
 

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from planner.catalog import get
@@ -10,6 +11,7 @@ from planner.loading.validate import folder_reader
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
 from planner.models.base.instance import Instance, digest
+from planner.models.base.sidecar import SidecarReader
 from planner.results.claims import compare, mismatch
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.figures import Figures, weigh
@@ -90,10 +92,15 @@ def reload_instance(result: Result, data_dir: str | Path | None = None) -> Insta
     record = result.instance
     sidecars = result._sidecars if data_dir is None else folder_reader(Path(data_dir))
     if record.written is None:
-        return validate(record.data, sidecars=sidecars, edition="frozen")
+        return validate(record.data, sidecars=sidecars and _as_then(sidecars), edition="frozen")
     instance = validate(record.data, sidecars=sidecars, edition="none")
     instance._written = record.written
     return instance
+
+
+def _as_then(read: SidecarReader) -> SidecarReader:
+    """Return a reader that takes `6.125` as a decimal, as older results did, without doubt."""
+    return lambda file: replace(read(file), ambiguous=None)
 
 
 def _open(path: Path) -> tuple[Result | None, list[Violation]]:
