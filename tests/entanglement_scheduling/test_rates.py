@@ -143,6 +143,7 @@ def test_warnings_appear_and_can_be_removed(code, field, hardware, length, fix):
     assert not fixed.warnings
 
 
+@pytest.mark.slow
 def test_the_template_meets_its_demands():
     data = yaml.safe_load((ROOT / "models/entanglement_scheduling/template.yaml").read_text())
     result = pl.solve(data)

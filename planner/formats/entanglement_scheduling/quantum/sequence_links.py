@@ -66,6 +66,8 @@ def router_links(
         ends = [arm.source for arm in arms]
         if len(ends) != 2 or len(memories.keys() & ends) != 2:
             message = f"this link joins {', '.join(f'`{end}`' for end in ends)}"
+            if unknown := [end for end in ends if end not in memories]:
+                message += f", but there is no router `{unknown[0]}`"
             fix = "Connect exactly two different routers that are listed under `nodes`."
             file.fault("import-reference", message, fix, path=path)
     file.stop_if_faulty()
