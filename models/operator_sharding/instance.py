@@ -3,7 +3,7 @@
 import functools
 import math
 from collections.abc import Iterator
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
@@ -43,7 +43,7 @@ class OperatorSharding(Fields):
     def changed(self, **fields: Any) -> Self:
         """Return a copy with other fields, unchecked, and with nothing computed yet."""
         kept = {name: getattr(self, name) for name in type(self).model_fields}
-        return self.model_construct(**kept | fields)
+        return cast("Self", self.model_construct(**kept | fields))
 
     def corrected(self) -> Self:
         """Send gradients at their own width, and count Megatron-LM's memory under its policy."""

@@ -68,6 +68,5 @@ def test_peak_memory_and_traffic(run_worker, monkeypatch, tmp_path, framework):
         for path, figures in predicted.items()
         for name, value in json.loads(Path(f"{path}.measured").read_text()).items()
     }
-    print("RATIOS", ratios)
     # One percent is for the activations, which the instance leaves out.
     assert {key: ratio for key, ratio in ratios.items() if not 0.8 <= ratio <= 1.01} == {}
