@@ -1,9 +1,10 @@
 """The methods that need no solver: two baselines, and rebooking with a proof by cases."""
 
 import contextlib
+import heapq
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -32,9 +33,21 @@ def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
         entries = sorted([entry(view, times, at) for at in stays])
         orders[place] = tuple(view.names[view.stays[each[3]].robot] for each in entries)
         if view.room[place] > 1:
-            released = sorted((at for *_, at in entries), key=release)
+            released = _leaving_order([(release(at), at) for *_, at in entries], view.room[place])
             leaving[place] = tuple(view.names[view.stays[at].robot] for at in released)
     return OrdersPlan(orders=orders, leaving=leaving)
+
+
+def _leaving_order(stays: list[tuple[tuple[float, ...], int]], room: int) -> Iterator[int]:
+    """Yield the stays of a hall as they make room; `stays` are (release key, stay) by entry.
+
+    Only a stay that has entered can make room, even where planned times overfill the hall.
+    """
+    inside = sorted(stays[:room])
+    for entering in stays[room:]:
+        _, left = heapq.heapreplace(inside, entering)
+        yield left
+    yield from (at for _, at in sorted(inside))
 
 
 def _release(view: View, times: Times, clearance: int, at: int) -> tuple[float, ...]:

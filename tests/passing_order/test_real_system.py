@@ -112,3 +112,8 @@ def test_collisions_that_the_rules_allow_are_warnings(paths, fields, codes):
     places = {"l": {"following": True}} if "l" in paths[0] else {}
     result = pl.solve(fleet(paths, places=places, **fields))
     assert [warning.code for warning in result.warnings] == codes
+
+
+def test_planned_times_that_ignore_the_clearance_do_not_deadlock_a_hall():
+    data = fleet(["h", "-h", "--h-h"], places={"h": {"robots": 2}}, clearance="5 s")
+    assert pl.solve(data, "planned").metrics["arrivals"] == [1, 2, 1 + 5 + 3]
