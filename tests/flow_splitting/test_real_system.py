@@ -146,7 +146,8 @@ def test_every_method_delivers_scalars_beside_gigabytes(seed, tmp_path):
     for method in (each for each in METHODS if each.refuses(instance) is None):
         previous = results[-1] if method.replans else None
         result = pl.solve(instance, method.name, gap=1e-4, workers=1, previous=previous)
-        assert {each.code for each in result.violations} <= {"parts-over-budget"}
+        # Baselines split by their published rules, and the result says where that is not allowed.
+        assert {each.code for each in result.violations} <= {"parts-over-budget", "flow-split"}
         assert_queue_pairs_deliver(data, result, tmp_path)
         results += [] if result.violations else [result]
     assert max(each.bound for each in results) <= min(each.value for each in results) * (1 + 1e-8)
