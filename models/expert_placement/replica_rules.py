@@ -58,7 +58,7 @@ def run_totals(starts: NDArray[np.bool_], amounts: NDArray[np.generic]) -> Float
 
 def run_heads(starts: NDArray[np.bool_]) -> IntArray:
     """Return, for each entry, the index at which its run starts."""
-    return np.flatnonzero(starts)[starts.cumsum() - 1]
+    return np.asarray(np.flatnonzero(starts)[starts.cumsum() - 1])
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -143,7 +143,7 @@ class Nearest(ReplicaRule):
         priority = np.where(is_own, 2, is_near)
         highest = np.maximum.reduceat(priority, np.flatnonzero(replicas.is_first), axis=1)
         highest = highest[:, replicas.is_first.cumsum() - 1]
-        return np.where(highest > 0, priority == highest, 1 / replicas.count)
+        return np.asarray(np.where(highest > 0, priority == highest, 1 / replicas.count))
 
     def least_shares(self, count: int) -> tuple[float, float]:
         """Return the bounds; equal shares need one node, one replica per node, or full nodes."""

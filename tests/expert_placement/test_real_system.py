@@ -62,6 +62,7 @@ def three_replicas(make):
 def test_two_of_four_ranks_share_one_of_three_replicas(three_replicas, split):
     result = pl.solve(three_replicas(split=split), "balance")
     assert (result.status, result.value, result.bound) == ("optimal", 45, 45)
+    assert ("lower load here, 30." in str(result.provenance.notes)) == (split == "nearest")
 
 
 @pytest.mark.parametrize(
@@ -73,6 +74,16 @@ def test_an_export_names_the_split_of_its_engine(three_replicas, tmp_path, caplo
     pl.export(result, format, tmp_path / "map")
     assert re.findall(r"--set split=(\w+)", caplog.text) == ([split] if split else [])
     assert ("takes 1.5000" if split else "takes 1.0000") in caplog.text
+
+
+def test_the_snapshot_of_vllm_ascend(three_replicas, tmp_path, caplog):
+    result = pl.evaluate(three_replicas(), {"kind": "placement", "experts": [[0, 1, 0, 0]]})
+    pl.export(result, "vllm-ascend", tmp_path / "map.json", options={"snapshot": True})
+    sizes = {"num_logical_experts": 2, "num_redundant_experts": 2}
+    target = sizes | {"physical_to_logical_map": [[0, 1, 0, 0]]}
+    written = json.loads((tmp_path / "map.json").read_text())
+    assert written == {"version": 1, "ep_size": 4, "target": target}
+    assert "takes 1.0000" in caplog.text
 
 
 def test_lp_dispatch_and_its_preconditions(three_replicas, make, tmp_path, caplog):
@@ -300,5 +311,5 @@ def test_a_warning_goes_when_its_field_is_changed(make, topology, fields, field,
     (warning,) = pl.solve(instance, "quick").warnings
     assert warning.field == field
     assert text in warning.message
-    fixed = pl.replace(instance, {field: fix})
+    fixed = pl.replace(instance, field, fix)
     assert not pl.solve(fixed, "quick").warnings

@@ -3,6 +3,7 @@
 import functools
 import itertools
 import math
+from collections.abc import Callable
 
 import numpy as np
 
@@ -75,18 +76,25 @@ def can_pack(view: View, layer: int, most: float) -> bool | None:
     if view.planning_rule and not are_few(view):
         return None
     weights = slot_weights(view)[layer]
-    search = (RuleSearch if view.planning_rule else _Search)(view, weights, most)
     deals = np.arange(len(weights)).reshape(1, 1, -1)
     if view.groups:
         if (groups := group_deals(view)) is None:
             return None
         deals = experts_of(view, groups)
     speeds = [tuple(row) for row in view.speed.reshape(nodes, -1).tolist()]
-    fits = functools.cache(search.fits)
-    try:
-        return any(all(map(fits, map(tuple, deal), speeds)) for deal in deals.tolist())
-    except GaveUpError:
-        return None
+
+    def ask(search: Callable[[View, FloatArray, float], _Search | RuleSearch]) -> bool | None:
+        try:
+            fits = functools.cache(search(view, weights, most).fits)
+            return any(all(map(fits, map(tuple, deal), speeds)) for deal in deals.tolist())
+        except GaveUpError:
+            return None
+
+    if view.planning_rule is None:
+        return ask(_Search)
+    if ask(functools.partial(RuleSearch, relaxed=True)) is False:
+        return False
+    return ask(RuleSearch)
 
 
 def is_least(view: View, layer: int, peak: float) -> bool:

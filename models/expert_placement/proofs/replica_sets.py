@@ -12,7 +12,7 @@ from planner.models.expert_placement.view import View
 MOST_SETS = 10_000
 """Replica sets of all experts of a layer up to which they are listed."""
 STEPS = 20_000
-"""Partial placements of a layer after which the search gives up: about half a second."""
+"""Partial placements of a layer after which the search gives up: about a second."""
 
 
 class GaveUpError(Exception):
@@ -30,7 +30,7 @@ def are_few(view: View) -> bool:
     """Return whether the replica sets of a layer are few enough to list."""
     nodes = view.nodes if view.groups else 1
     gpus = view.gpus // nodes
-    distinct = view.fields.limits.distinct_gpus
+    distinct = view.fields.limits.distinct_gpus or view.slots == 1
     sets = sum(
         math.comb(gpus if distinct else gpus + count - 1, count)
         for count in range(1, most_replicas(view) + 1)
@@ -41,7 +41,7 @@ def are_few(view: View) -> bool:
 def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     """Return every way to place an expert, as replicas [ways, G] and token shares [ways, G]."""
     assert view.rule is not None
-    distinct = view.fields.limits.distinct_gpus
+    distinct = view.fields.limits.distinct_gpus or view.slots == 1
     choose = itertools.combinations if distinct else itertools.combinations_with_replacement
     domains = np.arange(view.gpus).reshape(view.nodes if view.groups else 1, -1).tolist()
     replicas = np.array(
@@ -57,10 +57,35 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     return replicas, view.rule.shares(alone).sum(axis=2)
 
 
-class RuleSearch:
-    """Depth-first search, heaviest expert first, for a layer with no load above `most`."""
+def _in_any_order(replicas: IntArray, shares: FloatArray) -> tuple[IntArray, FloatArray]:
+    """Return the replica sets [ways, G] with the GPUs permuted in every possible way."""
+    rows = zip(replicas.tolist(), shares.tolist(), strict=True)
+    found = {tuple(zip(counts, parts, strict=True)) for counts, parts in rows}
+    pending = list(found)
+    while pending:
+        way = pending.pop()
+        # A rotation and an exchange of the first two generate all permutations.
+        new = {way[1:] + way[:1], way[1::-1] + way[2:]} - found
+        found |= new
+        pending += new
+        if len(found) > MOST_SETS:
+            raise GaveUpError
+    table = np.array(sorted(found))
+    return table[:, :, 0].astype(np.int64), table[:, :, 1]
 
-    def __init__(self, view: View, weights: FloatArray, most: float) -> None:
+
+class RuleSearch:
+    """Depth-first search, heaviest expert first, for a layer with no load above `most`.
+
+    The `relaxed` search lets the shares of a replica set fall on any GPUs. That makes GPUs
+    interchangeable and the search far shorter, but only its "no" holds under the rule.
+    Raises `GaveUpError`.
+    """
+
+    def __init__(
+        self, view: View, weights: FloatArray, most: float, *, relaxed: bool = False
+    ) -> None:
+        self.relaxed = relaxed
         self.view = view
         self.weights = weights
         self.most = most
@@ -71,7 +96,11 @@ class RuleSearch:
         for expert, weight in enumerate(weights):
             replicas, shares = replica_sets(view, expert)
             is_inside = replicas[:, :gpus].any(axis=1)
-            self.sets.append((replicas[is_inside, :gpus], weight * shares[is_inside, :gpus]))
+            replicas = replicas[is_inside, :gpus]
+            shares = shares[is_inside, :gpus]
+            if relaxed:
+                replicas, shares = _in_any_order(replicas, shares)
+            self.sets.append((replicas, weight * shares))
 
     def fits(self, experts: tuple[int, ...], speeds: tuple[float, ...]) -> bool:
         """Return whether the experts can fill GPUs of these speeds; raises `GaveUpError`."""
@@ -93,6 +122,10 @@ class RuleSearch:
             lightest = np.where(spare == 0, self.weights[order[-1]] * (1 - 1e-14), 0.0)
             is_open = ((frees >= 0) & (rooms >= frees * lightest[:, None])).all(axis=1)
             is_open &= (spare >= 0) & (usable >= math.fsum(weights[done + 1 :]) * (1 - 1e-14))
+            if self.relaxed:
+                # Of two GPUs in the same state, let the first take at least as much.
+                are_alike = (np.diff(room) == 0) & (np.diff(free) == 0)
+                is_open &= (np.diff(loads, axis=1)[:, are_alike] <= 0).all(axis=1)
             for way in np.flatnonzero(is_open):
                 self.steps += 1
                 if self.steps > STEPS:
@@ -100,7 +133,8 @@ class RuleSearch:
                 useful_room = rooms[way] * (frees[way] > 0)
                 after = zip(useful_room.tolist(), frees[way].tolist(), strict=True)
                 # The order of the GPUs matters only while an expert can still be replicated.
-                if place(done + 1, tuple(after if spare[way] else sorted(after))):
+                is_ordered = spare[way] and not self.relaxed
+                if place(done + 1, tuple(after if is_ordered else sorted(after))):
                     return True
             return False
 

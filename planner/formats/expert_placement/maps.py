@@ -153,4 +153,6 @@ def read_placement(path: Path) -> IntArray:
         rows = readers.get(path.suffix.lower(), from_json)(path)
         if rows.ndim != 2 or not rows.size:
             raise ValueError(f"the map has the shape {list(rows.shape)}, not [layers, slots]")
+        if rows.dtype.kind in "OSU":
+            raise ValueError("the map holds text or empty values where expert numbers belong")
         return ids_of(rows, "placement", MOST).astype(np.int64)
