@@ -54,7 +54,7 @@ def test_compute_and_activations_left_at_zero(build, training, fields):
     assert not pl.solve(build(training=training)).warnings
 
 
-def test_deepspeed_keeps_a_second_copy_of_the_gradients(build, tmp_path):
+def test_deepspeed_keeps_a_second_copy_of_the_gradients(build, tmp_path, caplog):
     """Stage 1 counts 2 + 4 + 12/4 bytes per parameter, and DeepSpeed holds 11."""
     job = {"model": MODEL, "training": STEP | {"microbatches": 4}, "limits": {"memory": "80 GB"}}
     policy = {"frameworks": ["deepspeed"]}
@@ -62,8 +62,10 @@ def test_deepspeed_keeps_a_second_copy_of_the_gradients(build, tmp_path):
     assert result.metrics["memory"] == 75e9
     assert [x.code for x in result.warnings] == ["framework-out-of-memory", "framework-sends-more"]
     for each in (result, pl.solve(build(**job))):
-        with pytest.raises(pl.CapabilityError, match=r"91 GB of 80.*reserve: 16"):
-            pl.export(each, "deepspeed", tmp_path / "out")
+        caplog.clear()
+        pl.export(each, "deepspeed", tmp_path / "out")
+        assert "91 GB of 80" in caplog.text
+        assert "reserve: 16" in caplog.text
     job["limits"]["reserve"] = "16 GB"
     result = pl.solve(build(**job, policy=policy))
     assert not result.warnings
@@ -72,11 +74,11 @@ def test_deepspeed_keeps_a_second_copy_of_the_gradients(build, tmp_path):
     assert (settings["stage"], settings["use_multi_rank_bucket_allreduce"]) == (2, False)
 
 
-def test_ddp_has_buckets_beside_its_gradients(build, tmp_path):
+def test_ddp_has_buckets_beside_its_gradients(build, tmp_path, caplog):
     """Float32 weights, gradients, buckets and two moments are 20 bytes, not 18; plus one layer."""
     result = pl.solve(build(model=MODEL, limits={"memory": "150 GB"}), "ddp")
-    with pytest.raises(pl.CapabilityError, match="161 GB of 150 GB"):
-        pl.export(result, "fsdp2", tmp_path / "out")
+    pl.export(result, "fsdp2", tmp_path / "out")
+    assert "161 GB of 150 GB" in caplog.text
     (path,) = pl.export(result, "verdict", tmp_path / "out")
     rows = {row["framework"]: row for row in json.loads(path.read_text())["frameworks"]}
     assert (rows["fsdp2"]["overhead"], rows["fsdp2"]["fits"]) == (16.8e9, False)

@@ -1,5 +1,6 @@
 """What goes into a framework's file: the plan or the nearest one, and number formats."""
 
+import logging
 from typing import TYPE_CHECKING
 
 from planner.formats.options import Options
@@ -25,8 +26,8 @@ def choose(
 ) -> "Nearest":
     """Return the plan that is to be written, with what it loses (nothing if it is the plan).
 
-    Raises `CapabilityError` when there is no plan, or none the framework can run within the
-    memory limit, or when the nearest one was not asked for; the message says what it loses.
+    Raises `CapabilityError` when there is no plan, or none the framework can run, or when the
+    nearest one was not asked for; the message names it and what it loses.
     """
     from planner.models.hierarchical_sharding.report.verdict import verdict
     from planner.models.hierarchical_sharding.warnings import out_of_memory
@@ -35,17 +36,16 @@ def choose(
     found = verdict(instance, framework, plan)
     if found.nearest is None:
         raise CapabilityError(f"{found.refusal}; there is nothing near it: {found.reason}")
-    nearest = found.nearest
-    if nearest.fits is not False and (found.expressible or options.flag("nearest")):
+    if found.expressible or options.flag("nearest"):
+        nearest = found.nearest
+        # The overhead is an upper estimate, so it is no reason to refuse the file.
+        if nearest.overhead is not None and not nearest.fits:
+            warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
+            logging.getLogger(__name__).warning("warning: %s", warning)
         return nearest
-    fix = "Write that one with `--option nearest=true`"
-    if nearest.overhead is not None and not nearest.fits:
-        fix = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead).message
-    if found.expressible:
-        raise CapabilityError(fix)
-    near = describe(nearest.plan, instance.view)
-    message = f"{found.refusal}. The nearest plan it can run is {near}: {losses(nearest)}"
-    raise CapabilityError(f"{message}. {fix}")
+    near = describe(found.nearest.plan, instance.view)
+    message = f"{found.refusal}. The nearest plan it can run is {near}: {losses(found.nearest)}"
+    raise CapabilityError(f"{message}. Write that one with `--option nearest=true`")
 
 
 def plan_of(result: "Result", instance: "HierarchicalSharding") -> "ShardingPlan":

@@ -7,7 +7,6 @@ import pytest
 from planner.models.base.errors import CapabilityError, InputError
 
 N, NODE, ONE = (2, 2), (2, 1), (1, 1)
-FIVE_GB = {"memory": "9 GB", "reserve": "4 GB"}  # The reserve is for the buffers of DeepSpeed.
 
 
 @pytest.mark.parametrize(
@@ -123,20 +122,20 @@ def test_wide_parameters(export, machine, uniform):
 
 def test_refusal_names_the_nearest_plan(export, machine, uniform):
     """The refusal says what DeepSpeed can do, and what its best plan loses (W1, 5 GB)."""
-    instance = machine(limits=FIVE_GB, training={"microbatches": 4})
+    instance = machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
     plan = uniform(NODE, NODE, NODE, N)
     with pytest.raises(CapabilityError) as caught:
         export("deepspeed", instance, plan)
     text = str(caught.value)
     assert "parameters 2x2, second copy 2x1, gradients 2x2, optimizer 2x2" in text
-    assert "0.52 s (+136 %), 9 GB (+0 %)" in text
+    assert "0.52 s (+136 %), 5 GB (+0 %)" in text
     assert "--option nearest=true" in text
 
 
 @pytest.mark.parametrize("given", [True, "true"])
 def test_nearest_plan_on_request(export, machine, uniform, given):
     """With the option the nearest plan is written."""
-    instance = machine(limits=FIVE_GB, training={"microbatches": 4})
+    instance = machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
     text = export("deepspeed", instance, uniform(NODE, NODE, NODE, N), nearest=given)
     assert json.loads(text)["zero_optimization"]["zero_hpz_partition_size"] == 2
 
