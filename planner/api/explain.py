@@ -13,7 +13,7 @@ from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.records import Status
 from planner.results.result import Result
-from planner.results.warnings import warnings_of
+from planner.results.warnings import is_outdated, warnings_of
 from planner.results.wording import no_plan, optimal_plan
 
 REASONS = {
@@ -92,18 +92,25 @@ def explain(
     """
     result = _result_of(source)
     reasons = [*result.why, *(_broken(found) for found in result.violations)]
-    if result.plan is not None and not result.violations:
-        instance = _instance_of(result, data_dir)
+    holds = result.plan is not None and not result.violations
+    instance = _instance_of(result, data_dir) if holds else None
+    warnings = warnings_of(result)
+    headline = _headline(result)
+    proof = _proof(result)
+    if is_outdated(warnings):
+        headline = f"`{result.instance.name}` has a stored plan that is no longer valid."
+        proof = "Its stored values are those of the version that solved it."
+    elif holds:
         reasons += [] if instance is None else _hook(result, instance)
         reasons += [] if reasons else list(_busiest(result, instance))
     return Explanation(
         problem=result.problem,
         name=result.instance.name,
         status=result.status,
-        headline=_headline(result),
-        proof=_proof(result),
+        headline=headline,
+        proof=proof,
         reasons=tuple(reasons),
-        warnings=warnings_of(result),
+        warnings=warnings,
     )
 
 

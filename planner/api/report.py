@@ -14,6 +14,7 @@ from planner.pictures.page import Report, Section, page
 from planner.results import shown
 from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
+from planner.results.warnings import is_outdated
 from planner.results.wording import plans_with, source_words
 
 PLAN_ROWS = 500
@@ -46,7 +47,7 @@ def result_report(result: Result) -> Report:
         title=result.instance.name,
         kind=get(result.problem).title,
         sentences=[f"{told.headline} {told.proof}", result.instance.data.get("description")],
-        figures=list(_figures(result)),
+        figures=[] if is_outdated(told.warnings) else list(_figures(result)),
         warnings=told.warnings,
         draw=lambda: pictures_of(result),
         sections=[
@@ -55,7 +56,7 @@ def result_report(result: Result) -> Report:
             Section(
                 "All figures", rows=[*later, *shown.metrics(result, every=True)], is_folded=True
             ),
-            _plan(result),
+            Section("Plan") if is_outdated(told.warnings) else _plan(result),
             Section("Instance", listing=instance_text(written), is_folded=True),
             Section("How it was made", rows=list(_provenance(result)), listing=_commands(result)),
         ],

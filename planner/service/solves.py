@@ -30,6 +30,7 @@ from planner.loading.output import NO_SPACE, unwritable, write_file
 from planner.loading.words import quote
 from planner.loading.written import unabridged
 from planner.models.base.errors import Finding, InputError, PlannerError, refuse
+from planner.models.base.evaluation import Violation
 from planner.models.base.measures import Measure
 from planner.pictures import pictures_of
 from planner.results import shown
@@ -39,6 +40,7 @@ from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
 from planner.results.verification import Verification
 from planner.results.verify import verify
+from planner.results.warnings import is_outdated, warnings_of
 from planner.service.bodies import Drawing, EvaluateBody, Figure, ResultBody, SolveBody, Table, View
 from planner.service.fields import settings_of
 from planner.service.intake import Sent, document_of, load, sidecars_of
@@ -119,7 +121,7 @@ def verified(body: ResultBody) -> Verification:
 def opened(body: ResultBody) -> Adopted:
     """Return a result file as a solve; raises `InputError` with each claim that does not hold."""
     with _laid_out(body) as path:
-        if violations := verify(path).violations:
+        if (violations := verify(path).violations) and not _is_only_outdated(path, violations):
             fix = "Solve the instance again, or send every file that belongs to the result."
             raise InputError(
                 Finding(
@@ -143,15 +145,28 @@ def opened(body: ResultBody) -> Adopted:
     return Adopted(result.instance.name, again, replace(row, document=document))
 
 
+def _is_only_outdated(path: Path, violations: "Iterable[Violation]") -> bool:
+    """Return whether a refuted file is an unedited result of an earlier version, which opens."""
+    if any(each.code.startswith("digest") for each in violations):
+        return False
+    try:
+        result = read(path).result()
+    except InputError:
+        return False
+    return "warnings" not in result.model_fields_set and is_outdated(warnings_of(result))
+
+
 def view(solved: Solved) -> View:
     """Return a result in words."""
     result, body = solved.result(), solved.body
     written = document_of(body.instance, body.file_name, body.files).data
     changes = list(body.changes.items()) if isinstance(body.changes, dict) else body.changes
     bound, timing = result.bound, result.provenance.timing
+    explanation = explain(result)
+    holds = not is_outdated(explanation.warnings)
     return View(
-        explanation=explain(result),
-        verified=result.verified,
+        explanation=explanation,
+        verified=result.verified and holds,
         on_trust=result.bound_source == "solver" or (result.is_infeasible and not result.verified),
         method=result.method,
         seconds=timing.solve and timing.solve + (timing.evaluate or 0.0),
@@ -159,7 +174,7 @@ def view(solved: Solved) -> View:
         bound=None if bound is None else shown.judged(bound, result.problem, result.objective),
         gap=None if result.gap is None else shown.percent(result.gap),
         figures=list(_figures(result)),
-        plan=_plan(result),
+        plan=_plan(result) if holds else None,
         fields=settings_of(instance_of(result), override(written, changes)),
         sidecars=list(result.instance.sidecars),
     )

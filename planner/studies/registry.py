@@ -2,13 +2,15 @@
 
 import hashlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
 from pydantic_core import PydanticCustomError, to_json
 
 from planner.models.base.errors import InputError
+from planner.results.warnings import warnings_of
 from planner.studies.cases import Base, Case
-from planner.studies.rows import Row, build
+from planner.studies.rows import Row, build, unpack
 from planner.studies.store import Store
 
 Identities = list[tuple[str, str | None]]
@@ -68,7 +70,16 @@ class Registry:
                 if rows[number] is None and (row := store.row(identity)) is not None:
                     rows[number] = row
                     outdated.add(number)
-        return rows, outdated
+        cases = zip(self.cases, rows, strict=True)
+        return [row and self._with_warnings(store, case, row) for case, row in cases], outdated
+
+    def _with_warnings(self, store: Store, case: Case, row: Row) -> Row:
+        """Return a row that was stored without warnings with those of its plan."""
+        if row.warnings is None and (document := store.document(row.id)):
+            with suppress(InputError):
+                result = unpack(document, self.bases[case.variant.base].read)
+                return replace(row, warnings=warnings_of(result))
+        return row
 
     def _known(self, store: Store, version: str) -> Identities | None:
         """Return the identities that a version has registered, unless a side-car has changed."""

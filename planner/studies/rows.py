@@ -81,7 +81,8 @@ class Row:
     finished_at: float = field(default_factory=time.time)
     metrics: Mapping[str, Any] = field(default_factory=dict)
     """Objectives, and the metrics that are a single number or name."""
-    warnings: tuple[PlanWarning, ...] = ()
+    warnings: tuple[PlanWarning, ...] | None = ()
+    """`None` in a row that was stored before results had warnings."""
     document: bytes | None = None
     """The result as JSON, compressed with zlib."""
 

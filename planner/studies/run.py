@@ -49,7 +49,7 @@ class Entry:
     @property
     def warnings(self) -> tuple[PlanWarning, ...]:
         """Those of its result."""
-        return () if self.row is None else self.row.warnings
+        return (self.row and self.row.warnings) or ()
 
     @property
     def status(self) -> str:

@@ -126,8 +126,10 @@ class Store:
         values = dict(zip(_COLUMNS, found, strict=False))
         values["verified"] = bool(values["verified"])
         values["metrics"] = from_json(values["metrics"])
-        warnings = values["metrics"].pop("warnings", ())
-        values["warnings"] = tuple(map(PlanWarning.model_validate, warnings))
+        warnings = values["metrics"].pop("warnings", None)
+        values["warnings"] = (
+            None if warnings is None else tuple(map(PlanWarning.model_validate, warnings))
+        )
         return Row(**values if with_document else values | {"document": None})
 
     def document(self, identity: str) -> bytes | None:
@@ -139,8 +141,7 @@ class Store:
         """Store a row, in a transaction of its own."""
         values = {name: getattr(row, name) for name in _COLUMNS}
         values["verified"] = int(row.verified)
-        warnings = {"warnings": row.warnings} if row.warnings else {}
-        values["metrics"] = to_json({**row.metrics, **warnings}).decode()
+        values["metrics"] = to_json({**row.metrics, "warnings": row.warnings}).decode()
         listed = list(values.values())
         with self.db:
             self.db.execute(_PUT, (*listed, _digest(listed)))

@@ -10,6 +10,8 @@ import record
 import planner as pl
 from planner.loading import load_document, validate
 from planner.results.instance import instance_of
+from planner.service.bodies import ResultBody
+from planner.service.solves import opened
 
 HERE = Path(__file__).parent
 SURFACES = sorted(HERE.glob("*/surface.json"))
@@ -69,3 +71,19 @@ def test_old_stores_open_and_no_case_is_solved_again(path: Path, tmp_path: Path)
     run = study.run(1, store=store)
     assert (run.tally.reused, run.statuses) == (5, {"optimal": 4, "infeasible": 1})
     assert all(pl.verify(entry.result()) for entry in run)
+
+
+def test_a_refuted_old_plan_opens_and_says_so() -> None:
+    (name,) = CORRECTED
+    path = HERE / f"{name}.json"
+    told = pl.explain(path)
+    assert "no longer valid" in told.headline
+    assert told.warnings[0].code == "result-outdated"
+    assert "Solve again" in pl.report(path)
+    assert opened(ResultBody(result=path.read_text(encoding="utf-8"))).row.warnings == told.warnings
+
+
+def test_an_old_study_gets_the_warnings_of_its_plans(tmp_path: Path) -> None:
+    store = shutil.copy(HERE / "7fda8d9" / "machines.db", tmp_path)
+    run = pl.study(HERE / "7fda8d9" / "machines.yaml").results(store)
+    assert [case.warnings[0].code for case in run] == ["activation-memory-missing"] * 2
