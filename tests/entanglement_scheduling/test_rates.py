@@ -98,7 +98,7 @@ def test_a_suggested_rate_is_served():
 
 def test_a_stored_schedule_that_misses_its_rate_opens_and_is_refuted():
     result = pl.Result.load(STORED / "rate_missed.json")
-    assert "solve again" in str(pl.explain(result))
+    assert "Solve again" in str(pl.explain(result))
     verification = pl.verify(result)
     assert not verification.ok
     (missed,) = (each for each in verification.violations if each.code == "rate-missed")
