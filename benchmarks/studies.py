@@ -14,7 +14,7 @@ import psutil
 
 import planner as pl
 from benchmarks.driver import Case, Figure
-from planner.loading.paths import format_path
+from planner.loading.documents.paths import format_path
 from planner.solvers.warm import dismiss_all
 
 INSTANCES = Path(__file__).parents[1] / "instances"

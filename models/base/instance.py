@@ -46,7 +46,7 @@ class Instance(Record):
 
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)
-    # What the user wrote, overrides applied; see `planner.loading.written`.
+    # What the user wrote, overrides applied; see `planner.loading.changes.written`.
 
     @property
     def origin(self) -> Origin:

@@ -8,7 +8,7 @@ from typing import Any
 from planner.api.explain import explain
 from planner.catalog import get
 from planner.formats.yaml_writer import instance_text
-from planner.loading.written import unabridged
+from planner.loading.changes.written import unabridged
 from planner.pictures import pictures_of
 from planner.pictures.page import Report, Section, page
 from planner.results import shown

@@ -13,7 +13,7 @@ def named_values(texts: Sequence[str]) -> dict[str, Any]:
     """
     if not texts:
         return {}
-    from planner.loading.overrides import parse_overrides
+    from planner.loading.changes.overrides import parse_overrides
 
     found: dict[str, Any] = {}
     for path, value in parse_overrides(list(texts), label="--option"):

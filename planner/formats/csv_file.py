@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import IO, Any
 
+from planner.loading.data_files.tables import as_text_cell
 from planner.loading.output import write_file
-from planner.loading.tables import as_text_cell
 
 
 def write_csv(path: Path, head: Iterable[str], rows: Iterable[Iterable[Any]]) -> list[Path]:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from planner.loading.text import decode, tidy
+from planner.loading.documents.text import decode, tidy
 
 _ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\[[0-9][0-9;]*m")
 """Colours, also where the escape character itself was lost."""

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import NoReturn
 
 from planner.formats.pasted import pasted_text
-from planner.loading.decimal_signs import ambiguous_points
-from planner.loading.tables import Table, TableError, read_table
-from planner.loading.text import TextError
+from planner.loading.data_files.decimal_signs import ambiguous_points
+from planner.loading.data_files.tables import Table, TableError, read_table
+from planner.loading.documents.text import TextError
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
@@ -114,7 +114,7 @@ class Source:
         needed: Collection[str] = (),
         numbers: Collection[str] = (),
     ) -> Table:
-        """Return the text as a table, see `planner.loading.tables.read_table`.
+        """Return the text as a table, see `planner.loading.data_files.tables.read_table`.
 
         Raises `InputError` (`import-syntax`) with the line of what is wrong.
         """

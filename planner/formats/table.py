@@ -9,8 +9,8 @@ import numpy as np
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.loading.data_files.tables import as_text_cell
 from planner.loading.output import write_file
-from planner.loading.tables import as_text_cell
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance

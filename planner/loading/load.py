@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from planner.catalog import Problem
-from planner.loading.document import Document, from_data, load_document
-from planner.loading.overrides import Override, apply_overrides, parse_overrides
-from planner.loading.paths import format_path
-from planner.loading.sidecars import KnownReader
-from planner.loading.spelling import respelled, respelled_head
-from planner.loading.validate import folder_reader, validate_document
-from planner.loading.versions import migrate, problem_of
-from planner.loading.written import for_change
+from planner.loading.changes.overrides import Override, apply_overrides, parse_overrides
+from planner.loading.changes.written import for_change
+from planner.loading.data_files.sidecars import KnownReader
+from planner.loading.documents.document import Document, from_data, load_document
+from planner.loading.documents.paths import format_path
+from planner.loading.validation.spelling import respelled, respelled_head
+from planner.loading.validation.validate import folder_reader, validate_document
+from planner.loading.validation.versions import migrate, problem_of
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader

@@ -9,7 +9,7 @@ from typing import Any, Literal
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from planner.loading.schema import kinds
+from planner.loading.validation.schema import kinds
 from planner.models.base.quantities import Quantity
 from planner.models.base.sidecar import Sidecar
 from planner.reference.types import words

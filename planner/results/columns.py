@@ -16,8 +16,8 @@ from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 from pydantic_core import PydanticCustomError, to_jsonable_python
 
+from planner.loading.data_files.sidecars import FolderReader
 from planner.loading.limits import ARRAYS
-from planner.loading.sidecars import FolderReader
 from planner.models.base.errors import refuse
 from planner.models.base.record import Record
 

@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 from numpy.typing import NDArray
 from pydantic import BaseModel, ValidationError
 
-from planner.loading.files import read_text
-from planner.loading.json_reader import read_json
+from planner.loading.data_files.sidecars import FolderReader
+from planner.loading.documents.files import read_text
+from planner.loading.documents.json_reader import read_json
+from planner.loading.documents.paths import format_path
+from planner.loading.documents.values import check_values
 from planner.loading.output import Content, is_stream, unwritable, write_files
-from planner.loading.paths import format_path
-from planner.loading.sidecars import FolderReader
-from planner.loading.values import check_values
 from planner.models.base.errors import AuditError, Finding, InputError, refuse
 from planner.models.base.instance import digest
 from planner.results import columns

@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 
 from planner.catalog import Problem, get
-from planner.loading.sidecars import KnownReader
-from planner.loading.written import for_result
+from planner.loading.changes.written import for_result
+from planner.loading.data_files.sidecars import KnownReader
 from planner.models.base.errors import AuditError
 from planner.models.base.evaluation import (
     CheckedBound,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from planner.catalog import get
 from planner.loading import validate
-from planner.loading.validate import folder_reader
+from planner.loading.validation.validate import folder_reader
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, Violation
 from planner.models.base.instance import Instance, digest

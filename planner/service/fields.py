@@ -10,9 +10,9 @@ from typing import Any, Literal
 import yaml
 from pydantic import BaseModel
 
-from planner.loading.paths import Path, format_path
-from planner.loading.schema import kinds_at
-from planner.loading.tree import at, exists
+from planner.loading.documents.paths import Path, format_path
+from planner.loading.documents.tree import at, exists
+from planner.loading.validation.schema import kinds_at
 from planner.models.base.instance import Instance
 from planner.service.bodies import Setting
 from planner.studies.values import label_of

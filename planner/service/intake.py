@@ -12,15 +12,15 @@ from pydantic_core import PydanticCustomError
 from planner.api.limits import read_seconds
 from planner.api.request import check_options, choose_method, request
 from planner.catalog import get, names
-from planner.loading.document import Document, from_data, from_text
-from planner.loading.figures import figures
+from planner.loading.changes.overrides import Override, parse_overrides
+from planner.loading.data_files.sidecars import check_inside, read_sidecar
+from planner.loading.documents.document import Document, from_data, from_text
+from planner.loading.documents.paths import format_path
+from planner.loading.documents.text import TextError, decode
+from planner.loading.documents.tree import at
 from planner.loading.load import build_instance
-from planner.loading.overrides import Override, parse_overrides
-from planner.loading.paths import format_path
-from planner.loading.sidecars import check_inside, read_sidecar
-from planner.loading.text import TextError, decode
-from planner.loading.tree import at
-from planner.loading.validate import validate_record
+from planner.loading.validation.figures import figures
+from planner.loading.validation.validate import validate_record
 from planner.loading.words import quote
 from planner.models.base.errors import CapabilityError, Finding, InputError, refuse
 from planner.models.base.faults import fault

@@ -26,9 +26,9 @@ from planner.catalog import get
 from planner.formats.registry import get_format
 from planner.formats.yaml_writer import instance_text
 from planner.loading import override
+from planner.loading.changes.written import unabridged
 from planner.loading.output import NO_SPACE, unwritable, write_file
 from planner.loading.words import quote
-from planner.loading.written import unabridged
 from planner.models.base.errors import Finding, InputError, PlannerError, refuse
 from planner.models.base.evaluation import Violation
 from planner.models.base.measures import Measure

@@ -9,9 +9,9 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from planner.catalog.problem import Problem, resolve
-from planner.loading.document import Document
-from planner.loading.overrides import Override
-from planner.loading.paths import Path, parse_path
+from planner.loading.changes.overrides import Override
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path, parse_path
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance

@@ -11,7 +11,7 @@ from planner.api.running import Finished, run_method
 from planner.api.solve import solve_loaded
 from planner.catalog import get
 from planner.catalog.problem import resolve
-from planner.loading.overrides import Override
+from planner.loading.changes.overrides import Override
 from planner.models.base.errors import BackendError, CapabilityError, InputError, PlannerError
 from planner.models.base.instance import Instance
 from planner.results.result import Result

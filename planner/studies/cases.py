@@ -12,10 +12,10 @@ from pydantic_core import PydanticCustomError
 
 from planner.catalog import get
 from planner.catalog.problem import resolve
-from planner.loading.document import Document
+from planner.loading.changes.overrides import Override
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path, format_path
 from planner.loading.load import build_instance
-from planner.loading.overrides import Override
-from planner.loading.paths import Path, format_path
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.instance import Instance, Origin, digest

@@ -3,7 +3,7 @@
 import hashlib
 from pathlib import Path
 
-from planner.loading.sidecars import FolderReader
+from planner.loading.data_files.sidecars import FolderReader
 from planner.models.base.sidecar import SidecarContent, SidecarReader
 
 

@@ -12,10 +12,10 @@ from typing import Any
 
 from planner.api.request import AUTO, choose_method, find_method
 from planner.catalog import get
-from planner.loading.document import Document, from_data, load_document
+from planner.loading.data_files.sidecars import FolderReader, KnownReader
+from planner.loading.documents.document import Document, from_data, load_document
 from planner.loading.load import build_instance
-from planner.loading.sidecars import FolderReader, KnownReader
-from planner.loading.validate import validate_record
+from planner.loading.validation.validate import validate_record
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, Finding, InputError
 from planner.models.base.instance import Instance, Origin
@@ -378,7 +378,7 @@ class Study:
 @contextmanager
 def _without_notes() -> Iterator[None]:
     """Keep the loader from repeating for each variant what it noted of the instance."""
-    log, own = logging.getLogger("planner.loading.validate"), threading.get_ident()
+    log, own = logging.getLogger("planner.loading.validation.validate"), threading.get_ident()
 
     def is_foreign(record: logging.LogRecord) -> bool:
         return record.thread != own

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from planner.loading.document import Document
+from planner.loading.documents.document import Document
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, refuse
 from planner.results import shown

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from planner.loading import load_instance
-from planner.loading.figures import figures
+from planner.loading.validation.figures import figures
 
 
 def test_figures_of_an_instance() -> None:

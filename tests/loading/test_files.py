@@ -96,7 +96,7 @@ def test_too_many_values(
 ) -> None:
     """A document of very many values is refused before it fills the memory."""
     reader = name.removeprefix("a.")
-    monkeypatch.setattr(f"planner.loading.{reader}_reader.VALUES", 50)
+    monkeypatch.setattr(f"planner.loading.documents.{reader}_reader.VALUES", 50)
     row = ",".join("0" * 60)
     text = {"yaml": f"a: [{row}]", "json": f'{{"a": [{row}]}}', "toml": f"a = [{row}]"}[reader]
     (found,) = refused(write(text, name, head=False))

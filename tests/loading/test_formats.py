@@ -11,9 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from planner.loading import load_document, load_instance
-from planner.loading.json_reader import read_json
-from planner.loading.places import Spot
-from planner.loading.toml_reader import read_toml
+from planner.loading.documents.json_reader import read_json
+from planner.loading.documents.places import Spot
+from planner.loading.documents.toml_reader import read_toml
 from planner.models.base.errors import Finding, InputError
 
 TOML = """\

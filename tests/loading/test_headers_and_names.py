@@ -4,7 +4,7 @@ import pytest
 
 import planner as pl
 from planner.formats import import_file
-from planner.loading.wording import not_one_of
+from planner.loading.validation.wording import not_one_of
 from planner.models.base.lookalikes import lookalike_notes
 
 SERVING = {"models": [{"name": "chat", "load_time": "2 s"}], "nodes": [{"name": "a", "slots": 1}]}

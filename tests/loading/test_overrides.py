@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from planner.loading import load_instance, override, replace
-from planner.loading.paths import format_path, parse_path
+from planner.loading.documents.paths import format_path, parse_path
 from planner.models.base.errors import Finding, InputError
 
 Write = Callable[..., Path]

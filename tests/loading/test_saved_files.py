@@ -10,7 +10,7 @@ import pytest
 
 from planner.catalog import get, names
 from planner.loading import load_instance
-from planner.loading.text import TextError, decode
+from planner.loading.documents.text import TextError, decode
 from planner.models.base.errors import InputError
 from planner.models.gossip_rates.view import edge_columns
 

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from planner.loading import load_instance, replace, validate
-from planner.loading import npz as npz_module
+from planner.loading.data_files import npz as npz_module
 from planner.models.base import instance as base_instance
 from planner.models.base.errors import Finding
 from planner.models.base.record import Record
@@ -300,7 +300,7 @@ def test_large_file_is_not_read(
     refusal: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A side-car above the size limit is refused."""
-    from planner.loading import sidecars
+    from planner.loading.data_files import sidecars
 
     monkeypatch.setitem(sidecars._FORMATS, ".npz", (npz_module.read_npz, 100))
     assert refusal(saved(a=np.arange(1000))) == "sidecar-too-large"
@@ -308,7 +308,7 @@ def test_large_file_is_not_read(
 
 def test_wide_text_column(refusal: Callable[..., str], monkeypatch: pytest.MonkeyPatch) -> None:
     """One long cell cannot blow up a long column of text."""
-    monkeypatch.setattr("planner.loading.csv_table.ARRAY_BYTES", 10_000)
+    monkeypatch.setattr("planner.loading.data_files.csv_table.ARRAY_BYTES", 10_000)
     raw = b"a\n" + b"x" * 900 + b"\n" + b"y\n" * 100
     assert refusal(raw, "a.csv") == "sidecar-too-large"
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from planner.loading import load_instance
-from planner.loading.columns import Columns
-from planner.loading.tables import (
+from planner.loading.data_files.columns import Columns
+from planner.loading.data_files.tables import (
     FIRST_END,
     SECOND_END,
     Row,
@@ -20,7 +20,7 @@ from planner.loading.tables import (
     read_rows,
     read_table,
 )
-from planner.loading.text import decode
+from planner.loading.documents.text import decode
 
 KNOWN = {"a": FIRST_END, "b": SECOND_END, "cost": ("weight",)}
 ROWS = [(2, ["x", "y", "1.5"]), (3, ["y", "z", "20"])]

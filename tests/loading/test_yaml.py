@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from planner.loading import load_document
+from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.limits import DEPTH
-from planner.loading.yaml_reader import read_yaml
 from planner.models.base.errors import InputError
 
 

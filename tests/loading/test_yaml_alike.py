@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from planner.loading import yaml_alike
-from planner.loading.paths import Path
-from planner.loading.places import Place, Spot
-from planner.loading.yaml_reader import read_yaml
+from planner.loading.documents import yaml_alike
+from planner.loading.documents.paths import Path
+from planner.loading.documents.places import Place, Spot
+from planner.loading.documents.yaml_reader import read_yaml
 from planner.models.base.errors import InputError
 
 FLOWS = "".join(f"  - {{from: host{k}, to: host{k + 1}, size: {k} MB}}\n" for k in range(40))
@@ -130,7 +130,7 @@ def test_random_lists(both: Callable[[str], Any]) -> None:
 def test_first_value_too_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """The entry that goes beyond the limit is named, and nothing behind it is read."""
     monkeypatch.setattr(yaml_alike, "_WORTHWHILE", 0)
-    monkeypatch.setattr("planner.loading.yaml_reader.VALUES", 23)
+    monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 23)
     with pytest.raises(InputError) as caught:
         read_yaml(f"a: 1\nflows:\n{FLOWS}")
     (found,) = caught.value.findings

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from planner.loading.text import TextError
+from planner.loading.documents.text import TextError
 from planner.models.base.errors import Issue, PicklableError, refuse
 from planner.models.base.rows import RowError
 from planner.service.troubles import Refusal

@@ -19,7 +19,7 @@ def command(*, file: Path, overrides: tuple[str, ...], as_json: bool) -> None:
     as they were understood. Nothing is solved.
     """
     import planner as pl
-    from planner.loading.figures import figures
+    from planner.loading.validation.figures import figures
 
     with noticed(instances=[file]):
         instance = pl.load(file, overrides=overrides)

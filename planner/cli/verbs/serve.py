@@ -57,7 +57,7 @@ def command(
     """
     import webbrowser
 
-    from planner.loading.files import read_text
+    from planner.loading.documents.files import read_text
     from planner.service.server import opened
     from planner.service.settings import Settings
 

@@ -7,7 +7,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.loading.csv_table import read_csv
+from planner.loading.data_files.csv_table import read_csv
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.expert_placement import costs

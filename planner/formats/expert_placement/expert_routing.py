@@ -28,11 +28,11 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.columns import Columns
-from planner.loading.decimal_signs import ambiguous_points, write_points
+from planner.loading.data_files.columns import Columns
+from planner.loading.data_files.decimal_signs import ambiguous_points, write_points
+from planner.loading.data_files.npz import read_npy, read_npz
+from planner.loading.data_files.tables import Row, TableError, find_separator, read_rows, trimmed
 from planner.loading.limits import CELL
-from planner.loading.npz import read_npy, read_npz
-from planner.loading.tables import Row, TableError, find_separator, read_rows, trimmed
 from planner.loading.words import choices, fold, quote
 from planner.models.base.sidecar import SidecarContent
 from planner.models.expert_placement import labels

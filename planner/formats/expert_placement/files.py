@@ -12,8 +12,8 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.formats.pasted import pasted_text
-from planner.loading.tables import TableError
-from planner.loading.text import TextError
+from planner.loading.data_files.tables import TableError
+from planner.loading.documents.text import TextError
 from planner.models.base.errors import Finding, InputError
 from planner.models.expert_placement.numbers import UnfitError
 

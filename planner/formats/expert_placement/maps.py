@@ -10,9 +10,9 @@ import numpy as np
 
 from planner.formats.expert_placement.files import read_bytes, read_values, reading
 from planner.formats.options import Options
-from planner.loading.npz import read_npy
+from planner.loading.data_files.npz import read_npy
+from planner.loading.documents.text import decode
 from planner.loading.output import write_file
-from planner.loading.text import decode
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import AuditError, CapabilityError
 from planner.models.base.rounding import agrees

@@ -29,7 +29,7 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.npz import read_npy
+from planner.loading.data_files.npz import read_npy
 from planner.models.expert_placement.fields import MOST, Split
 
 FORMAT = Format(

@@ -31,7 +31,7 @@ from planner.formats.expert_placement.recorded import (
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.text import decode
+from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.fields import MOST

@@ -28,7 +28,7 @@ from planner.models.base.lookalikes import lookalike_notes
 
 if TYPE_CHECKING:
     from planner.formats.gossip_rates.gossip.attributes import Edge
-    from planner.loading.tables import Table
+    from planner.loading.data_files.tables import Table
 
 FORMAT = Format(
     name="edge-csv",
@@ -52,7 +52,7 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     from planner.formats.gossip_rates.gossip.attributes import links_of
     from planner.formats.gossip_rates.gossip.links import network
-    from planner.loading.tables import FIRST_END, SECOND_END
+    from planner.loading.data_files.tables import FIRST_END, SECOND_END
 
     file = Source(source)
     table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"))
@@ -79,8 +79,8 @@ def read(source: Path, options: Options) -> InstanceData:
 def _write_points(file: Source, table: "Table") -> list[str]:
     """Give the figures decimal points; return a sentence on columns that are no figures."""
     from planner.formats.graphs.figures import fault_of, meaning
-    from planner.loading.decimal_signs import write_points
-    from planner.loading.tables import TableError
+    from planner.loading.data_files.decimal_signs import write_points
+    from planner.loading.data_files.tables import TableError
 
     known = {name: meaning(name) is not None for name in table.columns if name not in ("a", "b")}
     for name in known:

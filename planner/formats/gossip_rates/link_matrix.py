@@ -17,8 +17,8 @@ from planner.formats.gossip_rates.gpus.tools import refuse_known
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.decimal_signs import Row, TableError, write_points
-from planner.loading.tables import find_separator, read_rows, trimmed
+from planner.loading.data_files.decimal_signs import Row, TableError, write_points
+from planner.loading.data_files.tables import find_separator, read_rows, trimmed
 
 FORMAT = Format(
     name="link-matrix",

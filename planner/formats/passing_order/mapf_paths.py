@@ -149,7 +149,7 @@ def _sections(file: Source, lines: dict[int, str]) -> tuple[dict[str, str], dict
 
 
 def _schedule(file: Source) -> Paths:
-    from planner.loading.document import from_text
+    from planner.loading.documents.document import from_text
 
     document, paths = from_text(file.text, str(file.path)), []
     if document.findings:

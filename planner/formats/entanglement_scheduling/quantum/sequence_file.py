@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
 
 from planner.formats.source import Source
-from planner.loading.json_reader import read_json
+from planner.loading.documents.json_reader import read_json
 from planner.models.base.errors import InputError
 
 Probability = Annotated[float, Field(gt=0, le=1)]

@@ -7,11 +7,11 @@ from typing import Any
 
 import yaml
 
-from planner.loading import yaml_scalars, yaml_syntax
+from planner.loading.documents import yaml_scalars, yaml_syntax
+from planner.loading.documents.paths import format_path
+from planner.loading.documents.places import Place, Reading, Spot
+from planner.loading.documents.yaml_alike import MARK, Entries, Row, cut_out, is_far_too_long
 from planner.loading.limits import DEPTH, VALUES
-from planner.loading.paths import format_path
-from planner.loading.places import Place, Reading, Spot
-from planner.loading.yaml_alike import MARK, Entries, Row, cut_out, is_far_too_long
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {

@@ -5,13 +5,13 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from planner.loading.document import Document
-from planner.loading.paths import Path, format_path, parse_path
-from planner.loading.schema import Kind, field_names, fitting, kinds_at
-from planner.loading.tree import exists, inside, put
-from planner.loading.values import check_values, plain
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path, format_path, parse_path
+from planner.loading.documents.tree import exists, inside, put
+from planner.loading.documents.values import check_values, plain
+from planner.loading.documents.yaml_reader import read_yaml
+from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
 from planner.loading.words import nearest, printable, shorten, show, suggest
-from planner.loading.yaml_reader import read_yaml
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {

@@ -7,10 +7,10 @@ from typing import Any, Literal
 
 from pydantic import BaseModel
 
-from planner.loading.faults import Fault
-from planner.loading.paths import Path
-from planner.loading.schema import Kind, field_names, kinds_at
-from planner.loading.tree import at, has
+from planner.loading.documents.paths import Path
+from planner.loading.documents.tree import at, has
+from planner.loading.validation.faults import Fault
+from planner.loading.validation.schema import Kind, field_names, kinds_at
 from planner.loading.words import choices, nearest, quote, show, suggest
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import dimension_of

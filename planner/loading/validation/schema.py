@@ -10,8 +10,8 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, Tag
 from pydantic.fields import FieldInfo
 
-from planner.loading.paths import Path
-from planner.loading.tree import inside
+from planner.loading.documents.paths import Path
+from planner.loading.documents.tree import inside
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,8 @@ from typing import Any
 from planner.catalog import get, names
 from planner.catalog.problem import Problem, resolve
 from planner.catalog.registry import broken
-from planner.loading.document import Document
-from planner.loading.wording import missing_key, wrong_type
+from planner.loading.documents.document import Document
+from planner.loading.validation.wording import missing_key, wrong_type
 from planner.loading.words import choices, nearest, show, suggest
 from planner.models.base.errors import InputError, Issue
 

@@ -4,7 +4,7 @@ import re
 
 import yaml
 
-from planner.loading.places import Lines, Place
+from planner.loading.documents.places import Lines, Place
 from planner.models.base.errors import Finding
 
 FAULTS = {

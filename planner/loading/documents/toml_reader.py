@@ -3,9 +3,9 @@
 import re
 import tomllib
 
+from planner.loading.documents.places import Reading
+from planner.loading.documents.toml_places import scan
 from planner.loading.limits import DEPTH, VALUES
-from planner.loading.places import Reading
-from planner.loading.toml_places import scan
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {

@@ -5,8 +5,8 @@ from typing import Any
 
 from pydantic_core import to_json
 
-from planner.loading.paths import Path
-from planner.loading.tree import at, exists, put
+from planner.loading.documents.paths import Path
+from planner.loading.documents.tree import at, exists, put
 from planner.models.base.instance import Instance
 
 BULKY = 100_000

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from planner.loading.paths import Path
+from planner.loading.documents.paths import Path
 from planner.loading.words import same_word
 from planner.models.base.errors import Finding
 

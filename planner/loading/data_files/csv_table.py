@@ -9,9 +9,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.loading.decimal_signs import Row, TableError, ambiguous_points, write_points
-from planner.loading.limits import ARRAY_BYTES, CELL, COLUMNS
-from planner.loading.tables import (
+from planner.loading.data_files.decimal_signs import Row, TableError, ambiguous_points, write_points
+from planner.loading.data_files.tables import (
     FIRST_END,
     SECOND_END,
     Table,
@@ -22,7 +21,8 @@ from planner.loading.tables import (
     read_table,
     trimmed,
 )
-from planner.loading.text import TextError, decode, tidy
+from planner.loading.documents.text import TextError, decode, tidy
+from planner.loading.limits import ARRAY_BYTES, CELL, COLUMNS
 from planner.loading.words import fold, quote, same_word, shorten
 from planner.models.base.faults import fault
 from planner.models.base.sidecar import AmbiguousPoints

@@ -6,9 +6,9 @@ import re
 import unicodedata
 from typing import Any
 
+from planner.loading.documents.paths import format_path
+from planner.loading.documents.places import Lines, Reading, Spot
 from planner.loading.limits import DEPTH, DIGITS, VALUES
-from planner.loading.paths import format_path
-from planner.loading.places import Lines, Reading, Spot
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 
 import yaml
 
-from planner.loading import yaml_scalars
+from planner.loading.documents import yaml_scalars
 from planner.loading.limits import VALUES
 
 MARK = "\ue000"

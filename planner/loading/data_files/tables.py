@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from planner.loading.decimal_signs import Row, TableError, write_points
+from planner.loading.data_files.decimal_signs import Row, TableError, write_points
 from planner.loading.words import choices, fold, quote, shorten
 
 __all__ = [
@@ -150,7 +150,7 @@ def read_table(
     Parameters
     ----------
     text
-        The text, with Unix line ends (`planner.loading.text.decode`).
+        The text, with Unix line ends (`planner.loading.documents.text.decode`).
     columns
         The columns the caller knows, each with other names for it. Names are compared without
         regard to case, blanks and signs. Columns of other names are kept under theirs.

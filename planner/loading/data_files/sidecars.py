@@ -9,8 +9,8 @@ from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from pydantic_core import PydanticCustomError
 
-from planner.loading import csv_table, npz
-from planner.loading.columns import Columns
+from planner.loading.data_files import csv_table, npz
+from planner.loading.data_files.columns import Columns
 from planner.loading.limits import CSV_BYTES, MEBIBYTE, SIDECAR_BYTES
 from planner.loading.words import nearest, quote, shorten
 from planner.models.base.faults import fault

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
+from planner.loading.documents.paths import Path, format_path
 from planner.loading.limits import DEPTH, DIGITS, VALUES
-from planner.loading.paths import Path, format_path
 from planner.loading.words import show
 from planner.models.base.errors import InputError, Issue, refuse
 

@@ -9,17 +9,17 @@ from pydantic import BaseModel, ValidationError
 from pydantic_core import PydanticCustomError
 
 from planner.catalog import Problem
-from planner.loading import faults
-from planner.loading.columns import Columns
-from planner.loading.document import Document, from_data
+from planner.loading.changes.written import abridged
+from planner.loading.data_files.columns import Columns
+from planner.loading.data_files.sidecars import FolderReader
+from planner.loading.documents.document import Document, from_data
+from planner.loading.documents.tree import remove
 from planner.loading.limits import FINDINGS
-from planner.loading.sidecars import FolderReader
-from planner.loading.spelling import respelled, respelled_head, spelling_note
-from planner.loading.tree import remove
-from planner.loading.versions import migrate, problem_of
-from planner.loading.wording import word
+from planner.loading.validation import faults
+from planner.loading.validation.spelling import respelled, respelled_head, spelling_note
+from planner.loading.validation.versions import migrate, problem_of
+from planner.loading.validation.wording import word
 from planner.loading.words import choices, quote
-from planner.loading.written import abridged
 from planner.models.base.errors import Finding, InputError, Issue
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader

@@ -8,10 +8,10 @@ from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
+from planner.loading.documents.paths import Path
+from planner.loading.documents.tree import at, has, inside
 from planner.loading.limits import FINDINGS
-from planner.loading.paths import Path
-from planner.loading.schema import Kind, fitting
-from planner.loading.tree import at, has, inside
+from planner.loading.validation.schema import Kind, fitting
 from planner.loading.words import nearest
 
 _MOST = 10 * FINDINGS

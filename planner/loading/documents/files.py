@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from planner.loading.documents.text import TextError, decode
 from planner.loading.limits import MEBIBYTE
-from planner.loading.text import TextError, decode
 from planner.loading.words import nearest, printable, shorten
 from planner.models.base.errors import Finding, InputError
 

@@ -3,7 +3,7 @@
 import re
 import tomllib
 
-from planner.loading.places import Lines, Spot
+from planner.loading.documents.places import Lines, Spot
 
 _BLANK = re.compile(r"(?:[ \t\r\n]|#[^\n]*)*")
 _KEY = re.compile(r"""[ \t]*("(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)[ \t]*(\.?)""")

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from planner.loading.paths import Path
+from planner.loading.documents.paths import Path
 
 
 def inside(data: object, step: str | int) -> Any:

@@ -7,17 +7,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path as FilePath
 from typing import Any
 
-from planner.loading import files
-from planner.loading.json_reader import read_json
+from planner.loading.documents import files
+from planner.loading.documents.json_reader import read_json
+from planner.loading.documents.paths import Path, format_path
+from planner.loading.documents.places import Place, Reading, Spot
+from planner.loading.documents.text import tidy
+from planner.loading.documents.toml_reader import read_toml
+from planner.loading.documents.tree import at
+from planner.loading.documents.values import check_values, plain
+from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.limits import DOCUMENT_BYTES, FINDINGS, TOML_BYTES
-from planner.loading.paths import Path, format_path
-from planner.loading.places import Place, Reading, Spot
-from planner.loading.text import tidy
-from planner.loading.toml_reader import read_toml
-from planner.loading.tree import at
-from planner.loading.values import check_values, plain
 from planner.loading.words import printable, shorten
-from planner.loading.yaml_reader import read_yaml
 from planner.models.base.errors import Finding, InputError
 
 FAULTS = {

@@ -7,10 +7,10 @@ from typing import Any, Literal, get_args, get_origin
 from pydantic import BaseModel
 
 from planner.catalog import names
-from planner.loading.document import Document
-from planner.loading.paths import Path
-from planner.loading.schema import Kind, field_names, fitting
-from planner.loading.tables import same_end
+from planner.loading.data_files.tables import same_end
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path
+from planner.loading.validation.schema import Kind, field_names, fitting
 from planner.loading.words import quote, same_word
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance

@@ -1,0 +1,1 @@
+"""Changes what the user wrote: `--set`, `replace` and study axes."""

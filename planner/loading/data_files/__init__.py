@@ -1,0 +1,1 @@
+"""Reads the tables and arrays that an instance or an importer names."""
