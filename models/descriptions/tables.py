@@ -25,6 +25,7 @@ PACKAGES = {
     "clusters": "planner.models.topologies",
     "hardware": "planner.models.topologies",
     "known_models": "planner.models.expert_placement",
+    "models": "planner.models.descriptions",
     "profiles": "planner.models.entanglement_scheduling",
 }
 """The package that holds the current edition of each table."""

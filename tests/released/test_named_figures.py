@@ -53,7 +53,8 @@ def upgrade(monkeypatch):
 
 
 def test_frozen_tables_are_untouched():
-    files = (resources.files(tables.FROZEN) / f"{name}.toml" for name in sorted(tables.PACKAGES))
+    names = ("architectures", "calibrations", "clusters", "hardware", "known_models", "profiles")
+    files = (resources.files(tables.FROZEN) / f"{name}.toml" for name in names)
     text = "".join(file.read_text(encoding="utf-8") for file in files)
     expected = "5e43853c9b0b38ee235c0c33aacf50c0395d57011d58217580f069e901b7a832"
     assert hashlib.sha256(text.encode()).hexdigest() == expected

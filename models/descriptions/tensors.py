@@ -1,0 +1,182 @@
+"""The weights of a transformer, tensor by tensor. Every parameter count follows from them.
+
+Small vectors of single families are left out (norms of queries and keys, biases of only some
+matrices, short convolutions): less than 0.1 % of the published models.
+"""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from planner.models.descriptions.transformer import Transformer
+
+Kind = Literal[
+    "embedding",
+    "attention",
+    "linear_attention",
+    "mamba",
+    "feed_forward",
+    "router",
+    "experts",
+    "shared_experts",
+    "output",
+]
+"""The block of a tensor. A norm counts to the block that follows it, in an MoE layer `router`."""
+
+ROWS = 0
+COLUMNS = 1
+
+
+@dataclass(frozen=True)
+class Tensor:
+    """A weight that occurs once in each of some layers, or once outside the layers."""
+
+    name: str
+    """Unique in a model: `embedding`, `attention.query`, `experts.down`, `attention.norm`."""
+    shape: tuple[int, ...]
+    """(outputs, inputs) for a matrix, as in PyTorch; routed experts are stacked in front."""
+    cut: int | None
+    """The dimension that tensor parallelism divides in Megatron-LM; None if it is replicated."""
+    kind: Kind
+    layers: tuple[int, ...] = ()
+    """The layers that have it, counted from 0; empty for `embedding` and `output`."""
+    is_matrix: bool = True
+    """False for norms and biases."""
+
+    @property
+    def count(self) -> int:
+        """How often the model has this tensor."""
+        return len(self.layers) or 1
+
+    @property
+    def size(self) -> int:
+        """Elements of one occurrence, with all routed experts of the layer."""
+        return math.prod(self.shape)
+
+    @property
+    def parameters(self) -> int:
+        """Elements of all occurrences."""
+        return self.count * self.size
+
+
+@dataclass(frozen=True)
+class _Block:
+    """Makes the tensors of one kind of block."""
+
+    model: "Transformer"
+    kind: Kind
+    layers: tuple[int, ...] = ()
+
+    def matrix(self, name: str, outputs: int, inputs: int, cut: int | None) -> Iterator[Tensor]:
+        stack = (self.model.experts or 1,) if self.kind == "experts" else ()
+        name = f"{self.kind}.{name}"
+        dimension = None if cut is None else len(stack) + cut
+        yield Tensor(name, (*stack, outputs, inputs), dimension, self.kind, self.layers)
+        if self.model.biases and self.kind != "router":
+            # A matrix that is cut by columns adds its bias after the all-reduce.
+            dimension = len(stack) if cut == ROWS else None
+            shape = (*stack, outputs)
+            yield Tensor(f"{name}_bias", shape, dimension, self.kind, self.layers, is_matrix=False)
+
+    def norm(self) -> Iterator[Tensor]:
+        shape = (self.model.hidden,)
+        for name in ("norm", "norm_bias") if self.model.biases else ("norm",):
+            name = f"{self.kind}.{name}"
+            yield Tensor(name, shape, None, self.kind, self.layers, is_matrix=False)
+
+    def feed_forward(self, width: int) -> Iterator[Tensor]:
+        if self.model.gated:
+            yield from self.matrix("gate", width, self.model.hidden, ROWS)
+        yield from self.matrix("up", width, self.model.hidden, ROWS)
+        yield from self.matrix("down", self.model.hidden, width, COLUMNS)
+
+
+def tensors_of(model: "Transformer") -> Iterator[Tensor]:
+    """Yield the embeddings, the tensors of the layers, and those of the output."""
+    table = (model.vocabulary, model.hidden)
+    yield Tensor("embedding", table, ROWS, "embedding")
+    if model.positions:
+        yield Tensor("positions", (model.positions, model.hidden), None, "embedding")
+    for block, tensors in (
+        (_Block(model, "attention", model.attention_layers), _attention),
+        (_Block(model, "linear_attention", model.linear_attention_layers), _linear_attention),
+        (_Block(model, "mamba", model.mamba_layers), _mamba),
+        (_Block(model, "feed_forward", model.feed_forward_layers), _dense),
+        (_Block(model, "router", model.moe_layers), _mixture),
+    ):
+        if block.layers:
+            yield from block.norm()
+            yield from tensors(block, model)
+    yield from _Block(model, "output").norm()
+    if not model.tied:
+        yield Tensor("output", table, ROWS, "output")
+
+
+def _attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    values = model.heads * model.effective_value_size
+    if model.key_value_rank:
+        yield from _latent_projections(block, model, model.key_value_rank)
+    else:
+        keys = model.effective_key_value_heads * model.effective_head_size
+        yield from block.matrix("query", values, model.hidden, ROWS)
+        yield from block.matrix("key", keys, model.hidden, ROWS)
+        yield from block.matrix("value", keys, model.hidden, ROWS)
+    if model.attention_gate:
+        yield from block.matrix("gate", values, model.hidden, ROWS)
+    yield from block.matrix("output", model.hidden, values, COLUMNS)
+
+
+def _latent_projections(block: _Block, model: "Transformer", rank: int) -> Iterator[Tensor]:
+    """Yield what makes queries, keys and values in DeepSeek-V2 (arXiv 2405.04434)."""
+    rope = model.rope_size or 0
+    queries = model.heads * (model.effective_head_size + rope)
+    if model.query_rank:
+        yield from block.matrix("query_down", model.query_rank, model.hidden, None)
+        yield from block.matrix("query_up", queries, model.query_rank, ROWS)
+    else:
+        yield from block.matrix("query", queries, model.hidden, ROWS)
+    keys_and_values = model.heads * (model.effective_head_size + model.effective_value_size)
+    yield from block.matrix("key_value_down", rank + rope, model.hidden, None)
+    yield from block.matrix("key_value_up", keys_and_values, rank, ROWS)
+    if model.index_heads and model.index_head_size and model.query_rank:
+        index_queries = model.index_heads * model.index_head_size
+        yield from block.matrix("index_query", index_queries, model.query_rank, None)
+        yield from block.matrix("index_key", model.index_head_size, model.hidden, None)
+        yield from block.matrix("index_weights", model.index_heads, model.hidden, None)
+
+
+def _linear_attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    value_heads = model.linear_value_heads or 0
+    keys = (model.linear_key_heads or 0) * (model.linear_key_size or 0)
+    values = value_heads * (model.linear_value_size or 0)
+    yield from block.matrix("query", keys, model.hidden, ROWS)
+    yield from block.matrix("key", keys, model.hidden, ROWS)
+    yield from block.matrix("value", values, model.hidden, ROWS)
+    yield from block.matrix("gate", values, model.hidden, ROWS)
+    yield from block.matrix("decay", value_heads, model.hidden, ROWS)
+    yield from block.matrix("step", value_heads, model.hidden, ROWS)
+    yield from block.matrix("output", model.hidden, values, COLUMNS)
+
+
+def _mamba(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    heads = model.mamba_heads or 0
+    inner = heads * (model.mamba_head_size or 0)
+    state = (model.mamba_groups or 0) * (model.mamba_state_size or 0)
+    # One matrix makes the input and its gate, the state's B and C, and a time step per head.
+    yield from block.matrix("input", 2 * inner + 2 * state + heads, model.hidden, ROWS)
+    yield from block.matrix("output", model.hidden, inner, COLUMNS)
+
+
+def _dense(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    yield from block.feed_forward(model.effective_feed_forward)
+
+
+def _mixture(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+    yield from block.matrix("weight", model.experts or 1, model.hidden, None)
+    routed = _Block(model, "experts", block.layers)
+    yield from routed.feed_forward(model.effective_expert_feed_forward)
+    if model.shared_feed_forward:
+        shared = _Block(model, "shared_experts", block.layers)
+        yield from shared.feed_forward(model.shared_feed_forward)

@@ -1,0 +1,180 @@
+"""The description of a model that all problems share."""
+
+from typing import Literal, Self
+
+from pydantic import model_validator
+
+from planner.models.base.faults import fault
+from planner.models.base.record import Count, Record, Text
+from planner.models.descriptions.catalog import model_fields_of
+from planner.models.descriptions.tensors import Tensor, tensors_of
+from planner.models.descriptions.variants import (
+    FEATURES,
+    Feature,
+    FeatureName,
+    LayerCount,
+    Variants,
+    check_variants,
+)
+
+__all__ = ["Feature", "Tensor", "Transformer", "model_fields_of"]
+
+
+class _Dense(Record):
+    """The fields of a plain dense transformer; a class of its own so that they are listed first."""
+
+    kind: Literal["transformer"] = "transformer"
+    """Marks a model description."""
+    schema_version: Literal[1] = 1
+    """Version of this format."""
+    name: Text | None = None
+    """A label; it is not looked up."""
+    source: Text | None = None
+    """Where the figures come from."""
+    layers: LayerCount
+    """All layers, with and without experts."""
+    hidden: Count
+    """Width of the residual stream."""
+    heads: Count
+    """Query heads."""
+    key_value_heads: Count | None = None
+    """As many as `heads` if not given."""
+    feed_forward: Count | None = None
+    """Inner width of a dense feed-forward block; four times `hidden` if not given."""
+    vocabulary: Count
+    """Rows of the embedding."""
+    gated: bool = False
+    """Whether a feed-forward block or expert has three matrices instead of two."""
+    tied: bool = False
+    """Whether one matrix serves as embedding and as output layer."""
+    biases: bool = False
+    """Whether all matrices and norms of the layers have biases, as in GPT-2."""
+    positions: Count | None = None
+    """Rows of a learned position embedding."""
+
+
+class Transformer(Variants, _Dense):
+    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid.
+
+    Examples
+    --------
+    >>> Transformer.named("meta-llama/Meta-Llama-3-8B").parameters
+    8030261248
+    """
+
+    @model_validator(mode="after")
+    def _consistent(self) -> Self:
+        if self.head_size is None and self.hidden % self.heads:
+            message = f"`hidden` ({self.hidden}) is not a multiple of `heads` ({self.heads})"
+            raise fault("model-shape", message, "Correct one of them, or give `head_size`.")
+        if self.heads % self.effective_key_value_heads:
+            message = (
+                f"`heads` ({self.heads}) is not a multiple of `key_value_heads` "
+                f"({self.key_value_heads})"
+            )
+            raise fault("model-shape", message, "Correct one of them.")
+        check_variants(self, self.layers)
+        return self
+
+    @classmethod
+    def named(cls, name: str) -> Self:
+        """Return a model of the catalog, such as `llama-3-70b` or `Qwen/Qwen3-235B-A22B`."""
+        return cls.model_validate(model_fields_of(name))
+
+    @property
+    def effective_key_value_heads(self) -> int:
+        """`key_value_heads` or its default."""
+        return self.key_value_heads or self.heads
+
+    @property
+    def effective_head_size(self) -> int:
+        """`head_size` or its default."""
+        return self.head_size or self.hidden // self.heads
+
+    @property
+    def effective_value_size(self) -> int:
+        """`value_size` or its default."""
+        return self.value_size or self.effective_head_size
+
+    @property
+    def effective_feed_forward(self) -> int:
+        """`feed_forward` or its default."""
+        return self.feed_forward or 4 * self.hidden
+
+    @property
+    def effective_expert_feed_forward(self) -> int:
+        """`expert_feed_forward` or its default."""
+        return self.expert_feed_forward or self.effective_feed_forward
+
+    @property
+    def moe_layers(self) -> tuple[int, ...]:
+        """Indices of the layers with experts."""
+        if self.blocks or not self.experts:
+            return self._lettered("E")
+        return self._all_but(self.dense_layers)
+
+    @property
+    def feed_forward_layers(self) -> tuple[int, ...]:
+        """Indices of the layers with a dense feed-forward block."""
+        return self._lettered("-") if self.blocks else self._all_but(self.moe_layers)
+
+    @property
+    def attention_layers(self) -> tuple[int, ...]:
+        """Indices of the layers with softmax attention, windowed or not."""
+        return self._lettered("*") if self.blocks else self._all_but(self.linear_attention_layers)
+
+    @property
+    def window_layers(self) -> tuple[int, ...]:
+        """Indices of the attention layers that see only a `window`."""
+        return self._not_full(self.attention_layers) if self.window else ()
+
+    @property
+    def linear_attention_layers(self) -> tuple[int, ...]:
+        """Indices of the layers with Gated DeltaNet in place of attention."""
+        return self._not_full(tuple(range(self.layers))) if self.linear_value_heads else ()
+
+    @property
+    def mamba_layers(self) -> tuple[int, ...]:
+        """Indices of the Mamba-2 layers."""
+        return self._lettered("M")
+
+    def _lettered(self, letter: str) -> tuple[int, ...]:
+        letters = (self.blocks or "")[: self.layers]
+        return tuple(layer for layer, each in enumerate(letters) if each == letter)
+
+    def _all_but(self, layers: tuple[int, ...]) -> tuple[int, ...]:
+        return tuple(sorted(set(range(self.layers)).difference(layers)))
+
+    def _not_full(self, layers: tuple[int, ...]) -> tuple[int, ...]:
+        every = self.full_attention_every
+        return tuple(layer for layer in layers if every is None or (layer + 1) % every)
+
+    def tensors(self) -> tuple[Tensor, ...]:
+        """Return every weight with its shape, its cut and the layers that have it."""
+        return tuple(tensors_of(self))
+
+    @property
+    def parameters(self) -> int:
+        """All parameters; a tied matrix counts once, prediction layers do not count."""
+        return sum(tensor.parameters for tensor in self.tensors())
+
+    @property
+    def routed_parameters(self) -> int:
+        """The parameters of all routed experts."""
+        return sum(tensor.parameters for tensor in self.tensors() if tensor.kind == "experts")
+
+    @property
+    def active_parameters(self) -> int:
+        """The parameters that one token uses; embeddings count in full."""
+        routed = self.routed_parameters
+        used = routed * (self.experts_per_token or 1) // (self.experts or 1)
+        return self.parameters - routed + used
+
+    @property
+    def features(self) -> dict[FeatureName, Feature]:
+        """What the model has beyond a plain dense transformer, the most consequential first."""
+        present = {name: bool(getattr(self, each.field)) for name, each in FEATURES.items()}
+        present["experts"] = bool(self.moe_layers)
+        present["window"] = bool(self.window_layers)
+        present["head_size"] = self.heads * self.effective_head_size != self.hidden
+        return {name: feature for name, feature in FEATURES.items() if present[name]}
