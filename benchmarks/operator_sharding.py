@@ -14,7 +14,7 @@ import numpy as np
 
 import planner as pl
 from benchmarks.driver import Case, Figure
-from planner.models.operator_sharding.search.factors import Factors, Region
+from planner.models.operator_sharding.tables.factors import Factors, Region
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 

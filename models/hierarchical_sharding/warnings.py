@@ -6,9 +6,9 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import limit, readable
 from planner.models.hierarchical_sharding import framework_memory
+from planner.models.hierarchical_sharding.frameworks import refusal
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Share
-from planner.models.hierarchical_sharding.search.frameworks import refusal
 from planner.models.hierarchical_sharding.view import View
 
 WARNINGS = {

@@ -3,10 +3,9 @@
 from planner.models.operator_sharding.certificate import CERTIFICATES
 from planner.models.operator_sharding.check import check_certificate
 from planner.models.operator_sharding.evaluate import METRICS, evaluate
-from planner.models.operator_sharding.explain import explain
 from planner.models.operator_sharding.instance import OperatorSharding as Instance
 from planner.models.operator_sharding.plan import PLANS
-from planner.models.operator_sharding.report import table
+from planner.models.operator_sharding.table import table
 
 __all__ = [
     "CERTIFICATES",
@@ -15,6 +14,5 @@ __all__ = [
     "Instance",
     "check_certificate",
     "evaluate",
-    "explain",
     "table",
 ]

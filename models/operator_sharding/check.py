@@ -24,8 +24,9 @@ from planner.models.operator_sharding.certificate import (
 )
 from planner.models.operator_sharding.evaluate import read_plan
 from planner.models.operator_sharding.instance import OperatorSharding
-from planner.models.operator_sharding.search.costs import Costs
-from planner.models.operator_sharding.search.factors import (
+from planner.models.operator_sharding.stages import offers
+from planner.models.operator_sharding.tables.costs import Costs
+from planner.models.operator_sharding.tables.factors import (
     MOST_JOINED,
     MOST_STORED,
     Factor,
@@ -33,8 +34,7 @@ from planner.models.operator_sharding.search.factors import (
     Region,
     Scope,
 )
-from planner.models.operator_sharding.search.messages import message_bound, message_count
-from planner.models.operator_sharding.stages import offers
+from planner.models.operator_sharding.tables.messages import message_bound, message_count
 
 REASONS = {
     "pins-unreachable": (

@@ -10,8 +10,7 @@ from planner.models.base.readable import counted
 from planner.models.operator_sharding.faults import find_faults
 from planner.models.operator_sharding.frameworks import MEGATRON
 from planner.models.operator_sharding.input.fields import Fields
-from planner.models.operator_sharding.search.costs import Costs, build_costs
-from planner.models.operator_sharding.search.elimination import Elimination
+from planner.models.operator_sharding.tables.costs import Costs, build_costs
 from planner.models.operator_sharding.view import View
 
 
@@ -30,11 +29,6 @@ class OperatorSharding(Fields):
     def costs(self) -> Costs:
         """Time and memory as terms over variables."""
         return build_costs(self.view)
-
-    @functools.cached_property
-    def elimination(self) -> Elimination:
-        """The steps that minimise the costs exactly, unless the graph is too wide."""
-        return Elimination(self.costs)
 
     def __getstate__(self) -> dict[Any, Any]:
         # Tables are known by their `id`, which means nothing in another process.

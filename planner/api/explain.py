@@ -136,7 +136,11 @@ def _instance_of(result: Result, data_dir: str | Path | None) -> Instance | None
 
 def _hook(result: Result, instance: Instance) -> list[Reason]:
     """Return what the problem's own `explain(instance, plan, certificate)` says, if it has one."""
-    hook = getattr(problem_of(instance).model_room(), "explain", None)
+    problem = problem_of(instance)
+    # An explanation that searches for alternatives lives with the methods.
+    hook = getattr(problem.model_room(), "explain", None) or getattr(
+        problem.solver_room(), "explain", None
+    )
     return list(hook(instance, result.plan, result.certificate)) if callable(hook) else []
 
 

@@ -7,7 +7,6 @@ from typing import cast
 import numpy as np
 
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.report.runners_up import Candidate, landscape
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.pictures import charts
 from planner.pictures.picture import Picture, guarded
@@ -15,6 +14,7 @@ from planner.pictures.style import COLOURS, GREY, SHARE, canvas, short, text
 from planner.results.instance import instance_of
 from planner.results.plan_table import plan_table
 from planner.results.result import Result
+from planner.solvers.hierarchical_sharding.report.runners_up import Candidate, landscape
 
 TIMES = {
     "forward": "gather, forward",

@@ -15,14 +15,14 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.divisors import Vectors, vectors_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
-from planner.models.hierarchical_sharding.search.collectives import times
-from planner.models.hierarchical_sharding.search.divisors import Vectors, vectors_of
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding import named
 from planner.solvers.hierarchical_sharding.answers import answer_with
+from planner.solvers.hierarchical_sharding.search.collectives import times
 
 MOST_VECTORS = 3_000
 """Most vectors of divisors; AMSP looks at pairs of those that fill levels from the inside."""

@@ -23,12 +23,6 @@ from planner.models.hierarchical_sharding.proofs.infeasible import (
     smallest_memory,
 )
 from planner.models.hierarchical_sharding.recheck.bounds import why_not_again
-from planner.models.hierarchical_sharding.search.optimum import (
-    Optimum,
-    certify,
-    find_optimum,
-    why_not,
-)
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.mixing.options import all_options
@@ -37,6 +31,12 @@ from planner.solvers.hierarchical_sharding.mixing.prices import (
     cases,
     smallest_mixed,
     why_no_mixed,
+)
+from planner.solvers.hierarchical_sharding.search.optimum import (
+    Optimum,
+    certify,
+    find_optimum,
+    why_not,
 )
 
 Stop = Callable[[], bool]

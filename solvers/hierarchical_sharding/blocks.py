@@ -5,11 +5,8 @@ import itertools
 import numpy as np
 
 from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.divisors import Numbers, Vectors
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.search.costs import Numbers
-from planner.models.hierarchical_sharding.search.divisors import Vectors
-from planner.models.hierarchical_sharding.search.exhaustive import BLOCK, Space
-from planner.models.hierarchical_sharding.search.front import empty
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding import named
 from planner.solvers.hierarchical_sharding.answers import (
@@ -17,6 +14,8 @@ from planner.solvers.hierarchical_sharding.answers import (
     infeasible,
     without_uniform,
 )
+from planner.solvers.hierarchical_sharding.search.exhaustive import BLOCK, Space
+from planner.solvers.hierarchical_sharding.search.front import empty
 
 MOST_CHAINS = 1_000_000
 """Most plans of this kind that are looked at; those that split the optimizer most come first."""

@@ -2,11 +2,6 @@
 
 from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.search.optimum import (
-    find_optimum,
-    why_not,
-    why_not_each,
-)
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.answers import (
     excluded,
@@ -14,6 +9,11 @@ from planner.solvers.hierarchical_sharding.answers import (
     proofs,
     proofs_of,
     without_uniform,
+)
+from planner.solvers.hierarchical_sharding.search.optimum import (
+    find_optimum,
+    why_not,
+    why_not_each,
 )
 
 MIXED = "layers may have shardings of their own; `mixed` plans those, `uniform` the others"

@@ -1,9 +1,9 @@
 """The methods of hierarchical sharding in the order in which `auto` asks whether they fit."""
 
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.search.optimum import prefers_levels
 from planner.solvers.contract import Method
 from planner.solvers.hierarchical_sharding import amsp, blocks, exhaustive, mixed, named
+from planner.solvers.hierarchical_sharding.search.optimum import prefers_levels
 
 _ROOM = "planner.solvers.hierarchical_sharding"
 _NAMED = {

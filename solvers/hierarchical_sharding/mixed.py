@@ -10,7 +10,6 @@ from planner.models.base.evaluation import Reason
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
-from planner.models.hierarchical_sharding.search.optimum import find_optimum, why_not_each
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Part, Run, StopReason
 from planner.solvers.hierarchical_sharding.answers import (
@@ -24,6 +23,7 @@ from planner.solvers.hierarchical_sharding.mixing.options import all_options
 from planner.solvers.hierarchical_sharding.mixing.prices import why_no_mixed
 from planner.solvers.hierarchical_sharding.mixing.programme import refine
 from planner.solvers.hierarchical_sharding.mixing.rounding import solve_branch
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum, why_not_each
 
 
 @dataclass(slots=True)

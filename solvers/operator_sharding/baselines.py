@@ -18,11 +18,11 @@ from planner.models.operator_sharding.input.fields import Policy
 from planner.models.operator_sharding.input.named import role_of
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout
-from planner.models.operator_sharding.search.costs import Costs, Memo, Point, Variable
-from planner.models.operator_sharding.search.elimination import Elimination
-from planner.models.operator_sharding.search.factors import Region
+from planner.models.operator_sharding.tables.costs import Costs, Memo, Point, Variable
+from planner.models.operator_sharding.tables.factors import Region
 from planner.models.operator_sharding.view import View
 from planner.solvers.contract import Answer, Run
+from planner.solvers.operator_sharding.elimination import Elimination
 
 NAMES = (
     "fully_sharded", "data_parallel", "megatron", "megatron_sequence", "propagate", "per_dimension"

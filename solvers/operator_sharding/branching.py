@@ -8,7 +8,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.operator_sharding.certificate import CountSplit, ValueSplit
-from planner.models.operator_sharding.search.costs import Costs
+from planner.models.operator_sharding.tables.costs import Costs
 from planner.solvers.operator_sharding.mixing import Mix
 
 

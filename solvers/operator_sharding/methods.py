@@ -4,6 +4,7 @@ from planner.models.operator_sharding.certificate import Eliminated
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.solvers.contract import Answer, Method
 from planner.solvers.operator_sharding import baselines, milp, pricing
+from planner.solvers.operator_sharding.elimination import elimination_of
 
 _ROOM = "planner.solvers.operator_sharding"
 _STAGES = "`model.gnn.pipeline` asks for stages; take `layer_level`"
@@ -16,7 +17,7 @@ def recheck_seconds(instance: OperatorSharding, answer: Answer) -> float:
     proof = answer.certificate
     if isinstance(proof, Eliminated):
         is_exact = proof.readers is None
-        one = pricing.pass_seconds(instance.elimination) if is_exact else 1.0
+        one = pricing.pass_seconds(elimination_of(instance)) if is_exact else 1.0
         seconds += one * (len(proof.cases) + 1) / 2
     return seconds
 
@@ -24,7 +25,7 @@ def recheck_seconds(instance: OperatorSharding, answer: Answer) -> float:
 def _not_exact(instance: OperatorSharding, *, has_limit: bool) -> str | None:
     if instance.pipeline:
         return _STAGES
-    if not instance.elimination.is_narrow:
+    if not elimination_of(instance).is_narrow:
         return _WIDE
     if instance.limits.memory is None:
         return "there is no memory limit; take `elimination`" if has_limit else None
@@ -34,7 +35,7 @@ def _not_exact(instance: OperatorSharding, *, has_limit: bool) -> str | None:
 def _not_relaxed(instance: OperatorSharding) -> str | None:
     if instance.pipeline:
         return _STAGES
-    if instance.elimination.is_narrow:
+    if elimination_of(instance).is_narrow:
         return "exact tables fit; take `elimination` or `memory_price`"
     if pricing.tightest(instance) is None:
         return "too many tensors are alive at once; take `milp`, or pin some operators"

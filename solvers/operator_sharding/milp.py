@@ -17,8 +17,8 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
 from planner.models.operator_sharding.certificate import MessageCertificate
 from planner.models.operator_sharding.instance import OperatorSharding
-from planner.models.operator_sharding.search.costs import Costs, End, Point, Term
-from planner.models.operator_sharding.search.messages import message_bound
+from planner.models.operator_sharding.tables.costs import Costs, End, Point, Term
+from planner.models.operator_sharding.tables.messages import message_bound
 from planner.solvers.contract import Answer, Run
 from planner.solvers.operator_sharding import baselines, pricing
 

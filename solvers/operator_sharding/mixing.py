@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.operator_sharding.certificate import CountSplit
-from planner.models.operator_sharding.search.costs import Point
+from planner.models.operator_sharding.tables.costs import Point
 from planner.solvers.contract import Run
 
 

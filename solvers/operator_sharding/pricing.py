@@ -24,11 +24,11 @@ from planner.models.operator_sharding.certificate import (
     WorkingSplit,
 )
 from planner.models.operator_sharding.instance import OperatorSharding
-from planner.models.operator_sharding.search.costs import Point
-from planner.models.operator_sharding.search.elimination import Elimination
-from planner.models.operator_sharding.search.factors import Region
+from planner.models.operator_sharding.tables.costs import Point
+from planner.models.operator_sharding.tables.factors import Region
 from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.operator_sharding import baselines, branching
+from planner.solvers.operator_sharding.elimination import Elimination, elimination_of
 from planner.solvers.operator_sharding.mixing import Mix, crossing, excess, within_quotas
 from planner.solvers.operator_sharding.splicing import fill, rounded, splice
 
@@ -47,8 +47,8 @@ def pass_seconds(steps: Elimination) -> float:
 
 def tightest(instance: OperatorSharding) -> tuple[Elimination, int | None] | None:
     """Return the steps of the tightest costs that can be eliminated, and their most readers."""
-    if instance.elimination.is_narrow:
-        return instance.elimination, None
+    if elimination_of(instance).is_narrow:
+        return elimination_of(instance), None
     for readers in (2, 1):
         steps = Elimination(instance.costs.relaxed(readers))
         if steps.is_narrow:

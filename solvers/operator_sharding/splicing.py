@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 
-from planner.models.operator_sharding.search.costs import Costs, Point
+from planner.models.operator_sharding.tables.costs import Costs, Point
 
 
 def splice(costs: Costs, head: Point, tail: Point, capacity: float) -> Point | None:

@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.hierarchical_sharding.divisors import Numbers
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.evaluation.groups import by_first_device
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share, UniformPlan
 from planner.models.hierarchical_sharding.samples import draw
-from planner.models.hierarchical_sharding.search.costs import Numbers
-from planner.models.hierarchical_sharding.search.exhaustive import Space
 from planner.solvers.hierarchical_sharding.mixing.options import all_options
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space
 
 
 @pytest.mark.parametrize("block", range(4))

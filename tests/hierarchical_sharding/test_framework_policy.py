@@ -8,14 +8,14 @@ import pytest
 import planner as pl
 from planner.models.hierarchical_sharding.enumeration import optimum
 from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
+from planner.models.hierarchical_sharding.frameworks import refusal
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share
 from planner.models.hierarchical_sharding.proofs.check import check_certificate
 from planner.models.hierarchical_sharding.recheck.bounds import least_again
 from planner.models.hierarchical_sharding.samples import draw
-from planner.models.hierarchical_sharding.search.frameworks import refusal
-from planner.models.hierarchical_sharding.search.optimum import find_optimum, why_not
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding import mixed
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum, why_not
 
 ONE, NODE, N = (1, 1), (2, 1), (2, 2)
 LOW = {

@@ -8,13 +8,13 @@ import pytest
 
 import planner as pl
 from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.divisors import Vectors
 from planner.models.hierarchical_sharding.enumeration import optimum
 from planner.models.hierarchical_sharding.plan import MixedPlan
-from planner.models.hierarchical_sharding.search.divisors import Vectors
-from planner.models.hierarchical_sharding.search.optimum import why_not_levels
 from planner.solvers.contract import Budget, Run, first_fit
 from planner.solvers.hierarchical_sharding import amsp, mixed, named
 from planner.solvers.hierarchical_sharding.methods import METHODS
+from planner.solvers.hierarchical_sharding.search.level_tables import why_no_levels
 
 INSTANCES = Path(__file__).parents[2] / "instances" / "hierarchical_sharding"
 LAYERS = {"classes": [{"name": "layer", "count": 10, "parameters": 1e8, "unit_parameters": 0}]}
@@ -66,7 +66,7 @@ def test_methods_for_uniform_plans_refuse_mixed_ones(build) -> None:
 )
 def test_level_tables_say_where_they_do_not_apply(build, fields, field) -> None:
     """Times that are no sum over levels are refused with the field that makes them so."""
-    assert field in why_not_levels(build(**fields).view)
+    assert field in why_no_levels(build(**fields).view)
 
 
 def test_blocks_bring_a_plan_and_the_floor(build, hierarchy) -> None:

@@ -9,12 +9,10 @@ import planner as pl
 from planner.models.hierarchical_sharding.enumeration import optimum
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.samples import draw
-from planner.models.hierarchical_sharding.search.optimum import (
-    find_optimum,
-    why_not_levels,
-)
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding import mixed
+from planner.solvers.hierarchical_sharding.search.level_tables import why_no_levels
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum
 
 
 def sample(seed: int, **policy: object) -> pl.Instance:
@@ -31,7 +29,7 @@ def test_level_tables_equal_looking_at_every_plan() -> None:
     compared = 0
     for seed in range(150):
         instance = sample(seed, mixed=False, frameworks=["any"])
-        if why_not_levels(instance.view) is not None:
+        if why_no_levels(instance.view) is not None:
             continue
         every = find_optimum(instance.view, by_levels=False)
         levels = find_optimum(instance.view, by_levels=True)

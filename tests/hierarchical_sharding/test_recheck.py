@@ -19,12 +19,12 @@ from planner.models.hierarchical_sharding.recheck.bounds import (
 )
 from planner.models.hierarchical_sharding.recheck.collectives import seconds
 from planner.models.hierarchical_sharding.samples import draw
-from planner.models.hierarchical_sharding.search import costs
-from planner.models.hierarchical_sharding.search.optimum import certify, find_optimum
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding import mixed
 from planner.solvers.hierarchical_sharding.answers import smallest_allowed
+from planner.solvers.hierarchical_sharding.search import costs
+from planner.solvers.hierarchical_sharding.search.optimum import certify, find_optimum
 
 
 def sample(seed: int, *, is_mixed: bool) -> pl.Instance:
@@ -37,11 +37,13 @@ def sample(seed: int, *, is_mixed: bool) -> pl.Instance:
 
 
 def test_the_recheck_knows_no_search() -> None:
-    """Neither the search nor its cost tables are imported by what checks them."""
+    """The re-check has its own vectors and rules; the import contract keeps the search away."""
     files = list(Path(bounds.__file__).parent.glob("*.py"))
     assert len(files) >= 4
     for path in files:
-        assert "hierarchical_sharding.search" not in path.read_text(encoding="utf-8"), path.name
+        text = path.read_text(encoding="utf-8")
+        for shared in ("search", "divisors", "frameworks"):
+            assert f"hierarchical_sharding.{shared}" not in text, path.name
 
 
 def test_both_find_the_same_front() -> None:
@@ -113,7 +115,7 @@ def test_a_fault_in_the_costs_of_the_search_is_caught(build, monkeypatch) -> Non
     instance = build(training={"microbatches": 4})
     assert pl.solve(instance, "exhaustive").verified
     monkeypatch.setattr(
-        "planner.models.hierarchical_sharding.search.exhaustive.communication", too_much
+        "planner.solvers.hierarchical_sharding.search.exhaustive.communication", too_much
     )
     with pytest.raises(AuditError, match=r"value: claimed 0\.\d+, recomputed 0\.1199"):
         pl.solve(instance, "exhaustive")

@@ -10,10 +10,10 @@ from planner.models.operator_sharding import check_certificate, evaluate
 from planner.models.operator_sharding.certificate import Leaf, WorkingSplit
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.resharding import Router, arrives
-from planner.models.operator_sharding.search.costs import Costs
-from planner.models.operator_sharding.search.distances import distances
-from planner.models.operator_sharding.search.elimination import Elimination
-from planner.models.operator_sharding.search.factors import Region
+from planner.models.operator_sharding.tables.costs import Costs
+from planner.models.operator_sharding.tables.distances import distances
+from planner.models.operator_sharding.tables.factors import Region
+from planner.solvers.operator_sharding.elimination import Elimination
 
 LATENCY = "topology.dimensions[0].latency=3 us"
 

@@ -7,11 +7,11 @@ import planner as pl
 from planner.models.operator_sharding import check_certificate, evaluate
 from planner.models.operator_sharding.enumeration import every_plan
 from planner.models.operator_sharding.samples import draw
-from planner.models.operator_sharding.search.elimination import Elimination
-from planner.models.operator_sharding.search.factors import Region
-from planner.models.operator_sharding.search.messages import message_bound, message_count
+from planner.models.operator_sharding.tables.factors import Region
+from planner.models.operator_sharding.tables.messages import message_bound, message_count
 from planner.solvers.contract import Run
 from planner.solvers.operator_sharding import baselines, milp, pricing
+from planner.solvers.operator_sharding.elimination import Elimination, elimination_of
 
 
 def drawn(seed, memory=None):
@@ -90,7 +90,7 @@ def test_many_readers(shipped):
 def test_a_wide_graph_has_a_proof_too(shipped):
     mesh = "[{name: a, size: 2, bandwidth: 9 GB/s}, {name: b, size: 2, bandwidth: 90 GB/s}]"
     instance = fan(shipped, 7, f"topology.dimensions={mesh}")
-    assert not instance.elimination.is_narrow
+    assert not elimination_of(instance).is_narrow
     (best, bound), (value, relaxed) = solved(instance, milp), solved(instance)
     assert bound == pytest.approx(best)
     assert relaxed <= best <= value * (1 + 1e-12)
@@ -133,7 +133,7 @@ def test_splits_by_count_keep_the_optimum(shipped):
 
 
 def test_equal_layers_are_worked_out_once(shipped):
-    few, many = (shipped("llama3_8b", f"model.layers={n}").elimination.work for n in (8, 128))
+    few, many = (elimination_of(shipped("llama3_8b", f"model.layers={n}")).work for n in (8, 128))
     assert many < 3 * few
 
 
@@ -146,7 +146,7 @@ def test_a_stopped_search_claims_nothing(shipped):
 
 @pytest.mark.parametrize("name", ["two_matrices", "gnn_three_layers", "shared_gather"])
 def test_losses_are_those_of_the_best_plans_with_each_value(shipped, name):
-    costs, steps = shipped(name).costs, shipped(name).elimination
+    costs, steps = shipped(name).costs, elimination_of(shipped(name))
     least = costs.point(steps.solve(0.0, Region())).seconds
     for variable, every in steps.losses({x: [] for x in range(len(costs.variables))}).items():
         for value, loss in enumerate(every):

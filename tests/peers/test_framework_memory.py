@@ -7,7 +7,7 @@ import pytest
 
 import planner as pl
 from planner.models.hierarchical_sharding import framework_memory
-from planner.models.hierarchical_sharding.report.verdict import verdict
+from planner.solvers.hierarchical_sharding.report.verdict import verdict
 
 pytestmark = pytest.mark.slow
 

@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.operator_sharding.search.costs import Costs
-from planner.models.operator_sharding.search.elimination import Elimination
-from planner.models.operator_sharding.search.factors import Region
+from planner.models.operator_sharding.tables.costs import Costs
+from planner.models.operator_sharding.tables.factors import Region
+from planner.solvers.operator_sharding.elimination import Elimination
 
 SHAPE = {"layers": 2, "hidden": 16, "heads": 8, "ffn": 32, "vocabulary": 24, "gated": True}
 TRANSFORMER = {"transformer": SHAPE, "batch": 8, "sequence": 8}

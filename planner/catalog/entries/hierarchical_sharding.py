@@ -10,7 +10,7 @@ PROBLEM = Problem(
     solvers="planner.solvers.hierarchical_sharding",
     samples="planner.models.hierarchical_sharding.samples:draw",
     enumerate_optimum="planner.models.hierarchical_sharding.enumeration:optimum",
-    report="planner.models.hierarchical_sharding.report.report:report",
+    report="planner.solvers.hierarchical_sharding.report.report:report",
     scenarios={"node_counts": "planner.models.hierarchical_sharding.scenarios:node_counts"},
     instances="instances/hierarchical_sharding",
 )

@@ -10,7 +10,7 @@ PROBLEM = Problem(
     solvers="planner.solvers.operator_sharding",
     samples="planner.models.operator_sharding.samples:draw",
     enumerate_optimum="planner.models.operator_sharding.enumeration:optimum",
-    report="planner.models.operator_sharding.report:report",
+    report="planner.solvers.operator_sharding.report:report",
     instances="instances/operator_sharding",
     scenarios={"mesh_shapes": "planner.models.operator_sharding.scenarios:mesh_shapes"},
 )

@@ -9,9 +9,9 @@ from planner.models.base.errors import CapabilityError
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
     from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
-    from planner.models.hierarchical_sharding.report.verdict import Nearest
     from planner.models.hierarchical_sharding.view import View
     from planner.results.result import Result
+    from planner.solvers.hierarchical_sharding.report.verdict import Nearest
 
 OPTIONS = {
     "nearest": (
@@ -29,8 +29,8 @@ def choose(
     Raises `CapabilityError` when there is no plan, or none the framework can run, or when the
     nearest one was not asked for; the message names it and what it loses.
     """
-    from planner.models.hierarchical_sharding.report.verdict import verdict
     from planner.models.hierarchical_sharding.warnings import out_of_memory
+    from planner.solvers.hierarchical_sharding.report.verdict import verdict
 
     plan = plan_of(result, instance)
     found = verdict(instance, framework, plan)
@@ -74,7 +74,7 @@ def losses(found: "Nearest") -> str:
 def describe(plan: "ShardingPlan", view: "View") -> str:
     """Return a plan in one line: how far each state is split, innermost level first."""
     from planner.models.hierarchical_sharding.evaluate import shares_of
-    from planner.models.hierarchical_sharding.search.frameworks import sent_bits
+    from planner.models.hierarchical_sharding.frameworks import sent_bits
 
     shares = shares_of(view, plan)
     if len({share.sharding for share in shares}) > 1:

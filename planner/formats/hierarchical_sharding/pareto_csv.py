@@ -11,8 +11,8 @@ from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-    from planner.models.hierarchical_sharding.report.runners_up import Candidate
     from planner.results.result import Result
+    from planner.solvers.hierarchical_sharding.report.runners_up import Candidate
 
 FORMAT = Format(
     name="pareto-csv",
@@ -31,8 +31,8 @@ def write(
     `fits` tells whether the memory suffices, `chosen` which line is the plan of the result.
     Raises `CapabilityError` where the front is not known.
     """
-    from planner.models.hierarchical_sharding.report.report import STATES, plan_values
     from planner.models.hierarchical_sharding.view import COLLECTIVES
+    from planner.solvers.hierarchical_sharding.report.report import STATES, plan_values
 
     view = instance.view
     front, chosen = front_of(instance), chosen_of(result, instance)
@@ -75,8 +75,8 @@ def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
 
     Raises `CapabilityError` where the plans are too many to look at, or there are none.
     """
-    from planner.models.hierarchical_sharding.report.runners_up import landscape
-    from planner.models.hierarchical_sharding.search.optimum import why_not
+    from planner.solvers.hierarchical_sharding.report.runners_up import landscape
+    from planner.solvers.hierarchical_sharding.search.optimum import why_not
 
     seen = landscape(instance.view)
     if seen is None:

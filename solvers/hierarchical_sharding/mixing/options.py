@@ -8,16 +8,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.divisors import Numbers, vectors_of
 from planner.models.hierarchical_sharding.plan import Sharding
-from planner.models.hierarchical_sharding.search.costs import CostTables, Numbers
-from planner.models.hierarchical_sharding.search.divisors import vectors_of
-from planner.models.hierarchical_sharding.search.exhaustive import (
+from planner.models.hierarchical_sharding.view import Layers, View
+from planner.solvers.hierarchical_sharding.search.costs import CostTables
+from planner.solvers.hierarchical_sharding.search.exhaustive import (
     Lattice,
     communicator_counts,
     plan_count,
 )
-from planner.models.hierarchical_sharding.search.frameworks import Regime, mixing, regimes
-from planner.models.hierarchical_sharding.view import Layers, View
+from planner.solvers.hierarchical_sharding.search.regimes import Regime, mixing, regimes
 
 MOST_OPTIONS = 20_000_000
 """Most shardings of all classes together that are looked at, where few of them can matter."""

@@ -33,8 +33,6 @@ from planner.models.base.rounding import lower
 from planner.models.hierarchical_sharding.menus import UNIFORM
 from planner.models.hierarchical_sharding.proofs.certificate import Multipliers
 from planner.models.hierarchical_sharding.proofs.floor import ROUNDINGS
-from planner.models.hierarchical_sharding.search.exhaustive import has_uniform_plans
-from planner.models.hierarchical_sharding.search.optimum import Optimum, find_optimum, why_not_each
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.hierarchical_sharding.mixing.options import (
@@ -44,6 +42,8 @@ from planner.solvers.hierarchical_sharding.mixing.options import (
     Options,
     option_count,
 )
+from planner.solvers.hierarchical_sharding.search.exhaustive import has_uniform_plans
+from planner.solvers.hierarchical_sharding.search.optimum import Optimum, find_optimum, why_not_each
 
 MOST_CASES = 20_000
 """Most pairs of a schedule and a case of buffer sizes."""

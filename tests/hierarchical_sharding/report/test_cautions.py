@@ -2,7 +2,7 @@
 
 import pytest
 
-from planner.models.hierarchical_sharding.report.cautions import cautions
+from planner.solvers.hierarchical_sharding.report.cautions import cautions
 
 N, NODE = (4, 2), (4, 1)
 LEVELS = [(4, 100), (2, 40)]

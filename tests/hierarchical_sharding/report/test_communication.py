@@ -5,9 +5,9 @@ import pytest
 
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share
-from planner.models.hierarchical_sharding.report.communication import collective_table
-from planner.models.hierarchical_sharding.search.exhaustive import Space
-from planner.models.hierarchical_sharding.search.optimum import find_optimum
+from planner.solvers.hierarchical_sharding.report.communication import collective_table
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum
 
 W1 = [(2, 100), (2, 20)]
 

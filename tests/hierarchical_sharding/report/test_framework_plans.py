@@ -3,13 +3,10 @@
 import numpy as np
 import pytest
 
-from planner.models.hierarchical_sharding.search.divisors import Vectors
-from planner.models.hierarchical_sharding.search.exhaustive import Lattice
-from planner.models.hierarchical_sharding.search.frameworks import (
-    FRAMEWORKS,
-    expressible,
-    framework_plans,
-)
+from planner.models.hierarchical_sharding.divisors import Vectors
+from planner.models.hierarchical_sharding.frameworks import FRAMEWORKS, expressible
+from planner.solvers.hierarchical_sharding.search.exhaustive import Lattice
+from planner.solvers.hierarchical_sharding.search.regimes import framework_plans
 
 NAMES = (
     "parameters",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from planner.models.hierarchical_sharding.report.report import deepspeed_estimate, memory_by_stage
+from planner.solvers.hierarchical_sharding.report.report import deepspeed_estimate, memory_by_stage
 
 GIB = 2**30
 

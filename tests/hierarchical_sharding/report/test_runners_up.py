@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 
 from planner.models.hierarchical_sharding.evaluate import evaluate
-from planner.models.hierarchical_sharding.report.runners_up import MOST, WITHIN, landscape
-from planner.models.hierarchical_sharding.search.exhaustive import Space
-from planner.models.hierarchical_sharding.search.optimum import find_optimum
+from planner.solvers.hierarchical_sharding.report.runners_up import MOST, WITHIN, landscape
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum
 
 
 def test_front_of_w1(make):
@@ -68,7 +68,7 @@ def test_nothing_fits(make):
 
 def test_front_level_by_level(make, monkeypatch):
     """Where plans are too many to look at, memory and time of the front are still told."""
-    from planner.models.hierarchical_sharding.search import optimum
+    from planner.solvers.hierarchical_sharding.search import optimum
 
     view = make([(2, 100), (2, 20)], limits={"memory": "5 GB"}, training={"microbatches": 4}).view
     each = landscape(view)

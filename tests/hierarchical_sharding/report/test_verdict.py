@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
+from planner.models.hierarchical_sharding.frameworks import FRAMEWORKS, refusal
 from planner.models.hierarchical_sharding.plan import MixedPlan, Share
-from planner.models.hierarchical_sharding.report.verdict import verdict, verdicts
-from planner.models.hierarchical_sharding.search.frameworks import FRAMEWORKS, refusal
-from planner.models.hierarchical_sharding.search.optimum import find_optimum
+from planner.solvers.hierarchical_sharding.report.verdict import verdict, verdicts
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum
 
 N, NODE, ONE = (4, 2), (4, 1), (1, 1)
 LEVELS = [(4, 100), (2, 40)]

@@ -8,7 +8,8 @@ from planner.models.base.rounding import lower
 from planner.models.hierarchical_sharding.plan import UniformPlan
 from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
 from planner.models.hierarchical_sharding.proofs.floor import ROUNDINGS
-from planner.models.hierarchical_sharding.search.exhaustive import (
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.search.exhaustive import (
     MOST_PLANS,
     Space,
     Variant,
@@ -16,10 +17,9 @@ from planner.models.hierarchical_sharding.search.exhaustive import (
     pareto_front,
     size,
 )
-from planner.models.hierarchical_sharding.search.front import Front
-from planner.models.hierarchical_sharding.search.level_search import LevelSpace
-from planner.models.hierarchical_sharding.search.level_tables import why_no_levels
-from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.search.front import Front
+from planner.solvers.hierarchical_sharding.search.level_search import LevelSpace
+from planner.solvers.hierarchical_sharding.search.level_tables import why_no_levels
 
 MANY_PLANS = 1_000_000
 """From so many plans on, building them up level by level is faster where it applies."""
@@ -78,13 +78,6 @@ def why_not_each(view: View) -> str | None:
     if size(view) > MOST_PLANS:
         return f"there are {size(view):,} plans, more than {MOST_PLANS:,}"
     return None
-
-
-def why_not_levels(view: View) -> str | None:
-    """Return why the plans cannot be built up level by level, or `None`."""
-    if not has_uniform_plans(view):
-        return NO_UNIFORM
-    return why_no_levels(view)
 
 
 def prefers_levels(view: View) -> bool:

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.divisors import Vectors
 from planner.models.hierarchical_sharding.machine import MachineArrays
-from planner.models.hierarchical_sharding.search.divisors import Vectors
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,53 +19,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
-from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.hierarchical_sharding.plan import Sharding
-from planner.models.hierarchical_sharding.search.collectives import Times, times
-from planner.models.hierarchical_sharding.search.divisors import Vectors, vectors_of
+from planner.models.hierarchical_sharding.divisors import Numbers, vectors_of
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.models.hierarchical_sharding.view import COLLECTIVES, Layers, View
-
-
-@dataclass(frozen=True, slots=True)
-class Numbers:
-    """Plans as vector numbers, one entry per plan in every column."""
-
-    parameters: IntArray
-    secondary: IntArray
-    gradients: IntArray
-    optimizer: IntArray
-    optimizer_gradients: IntArray
-    """The quotient s_o / s_g."""
-    optimizer_parameters: IntArray
-    """The quotient s_o / s_p."""
-
-    def __len__(self) -> int:
-        return len(self.parameters)
-
-    def take(self, rows: slice | IntArray | NDArray[np.bool_]) -> "Numbers":
-        """Return some of the plans."""
-        return Numbers(*[getattr(self, name)[rows] for name in self.__slots__])
-
-
-def as_numbers(vectors: Vectors, sharding: Sharding) -> Numbers:
-    """Return one sharding as vector numbers; its vectors divide each other."""
-    s = sharding
-
-    def quotient(inner: tuple[int, ...]) -> tuple[int, ...]:
-        return tuple(o // i for o, i in zip(s.optimizer, inner, strict=True))
-
-    found = [
-        s.parameters,
-        s.secondary,
-        s.gradients,
-        s.optimizer,
-        quotient(s.gradients),
-        quotient(s.parameters),
-    ]
-    return Numbers(*[np.array([vectors.number(vector)]) for vector in found])
+from planner.solvers.hierarchical_sharding.search.collectives import Times, times
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,13 +6,14 @@ from collections.abc import Callable
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.divisors import Numbers
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.search.costs import CostTables, Numbers
-from planner.models.hierarchical_sharding.search.exhaustive import Variant, variants
-from planner.models.hierarchical_sharding.search.frameworks import Regime
-from planner.models.hierarchical_sharding.search.front import Front, empty
-from planner.models.hierarchical_sharding.search.level_tables import Bits, Levels, bit_choices
 from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.search.costs import CostTables
+from planner.solvers.hierarchical_sharding.search.exhaustive import Variant, variants
+from planner.solvers.hierarchical_sharding.search.front import Front, empty
+from planner.solvers.hierarchical_sharding.search.level_tables import Bits, Levels, bit_choices
+from planner.solvers.hierarchical_sharding.search.regimes import Regime
 
 
 class LevelSpace:

@@ -5,16 +5,13 @@ from dataclasses import dataclass, replace
 from planner.models.base.evaluation import Evaluation
 from planner.models.hierarchical_sharding import framework_memory
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
+from planner.models.hierarchical_sharding.frameworks import FRAMEWORKS, refusal
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.search.exhaustive import Space, has_uniform_plans
-from planner.models.hierarchical_sharding.search.frameworks import (
-    FRAMEWORKS,
-    framework_plans,
-    refusal,
-)
-from planner.models.hierarchical_sharding.search.front import Front, empty
 from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space, has_uniform_plans
+from planner.solvers.hierarchical_sharding.search.front import Front, empty
+from planner.solvers.hierarchical_sharding.search.regimes import framework_plans
 
 
 @dataclass(frozen=True, slots=True)

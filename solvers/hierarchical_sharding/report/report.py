@@ -10,17 +10,17 @@ from planner.models.base.evaluation import Evaluation
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.report.cautions import cautions
-from planner.models.hierarchical_sharding.report.communication import collective_table
-from planner.models.hierarchical_sharding.report.runners_up import (
+from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+from planner.solvers.hierarchical_sharding.report.cautions import cautions
+from planner.solvers.hierarchical_sharding.report.communication import collective_table
+from planner.solvers.hierarchical_sharding.report.runners_up import (
     MOST,
     WITHIN,
     Candidate,
     landscape,
 )
-from planner.models.hierarchical_sharding.report.verdict import Verdict, verdicts
-from planner.models.hierarchical_sharding.search.optimum import why_not, why_not_each
-from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+from planner.solvers.hierarchical_sharding.report.verdict import Verdict, verdicts
+from planner.solvers.hierarchical_sharding.search.optimum import why_not, why_not_each
 
 STATES = ("parameters", "secondary", "gradients", "optimizer")
 _SAME = 1e-9

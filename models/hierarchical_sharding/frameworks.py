@@ -1,16 +1,13 @@
 """Which plans existing frameworks run with their own settings, and with which bits."""
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.models.base.arrays import IntArray
+from planner.models.hierarchical_sharding.divisors import Numbers, Vectors, as_numbers, vectors_of
 from planner.models.hierarchical_sharding.menus import MENUS, UNIFORM, Menu
-from planner.models.hierarchical_sharding.plan import Precisions, Sharding, Share
-from planner.models.hierarchical_sharding.search.costs import CostTables, Numbers, as_numbers
-from planner.models.hierarchical_sharding.search.divisors import Vectors, vectors_of
+from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
 Mask = NDArray[np.bool_]
@@ -106,145 +103,6 @@ def suits(menu: Menu, vectors: Vectors, plans: Numbers) -> Mask:
     if menu.bits["forward"] != menu.bits["backward"]:
         able &= plans.secondary != plans.parameters
     return able
-
-
-@dataclass(frozen=True, slots=True)
-class Regime:
-    """Plans that the same frameworks run with the same bits; without frameworks, every plan."""
-
-    policy: View
-    names: tuple[str, ...] = ()
-    menu: Menu | None = None
-    """The bits; `None` leaves the fastest that the policy allows."""
-
-    @property
-    def view(self) -> View:
-        """The instance with these bits and no others."""
-        if self.menu is None:
-            return self.policy
-        precision = self.policy.precision.model_copy(update=dict(self.menu.bits))
-        return replace(self.policy, precision=precision)
-
-    def allows(self, vectors: Vectors, plans: Numbers, keep: bool) -> Mask:
-        """Return the plans of the regime that send no bits against the policy."""
-        if self.menu is None:
-            return np.ones(len(plans), dtype=bool)
-        able = expressible(self.names, vectors, plans, keep) & suits(self.menu, vectors, plans)
-        for name, running in runs(vectors, plans, keep).items():
-            if self.menu.bits[name] not in self.policy.bits(name):
-                able &= ~running
-        return able
-
-    def sharding(self, tables: CostTables, plan: Numbers, keep: bool) -> Sharding:
-        """Return the sharding of a single plan; `tables` are those of `view`.
-
-        Without a menu it sends the fastest bits allowed. Collectives that never run keep bits that
-        the policy allows.
-        """
-        vectors = tables.vectors
-        bits = {name: int(row[0]) for name, row in tables.durations(plan, keep).bits.items()}
-        if self.menu is not None:
-            for name, running in runs(vectors, plan, keep).items():
-                bits[name] = bits[name] if running[0] else self.policy.bits(name)[0]
-        states = ("parameters", "secondary", "gradients", "optimizer")
-        split = {name: vectors.vector(int(getattr(plan, name)[0])) for name in states}
-        return Sharding(**split, keep=keep, bits=Precisions.model_validate(bits))
-
-
-def mixing(view: View) -> tuple[str, ...]:
-    """Return the frameworks of the policy under which layers may differ."""
-    return tuple(name for name in view.frameworks if name not in UNIFORM)
-
-
-def regimes(view: View, names: Sequence[str] | None = None) -> tuple[Regime, ...]:
-    """Return regimes that together hold every plan the policy on frameworks allows.
-
-    `names` are the frameworks, those of the policy if not given. Frameworks with the same bits
-    share a regime; settings whose bits the policy never allows are left out.
-    """
-    names = view.frameworks if names is None else names
-    if "any" in names:
-        return (Regime(view),)
-    menus: list[Menu] = []
-    for name in names:
-        menus += [menu for menu in MENUS[name] if menu not in menus and _is_allowed(view, menu)]
-    return tuple(
-        Regime(view, tuple(name for name in names if menu in MENUS[name]), menu) for menu in menus
-    )
-
-
-def _is_allowed(view: View, menu: Menu) -> bool:
-    # Plans that split everything always gather parameters and scatter gradients.
-    wanted = ("forward", "gradients") if menu.whole else ()
-    return all(menu.bits[name] in view.bits(name) for name in wanted)
-
-
-def framework_plans(vectors: Vectors, framework: str, *, secondary: bool) -> Numbers:
-    """Return every plan that a framework can express, gathers kept or not.
-
-    With `secondary` False only those without a second copy. `framework` is any name of a
-    policy but `any`; the plans are made, not filtered from the lattice of all plans, so that the
-    largest machines take no time.
-    """
-    make = _meshes if framework == "fsdp2" else _blocks
-    plans = _numbers(vectors, make(vectors))
-    able = np.zeros(len(plans), dtype=bool)
-    for keep in (False, True):
-        able |= expressible((framework,), vectors, plans, keep)
-    if not secondary:
-        able &= plans.secondary == plans.parameters
-    return plans.take(able)
-
-
-def _blocks(vectors: Vectors) -> IntArray:
-    """Return the plans whose four states are split over runs of neighbours, shape (M, 4)."""
-    blocks = np.flatnonzero(vectors.is_block)
-    table = vectors.table[blocks]
-    divides = (table[None, :, :] % table[:, None, :] == 0).all(axis=2)
-    chains = np.arange(len(blocks))[:, None]
-    for _ in range(3):
-        last = chains[:, -1]
-        row, after = np.nonzero(divides[last])
-        chains = np.hstack([chains[row], after[:, None]])
-    # Chains run from the second copy out; columns are parameters, copy, gradients, optimizer.
-    return blocks[chains[:, [1, 0, 2, 3]]]
-
-
-def _meshes(vectors: Vectors) -> IntArray:
-    """Return the plans that split all states alike, with every start of it as second copy."""
-    return np.concatenate(list(_starts(vectors)))
-
-
-def _starts(vectors: Vectors) -> Iterator[IntArray]:
-    everything = np.arange(len(vectors))
-    yield np.stack([everything] * 4, axis=1)
-    for level, digits in enumerate(vectors.digits):
-        # The copy is as wide as the parameters below this level, narrower at it, 1 above.
-        below = np.zeros(len(vectors), dtype=np.int64)
-        for place in range(level):
-            below = below + _digit(vectors, place) * vectors.stride[place]
-        here = vectors.table[:, level]
-        for place, divisor in enumerate(digits):
-            able = np.flatnonzero((here % divisor == 0) & (here > divisor))
-            copy = below[able] + place * vectors.stride[level]
-            yield np.stack([able, copy, able, able], axis=1)
-
-
-def _digit(vectors: Vectors, level: int) -> IntArray:
-    return np.searchsorted(vectors.digits[level], vectors.table[:, level])
-
-
-def _numbers(vectors: Vectors, plans: IntArray) -> Numbers:
-    """Return plans given as vector numbers (parameters, copy, gradients, optimizer)."""
-    p, q, g, o = plans.T
-    quotients = [_number(vectors, vectors.table[o] // vectors.table[inner]) for inner in (g, p)]
-    return Numbers(p, q, g, o, *quotients)
-
-
-def _number(vectors: Vectors, table: IntArray) -> IntArray:
-    digits = [np.searchsorted(d, table[:, level]) for level, d in enumerate(vectors.digits)]
-    result: IntArray = np.stack(digits, axis=1) @ vectors.stride
-    return result
 
 
 FRAMEWORKS = ("deepspeed", "fsdp2", "internevo")

@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import upper
-from planner.models.operator_sharding.search.costs import Costs
+from planner.models.operator_sharding.tables.costs import Costs
 
 MOST_READERS = 9
 """Up to so many readers, every way in which they can share moves is tried."""

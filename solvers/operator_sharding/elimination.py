@@ -6,6 +6,7 @@ step in all equal layers in a row, so that they cost little more than one, and s
 
 import heapq
 import math
+import weakref
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -13,15 +14,17 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.operator_sharding.graph import Node
+from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout, is_in_order
-from planner.models.operator_sharding.search.costs import Costs, Memo
-from planner.models.operator_sharding.search.factors import (
+from planner.models.operator_sharding.tables.costs import Costs, Memo
+from planner.models.operator_sharding.tables.factors import (
     MOST_JOINED,
     MOST_STORED,
     Factors,
     Region,
     Scope,
 )
+from planner.models.operator_sharding.view import View
 
 TIE = 1 + 1e-13
 """Values within this factor of the best are equal; the earliest of them is taken."""
@@ -259,3 +262,13 @@ def _best(tables: list[FloatArray], axes: tuple[Scope, ...], given: list[int]) -
     first, *others = (x[tuple(at[a] for a in own)] for x, own in zip(tables, axes, strict=True))
     total = sum(others, first)
     return int((total <= total.min() * TIE).argmax())
+
+
+_PLANNED: weakref.WeakKeyDictionary[View, Elimination] = weakref.WeakKeyDictionary()
+
+
+def elimination_of(instance: OperatorSharding) -> Elimination:
+    """Return the steps that minimise the costs of an instance, planned once per instance."""
+    if instance.view not in _PLANNED:
+        _PLANNED[instance.view] = Elimination(instance.costs)
+    return _PLANNED[instance.view]

@@ -7,7 +7,6 @@ from typing import TypeVar
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import DURATION, SIZE, Dimension
 from planner.models.base.readable import counted, readable
-from planner.models.operator_sharding.alternatives import Alternative, Alternatives, alternatives
 from planner.models.operator_sharding.certificate import AnyCertificate, Eliminated, Leaf
 from planner.models.operator_sharding.evaluate import read_plan
 from planner.models.operator_sharding.input.named import role_of
@@ -16,6 +15,7 @@ from planner.models.operator_sharding.layouts import text
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.stages import offers
 from planner.models.operator_sharding.step import Sharding
+from planner.solvers.operator_sharding.alternatives import Alternative, Alternatives, alternatives
 
 REASONS = {
     "dear-resharding": (

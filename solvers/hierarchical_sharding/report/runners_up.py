@@ -6,12 +6,12 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.divisors import Numbers
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.search.costs import Numbers
-from planner.models.hierarchical_sharding.search.exhaustive import Space
-from planner.models.hierarchical_sharding.search.front import Front, empty
-from planner.models.hierarchical_sharding.search.optimum import find_optimum, why_not, why_not_each
 from planner.models.hierarchical_sharding.view import TIE, View
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space
+from planner.solvers.hierarchical_sharding.search.front import Front, empty
+from planner.solvers.hierarchical_sharding.search.optimum import find_optimum, why_not, why_not_each
 
 WITHIN = 0.02
 """Runner-ups are slower than the fastest plan by at most this share."""

@@ -9,17 +9,13 @@ from dataclasses import dataclass, fields
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.divisors import Numbers, Vectors, vectors_of
+from planner.models.hierarchical_sharding.frameworks import Mask
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.search.costs import (
-    CostTables,
-    Numbers,
-    communication,
-    step,
-)
-from planner.models.hierarchical_sharding.search.divisors import Vectors, vectors_of
-from planner.models.hierarchical_sharding.search.frameworks import Mask, regimes
-from planner.models.hierarchical_sharding.search.front import Front, empty
 from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.search.costs import CostTables, communication, step
+from planner.solvers.hierarchical_sharding.search.front import Front, empty
+from planner.solvers.hierarchical_sharding.search.regimes import regimes
 
 MOST_PLANS = 10_000_000
 """Most plans (times schedules and keeping of gathers) that are looked at one by one."""

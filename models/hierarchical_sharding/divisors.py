@@ -3,11 +3,13 @@
 import functools
 import math
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.hierarchical_sharding.plan import Sharding
 
 
 @functools.cache
@@ -88,3 +90,42 @@ class Vectors:
 def vectors_of(fanout: tuple[int, ...]) -> Vectors:
     """Return the vectors of a machine, which studies ask for again and again."""
     return Vectors(fanout)
+
+
+@dataclass(frozen=True, slots=True)
+class Numbers:
+    """Plans as vector numbers, one entry per plan in every column."""
+
+    parameters: IntArray
+    secondary: IntArray
+    gradients: IntArray
+    optimizer: IntArray
+    optimizer_gradients: IntArray
+    """The quotient s_o / s_g."""
+    optimizer_parameters: IntArray
+    """The quotient s_o / s_p."""
+
+    def __len__(self) -> int:
+        return len(self.parameters)
+
+    def take(self, rows: slice | IntArray | NDArray[np.bool_]) -> "Numbers":
+        """Return some of the plans."""
+        return Numbers(*[getattr(self, name)[rows] for name in self.__slots__])
+
+
+def as_numbers(vectors: Vectors, sharding: Sharding) -> Numbers:
+    """Return one sharding as vector numbers; its vectors divide each other."""
+    s = sharding
+
+    def quotient(inner: tuple[int, ...]) -> tuple[int, ...]:
+        return tuple(o // i for o, i in zip(s.optimizer, inner, strict=True))
+
+    found = [
+        s.parameters,
+        s.secondary,
+        s.gradients,
+        s.optimizer,
+        quotient(s.gradients),
+        quotient(s.parameters),
+    ]
+    return Numbers(*[np.array([vectors.number(vector)]) for vector in found])

@@ -5,12 +5,11 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from planner.models.hierarchical_sharding.divisors import as_numbers, vectors_of
 from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
+from planner.models.hierarchical_sharding.frameworks import runs
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
-from planner.models.hierarchical_sharding.search.costs import as_numbers
-from planner.models.hierarchical_sharding.search.divisors import vectors_of
-from planner.models.hierarchical_sharding.search.frameworks import runs
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, Layers
 
 CAUTIONS = {

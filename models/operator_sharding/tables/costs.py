@@ -17,7 +17,7 @@ from planner.models.operator_sharding import layouts
 from planner.models.operator_sharding.graph import BACKWARD, ROW_BYTES, Form, Node, Tensor
 from planner.models.operator_sharding.layouts import Layout
 from planner.models.operator_sharding.plan import OperatorChoice, ParameterChoice, SignaturePlan
-from planner.models.operator_sharding.search.distances import distances
+from planner.models.operator_sharding.tables.distances import distances
 from planner.models.operator_sharding.view import View
 
 T = TypeVar("T")

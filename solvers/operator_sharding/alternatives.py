@@ -12,9 +12,10 @@ from planner.models.operator_sharding import layouts
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout
-from planner.models.operator_sharding.search.costs import Memo
-from planner.models.operator_sharding.search.factors import Region
 from planner.models.operator_sharding.step import Sharding
+from planner.models.operator_sharding.tables.costs import Memo
+from planner.models.operator_sharding.tables.factors import Region
+from planner.solvers.operator_sharding.elimination import elimination_of
 
 
 class Alternative(NamedTuple):
@@ -47,7 +48,7 @@ class Alternatives:
         Beside the fastest of all plans, everything else is chosen anew, memory aside. Beside any
         other, everything else stays, and signatures that fit come first.
         """
-        steps, numbers = self._instance.elimination, [self._number[node] for node in nodes]
+        steps, numbers = elimination_of(self._instance), [self._number[node] for node in nodes]
         fastest = steps.solve(0.0, Region()) if steps.is_narrow else None
         is_best = fastest and self._costs.point(fastest).seconds >= self._point.seconds * (1 - 1e-9)
         rivals = {each: self._rivals(each) for each in numbers}

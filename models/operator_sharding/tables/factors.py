@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.operator_sharding.certificate import CountSplit, Split, WorkingSplit
-from planner.models.operator_sharding.search.costs import Costs, End, Memo, Term, Variable, scaled
+from planner.models.operator_sharding.tables.costs import Costs, End, Memo, Term, Variable, scaled
 
 Scope = tuple[int, ...]
 Factor = tuple[Scope, FloatArray]

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.hierarchical_sharding.search.divisors import divisors
+from planner.models.hierarchical_sharding.divisors import divisors
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
 MOST_STEPS = 400_000_000
@@ -70,7 +70,7 @@ def _why_too_large(view: View) -> str | None:
 
 
 def _chain_count(number: int, states: int) -> int:
-    from planner.models.hierarchical_sharding.search.exhaustive import plan_count
+    from planner.solvers.hierarchical_sharding.search.exhaustive import plan_count
 
     return plan_count((number,), secondary=states == 4)
 

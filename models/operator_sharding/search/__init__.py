@@ -1,1 +1,0 @@
-"""Cost tables and variable elimination; the evaluator uses neither."""
