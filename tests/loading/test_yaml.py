@@ -162,3 +162,24 @@ def _paths(data: Any, path: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
         return [path]
     steps = data.items() if isinstance(data, dict) else enumerate(data)
     return [path, *(found for step, value in steps for found in _paths(value, (*path, step)))]
+
+
+def test_the_first_value_too_many_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Slightly past the limit, the error points at the entry that exceeds it."""
+    monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 155)
+    with pytest.raises(InputError) as caught:
+        read_yaml("a: 1\nflows:\n" + "  - {from: a, to: b, size: 1 MB}\n" * 40)
+    (found,) = caught.value.findings
+    assert (found.code, found.path, found.line) == ("too-many-values", "flows[38]", 41)
+
+
+def test_far_too_many_values_are_refused_unparsed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Far past the limit the parser does not start; comments do not count."""
+    text = "".join(f"- {{a: {k}, b{k}: 1}}  # x: y, z: 1\n" for k in range(100))
+    monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 301)
+    assert len(read_yaml(text).data) == 100
+    monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 250)
+    monkeypatch.delattr("planner.loading.documents.yaml_reader._Parser")
+    with pytest.raises(InputError) as caught:
+        read_yaml(text)
+    assert [found.code for found in caught.value.findings] == ["too-many-values"]

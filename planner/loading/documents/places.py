@@ -20,11 +20,10 @@ class Place(NamedTuple):
 class Spot:
     """Where one value stands, where its key stands, and the spots of the values inside it.
 
-    There is one per value of a document, so that places are kept as bare numbers. Values of long
-    lists are looked up in `later`: position of the first, how many, and what finds one of them.
+    There is one per value of a document, so that places are kept as bare numbers.
     """
 
-    __slots__ = ("_column", "_key_column", "_key_line", "_line", "inside", "later")
+    __slots__ = ("_column", "_key_column", "_key_line", "_line", "inside")
 
     def __init__(
         self,
@@ -35,7 +34,6 @@ class Spot:
         self.place = place
         self.key = key
         self.inside: dict[str | int, Spot] = {} if inside is None else inside
-        self.later: tuple[tuple[int, int, Callable[[int], Spot]], ...] = ()
 
     @property
     def place(self) -> Place:
@@ -67,23 +65,12 @@ class Spot:
 
     def inner(self, step: str | int) -> "Spot | None":
         """Return the spot of the value at `step` inside, or `None`."""
-        if isinstance(step, int):
-            for first, count, find in self.later:
-                if first <= step < first + count:
-                    return find(step - first)
         found = self.inside.get(step)
         if found is None and isinstance(step, str):
             # The key may be spelled otherwise in the text, see `spelling`.
             written = same_word(step, (key for key in self.inside if isinstance(key, str)))
             found = self.inside.get(written) if written is not None else None
         return found
-
-    def moved(self, lines: int) -> "Spot":
-        """Return the spot, and those inside, so many lines further down."""
-        line, column = self.place
-        key = Place(self.key.line + lines, self.key.column) if self.key else None
-        inside = {step: spot.moved(lines) for step, spot in self.inside.items()}
-        return Spot(Place(line + lines, column), key, inside)
 
 
 @dataclass(frozen=True, slots=True)

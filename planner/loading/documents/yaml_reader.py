@@ -1,7 +1,7 @@
 """Reads YAML 1.2 from the events of PyYAML's C parser; nothing in a file can run code."""
 
 import functools
-from collections.abc import Sequence
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -10,7 +10,6 @@ import yaml
 from planner.loading.documents import yaml_scalars, yaml_syntax
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.places import Place, Reading, Spot
-from planner.loading.documents.yaml_alike import MARK, Entries, Row, cut_out, is_far_too_long
 from planner.loading.limits import DEPTH, VALUES
 from planner.models.base.errors import Finding, InputError
 
@@ -40,6 +39,8 @@ FAULTS = {
 _Parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _MANY = f"the file holds more than {VALUES:,} values, aliases written out"
 _SIDECARS = "Move large tables into `.npz` or `.csv` side-cars and name them in the instance."
+_COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
+_DASH = re.compile(r"^ *- ", re.MULTILINE)
 _HERE = Place(1, 1)
 _NOTHING: dict[str | int, Spot] = {}  # Shared by all scalars, which have nothing inside.
 
@@ -50,22 +51,24 @@ def read_yaml(text: str) -> Reading:
     Raises `InputError` (`yaml-syntax`, `yaml-documents`, `too-deep`, `too-many-values`). Repeated
     keys, keys that are not text, tags, merge keys and bad aliases are findings of the reading.
     """
-    short, parts = cut_out(text)
-    if is_far_too_long(short, parts):
+    if _is_far_too_long(text):
         raise InputError([Finding(code="too-many-values", message=_MANY, fix=_SIDECARS)])
-    composer = _Composer(short, parts)
-    try:
-        data, _ = composer.compose()
-    except _Misplaced:
-        short, parts = text, []
-        composer = _Composer(text)
-        data, _ = composer.compose()
-    findings = tuple(composer.findings)
-    return Reading(data, lambda: _Composer(short, parts, track=True).compose()[1], findings)
+    composer = _Composer(text)
+    data, _ = composer.compose()
+    return Reading(data, lambda: _Composer(text, track=True).compose()[1], tuple(composer.findings))
 
 
-class _Misplaced(Exception):
-    """What was cut out stood inside a text."""
+def _is_far_too_long(text: str) -> bool:
+    """Return whether a text clearly holds too many values; the parser needs seconds to find out.
+
+    The estimate counts `key: ` or commas, whichever are more, and the dashes before entries. The
+    margin of 10 % allows for such characters inside strings.
+    """
+    if len(text) < 2 * VALUES:
+        return False
+    bare = _COMMENT.sub("", text)
+    values = max(bare.count(": "), bare.count(",")) + len(_DASH.findall(bare))
+    return values > 1.1 * VALUES
 
 
 @dataclass(slots=True)
@@ -81,12 +84,9 @@ class _Anchor:
 class _Composer:
     """Turns events into values and, if asked to `track`, into spots."""
 
-    def __init__(
-        self, text: str, parts: Sequence[Entries | Row] = (), *, track: bool = False
-    ) -> None:
+    def __init__(self, text: str, *, track: bool = False) -> None:
         self.findings: list[Finding] = []
         self._text = text
-        self._parts = parts
         self._track = track
         self._parser = _Parser(text)
         self._anchors: dict[str, _Anchor] = {}
@@ -119,8 +119,7 @@ class _Composer:
         kind = type(event)
         if kind is yaml.AliasEvent:
             return self._alias(event)
-        part = self._part(event) if self._parts else None
-        self._values += part.size if isinstance(part, Row) else 1
+        self._values += 1
         if self._values > VALUES:
             self._too_many(event)
         if event.tag is not None:
@@ -131,59 +130,12 @@ class _Composer:
         spot = self._nowhere
         if self._track:
             spot = Spot(_place(event), inside=_NOTHING if is_scalar else {})
-        if part is not None:
-            return self._row(part, event, spot), spot
         if is_scalar:
             value = yaml_scalars.resolve(event.value) if event.implicit[0] else event.value
             if event.anchor is not None:
                 self._anchors[event.anchor] = _Anchor(value, spot, 1, is_open=False)
             return value, spot
         return self._collection(event, spot), spot
-
-    def _part(self, event: Any) -> Entries | Row | None:
-        """Return what an event stands for, if it is the mark of a part that was cut out."""
-        if type(event) is not yaml.ScalarEvent or MARK not in event.value:
-            return None
-        number = event.value[1:]
-        if event.value[0] != MARK or not event.implicit[0] or not number.isdigit():
-            raise _Misplaced
-        return self._parts[int(number)]
-
-    def _row(self, part: Entries | Row, event: Any, spot: Spot) -> list[Any]:
-        """Return a list that was cut out."""
-        if isinstance(part, Entries):
-            raise _Misplaced
-        if self._track:
-            # The event begins with its anchor, and the list behind that.
-            end = event.end_mark
-            before = " " * (end.column - len(event.value))
-
-            @functools.cache
-            def inside() -> Spot:
-                return _Composer(before + part.source, track=True).compose()[1]
-
-            spot.later = ((0, len(part.values), lambda at: inside().inside[at].moved(end.line)),)
-        if event.anchor is not None:
-            self._anchors[event.anchor] = _Anchor(part.values, spot, part.size, is_open=False)
-        return part.values
-
-    def _entries(self, part: Entries, event: Any, before: int, spot: Spot) -> list[Any]:
-        """Return entries that were cut out of a list, of which `before` come earlier."""
-        line, column = _place(event)
-        room = (VALUES - self._values) // part.size
-        if room < part.count:
-            self._path.append(before + room)
-            self._too_many(Place(line + room * part.lines, column))
-        self._values += part.count * part.size
-        if self._track:
-            sources = functools.cache(part.sources)
-
-            def find(at: int) -> Spot:
-                root = _Composer(sources()[at], track=True).compose()[1]
-                return root.inside[0].moved(line - 1 + at * part.lines)
-
-            spot.later += ((before, part.count, find),)
-        return part.read()
 
     def _collection(self, event: Any, spot: Spot) -> Any:
         if len(self._path) >= DEPTH:
@@ -204,10 +156,6 @@ class _Composer:
 
     def _items(self, values: list[Any], spot: Spot) -> None:
         while type(event := self._parser.get_event()) is not yaml.SequenceEndEvent:
-            part = self._part(event) if self._parts else None
-            if isinstance(part, Entries):
-                values += self._entries(part, event, len(values), spot)
-                continue
             self._path.append(len(values))
             value, inner = self._node(event)
             self._path.pop()
@@ -233,8 +181,6 @@ class _Composer:
 
     def _key(self, event: Any) -> str | None:
         """Return the key that the event stands for, or `None` where the pair has to be skipped."""
-        if self._parts and self._part(event) is not None:
-            raise _Misplaced
         if type(event) is not yaml.ScalarEvent:
             self._path.append("?")
             value, _ = self._node(event)
@@ -285,16 +231,14 @@ class _Composer:
         if self._values > VALUES:
             self._too_many(event)
         # The alias has a place of its own; what is inside stands where the anchor is.
-        spot = Spot(_place(event), inside=anchor.spot.inside)
-        spot.later = anchor.spot.later
-        return anchor.value, spot
+        return anchor.value, Spot(_place(event), inside=anchor.spot.inside)
 
     def _too_many(self, event: Any) -> None:
         self._stop("too-many-values", _MANY, _SIDECARS, event)
 
     def _note(self, code: str, message: str, fix: str, event: Any, *key: str) -> None:
         path = format_path((*self._path, *key)[:12])
-        place = event if isinstance(event, Place) else _place(event)
+        place = _place(event)
         self.findings.append(
             Finding(
                 code=code, message=message, fix=fix, path=path, line=place.line, column=place.column
