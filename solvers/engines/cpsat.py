@@ -92,8 +92,7 @@ def _solve(
     status, _ = verdict("cpsat", code.name, detail)
     blank = replace(blank, log=tail.text)
     if status is Status.INFEASIBLE:
-        core = tuple(solver.sufficient_assumptions_for_infeasibility())
-        return replace(blank, status=status, core=core)
+        return replace(blank, status=status)
     limit = solver.parameters.max_time_in_seconds
     reason = _stopped_by(solver.response_proto, limit, run)
     return _outcome(solver.response_proto, status, relay, replace(blank, stopped_by=reason), run)

@@ -65,8 +65,6 @@ class Outcome:
     """Linear programmes: cost minus the priced rows, per column."""
     basis: Basis | None = None
     """Linear programmes solved to a vertex by HiGHS."""
-    core: tuple[int, ...] | None = None
-    """CP-SAT, infeasible: indices of assumed literals that suffice for it (maybe not minimal)."""
     log: str = ""
     """The last lines of the backend's log."""
 

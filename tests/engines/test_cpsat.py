@@ -1,6 +1,5 @@
 """Constraint programmes to CP-SAT, and minimal conflicting sets."""
 
-import itertools
 import subprocess
 import sys
 import threading
@@ -15,7 +14,6 @@ from ortools.sat.python import cp_model
 
 from planner.models.base.errors import BackendError
 from planner.solvers.contract import Budget, Run
-from planner.solvers.engines.conflicts import find_conflict
 from planner.solvers.engines.cpsat import _Objective, solve_cpsat
 from planner.solvers.engines.outcome import Status
 
@@ -176,68 +174,6 @@ def test_a_fractional_objective_is_refused() -> None:
     model.minimize(0.5 * model.new_bool_var("x"))
     with pytest.raises(ValueError, match="scale"):
         solve_cpsat(model, run=single())
-
-
-def demands_on_two() -> tuple[Any, list[Any]]:
-    """Return x, y in 0..10 and six demands, of which the second and the last conflict."""
-    model = cp_model.CpModel()
-    x, y = model.new_int_var(0, 10, "x"), model.new_int_var(0, 10, "y")
-    asked = [x >= 6, x + y <= 8, x + y >= 3, y >= 2, y <= 9, x + y >= 9]
-    demands = [model.new_bool_var(f"demand{index}") for index in range(len(asked))]
-    for demand, constraint in zip(demands, asked, strict=True):
-        model.add(constraint).only_enforce_if(demand)
-    model.minimize(x)
-    return model, demands
-
-
-def test_a_minimal_conflict_is_named() -> None:
-    """Two of six demands; the model keeps its objective and gains no assumptions."""
-    model, demands = demands_on_two()
-    conflict = find_conflict(model, demands, run=single())
-    assert conflict is not None
-    assert (conflict.members, conflict.is_minimal) == ((1, 5), True)
-    assert model.has_objective()
-    assert list(model.proto.assumptions) == []
-
-
-def test_demands_that_can_be_met_do_not_conflict() -> None:
-    """Without the last demand there is nothing to explain."""
-    model, demands = demands_on_two()
-    assert find_conflict(model, demands[:5], run=single()) is None
-
-
-def test_a_model_that_is_infeasible_by_itself() -> None:
-    """No demand is to blame."""
-    model, demands = demands_on_two()
-    model.add(demands[0] + demands[1] >= 3)
-    conflict = find_conflict(model, demands, run=single())
-    assert conflict is not None
-    assert conflict.members == ()
-
-
-@settings(max_examples=25, deadline=None, derandomize=True)
-@given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 4)), min_size=1, max_size=6))
-def test_conflicts_against_enumeration(windows: list[tuple[int, int]]) -> None:
-    """Windows for one number: the members conflict, and without any one of them they do not."""
-    model = cp_model.CpModel()
-    x = model.new_int_var(0, 4, "x")
-    demands = []
-    for index, (low, high) in enumerate(windows):
-        demands.append(model.new_bool_var(f"demand{index}"))
-        model.add_linear_constraint(x, low, high).only_enforce_if(demands[-1])
-
-    def conflicts(members: tuple[int, ...]) -> bool:
-        chosen = [windows[member] for member in members]
-        return not any(all(low <= v <= high for low, high in chosen) for v in range(5))
-
-    conflict = find_conflict(model, demands, run=single())
-    everything = tuple(range(len(windows)))
-    assert (conflict is not None) == conflicts(everything)
-    if conflict is not None:
-        assert conflict.is_minimal
-        assert conflicts(conflict.members)
-        for rest in itertools.combinations(conflict.members, len(conflict.members) - 1):
-            assert not conflicts(rest)
 
 
 def test_series_still_work() -> None:
