@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
-from planner.formats.graphs.graph_file import OPTIONS, PROBLEMS
+from planner.formats.graphs.graph_instance import OPTIONS, PROBLEMS
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
@@ -41,7 +41,7 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` (`import-syntax`, `import-reference`) with every fault of the file.
     """
     from planner.formats.graphs.gml_text import parse
-    from planner.formats.graphs.graph_file import instance_data
+    from planner.formats.graphs.graph_instance import instance_data
 
     file = Source(source)
     graphs = [entry for entry in parse(file) if entry.key == "graph"]

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
-from planner.formats.graphs.graph_file import OPTIONS, PROBLEMS
+from planner.formats.graphs.graph_instance import OPTIONS, PROBLEMS
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
@@ -39,7 +39,8 @@ def read(source: Path, options: Options) -> InstanceData:
 
     Raises `InputError` (`import-syntax`, `import-reference`) with every fault of the file.
     """
-    from planner.formats.graphs.graph_file import GraphFile, instance_data
+    from planner.formats.graphs.graph_file import GraphFile
+    from planner.formats.graphs.graph_instance import instance_data
     from planner.formats.graphs.xml_text import children, descendants, parse
 
     file = Source(source)

@@ -12,7 +12,7 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Method
 from planner.solvers.flow_splitting import colouring, rules
 from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
-from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt, wcmp
+from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt, wcmp_limits
 from planner.solvers.flow_splitting.equal import equal_parts, equal_search
 from planner.solvers.flow_splitting.exact import by_cpsat, by_milp
 from planner.solvers.flow_splitting.graphs import (
@@ -300,8 +300,8 @@ _PLAIN = (
         uses_seed=True,
         isolated=True,
         opening=_BOUND,
-        refuses=wcmp.refuses,
-        options={"table": f"Multipath entries of a leaf ({wcmp.TABLE:,} unless given)."},
+        refuses=wcmp_limits.refuses,
+        options={"table": f"Multipath entries of a leaf ({wcmp_limits.TABLE:,} unless given)."},
     ),
     Method(
         name="ethereal",

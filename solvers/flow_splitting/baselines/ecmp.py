@@ -32,7 +32,7 @@ from planner.solvers.flow_splitting.answer import (
 from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, explicit_plan, listed
 from planner.solvers.flow_splitting.pairs import Pairs, group_by_pair
 from planner.solvers.flow_splitting.routed import moves
-from planner.solvers.flow_splitting.routed.search import plan_of
+from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.uplinks import Uplinks, find_uplinks
 
 DRAWS = 2_000

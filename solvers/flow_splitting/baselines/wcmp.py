@@ -26,24 +26,10 @@ from planner.solvers.flow_splitting.answer import (
     unreachable_answer,
 )
 from planner.solvers.flow_splitting.baselines.ecmp import whole_option
+from planner.solvers.flow_splitting.baselines.wcmp_limits import GROUP, TABLE
+from planner.solvers.flow_splitting.delegate import as_auto
 from planner.solvers.flow_splitting.routed.moves import deal, hashed, relieve
-from planner.solvers.flow_splitting.routed.search import CLOSE, PIECES, as_auto, within
-
-TABLE, GROUP = 4_096, 512
-"""Entries of a leaf unless the option `table` says otherwise, and most entries of one group."""
-
-MOST = 5_000_000
-"""Pairs of leaves times spines."""
-
-
-def refuses(instance: FlowSplitting) -> str | None:
-    """Return why no weights are found here, or `None`."""
-    fabric = instance.view.fabric
-    if fabric is None or instance.view.splitting != "free":
-        return "weights are for leaf-spine fabrics whose flows may be cut freely"
-    if fabric.leaves**2 * fabric.spines > MOST:
-        return f"there are more than {MOST:,} weights"
-    return None
+from planner.solvers.flow_splitting.routed.search import CLOSE, PIECES, within
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:

@@ -18,6 +18,7 @@ from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import answer_for, completion_time
+from planner.solvers.flow_splitting.delegate import as_auto
 from planner.solvers.flow_splitting.routed.moves import (
     FITS,
     hashed,
@@ -26,8 +27,9 @@ from planner.solvers.flow_splitting.routed.moves import (
     repour,
     serves_every_flow,
 )
+from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance
-from planner.solvers.flow_splitting.routed.search import CLOSE, as_auto, plan_of, within
+from planner.solvers.flow_splitting.routed.search import CLOSE, within
 
 CHOICES = 10_000
 """Flows times paths that the integer programme chooses among; other flows stay as they are."""

@@ -4,7 +4,6 @@ Each step is dealt out, which on intact fabrics reaches the bound as a rule. For
 left follow tabu search, cuts, the flow LP, and on small steps an integer programme.
 """
 
-import pkgutil
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -17,17 +16,17 @@ from planner.models.flow_splitting.certificate import ArcMetricProof, BudgetProo
 from planner.models.flow_splitting.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
-from planner.models.flow_splitting.plan import ExplicitPlan, TieredPlan
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
-from planner.solvers.contract import Answer, Part, Run, first_fit
+from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.flow_splitting.answer import (
     certificate_for,
     completion_time,
     is_infeasible,
     unreachable_answer,
 )
+from planner.solvers.flow_splitting.delegate import as_auto
 from planner.solvers.flow_splitting.routed.moves import (
     FITS,
     deal,
@@ -38,6 +37,7 @@ from planner.solvers.flow_splitting.routed.moves import (
     repour,
     serves_every_flow,
 )
+from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance, resize
 
 SMALL, SECONDS = 2_000, 10.0
@@ -96,31 +96,10 @@ def _answer(view: View, steps: Sequence["_Search"]) -> Answer:
     )
 
 
-def plan_of(routes: Routes, steps: Sequence[Routed]) -> ExplicitPlan:
-    """Return the plan with the parts of every step."""
-    flow, route, size = map(np.concatenate, zip(*steps, strict=True))
-    up, spine, core, down = routes.choices(route)
-    step = np.repeat(np.arange(len(steps)), [len(each.flow) for each in steps])
-    columns = {"step": step, "flow": flow, "spine": spine, "size": size}
-    columns |= {"up_lane": up, "down_lane": down} if routes.fabric.lanes > 1 else {}
-    return TieredPlan(**columns, core=core) if routes.fabric.is_tiered else ExplicitPlan(**columns)
-
-
 def within(run: Run, share: float, seconds: float | None = None) -> Run:
     """Return a silent run with a share of the time that is left, or of `seconds` without limit."""
     left = seconds if run.budget.time_limit is None else run.remaining()
     return Part(run, None if left is None else share * left)
-
-
-def as_auto(instance: FlowSplitting, view: View, run: Run) -> Answer:
-    """Return what the method that `auto` takes makes of the instance with another view."""
-    from planner.solvers.flow_splitting.methods import METHODS
-
-    workload = instance.workload.model_copy(update={"splitting": view.splitting})
-    other = instance.model_copy(update={"view": view, "workload": workload})
-    choice = first_fit(METHODS, other)
-    entry = next((each.entry for each in METHODS if choice and each.name == choice.method), None)
-    return Answer() if entry is None else pkgutil.resolve_name(entry)(other, run)
 
 
 class _Search:

@@ -14,8 +14,8 @@ from planner.models import flow_splitting as room
 from planner.models.flow_splitting import scenarios
 from planner.models.flow_splitting.symmetry import canonical
 from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.delegate import as_auto
 from planner.solvers.flow_splitting.routed import pouring, replan
-from planner.solvers.flow_splitting.routed.search import as_auto
 
 HEAD = {"problem": "flow_splitting", "schema_version": 1, "name": "x", "units": "normalised"}
 TWO = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2, "link_rate": 1}

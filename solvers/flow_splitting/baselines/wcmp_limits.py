@@ -1,0 +1,19 @@
+"""Table sizes of WCMP, and the instances that it takes."""
+
+from planner.models.flow_splitting.instance import FlowSplitting
+
+TABLE, GROUP = 4_096, 512
+"""Entries of a leaf unless the option `table` says otherwise, and most entries of one group."""
+
+MOST = 5_000_000
+"""Pairs of leaves times spines."""
+
+
+def refuses(instance: FlowSplitting) -> str | None:
+    """Return why no weights are found here, or `None`."""
+    fabric = instance.view.fabric
+    if fabric is None or instance.view.splitting != "free":
+        return "weights are for leaf-spine fabrics whose flows may be cut freely"
+    if fabric.leaves**2 * fabric.spines > MOST:
+        return f"there are more than {MOST:,} weights"
+    return None
