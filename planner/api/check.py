@@ -1,12 +1,11 @@
 """`check`: what is wrong with an instance, as a list instead of an exception."""
 
-from collections.abc import Sequence
-
-from planner.api.sources import InstanceSource, Override, instance_of
+from planner.api.sources import InstanceSource, instance_of
+from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import Finding, InputError
 
 
-def check(source: InstanceSource, *, overrides: Sequence[Override] = ()) -> tuple[Finding, ...]:
+def check(source: InstanceSource, *, overrides: Overrides = ()) -> tuple[Finding, ...]:
     """Return every fault of an instance at once; empty if there is none.
 
     Each finding has a code, the file, line and path, what is wrong and how to mend it.

@@ -2,14 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pydantic import Field
 
 from planner.api.request import AUTO, Request, choose_method, find_method, request
 from planner.api.solve import solve_loaded
-from planner.api.sources import InstanceSource, Override, instance_of, problem_of
+from planner.api.sources import InstanceSource, instance_of, problem_of
 from planner.catalog import Problem
+from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import BackendError, CapabilityError, refuse
 from planner.models.base.evaluation import BoundSource, Metric, Objective, PlanWarning
 from planner.models.base.instance import Instance
@@ -20,6 +21,9 @@ from planner.results.result import Result
 from planner.results.shown import MORE_DIGITS, judged, label, percent, quantity
 from planner.results.wording import source_words, status_words
 from planner.solvers.contract import Budget, Listener, Method, Proves, StopReason
+
+if TYPE_CHECKING:
+    import pandas
 
 
 class Row(Record):
@@ -74,6 +78,28 @@ class Comparison(Record):
                 methods.setdefault(warning, []).append(row.method)
         return [f"{', '.join(names)}: {warning}" for warning, names in methods.items()]
 
+    def to_frame(self) -> "pandas.DataFrame":
+        """Return one row per method; `value` and `bound` are in `unit`, the objective's unit."""
+        import pandas
+
+        records = [
+            {
+                "method": row.method,
+                "status": row.status,
+                "objective": row.objective.name if row.objective else None,
+                "value": row.objective.value if row.objective else None,
+                "unit": row.objective.unit if row.objective else None,
+                "bound": row.best_bound,
+                "gap": row.gap,
+                "verified": row.verified,
+                "time [s]": row.seconds,
+                "warnings": ", ".join(warning.code for warning in row.warnings) or None,
+                "message": row.message,
+            }
+            for row in self.rows
+        ]
+        return pandas.DataFrame(records)
+
     def __str__(self) -> str:
         return "\n".join(str(row) for row in self.rows)
 
@@ -114,7 +140,7 @@ def compare(
     seed: int = 0,
     options: Mapping[str, Any] | None = None,
     progress: Listener | None = None,
-    overrides: Sequence[Override] = (),
+    overrides: Overrides = (),
 ) -> Comparison:
     """Run several methods on one instance, one after the other, each within the same limits.
 

@@ -1,16 +1,15 @@
 """`evaluate`: what a plan is worth, whoever made it."""
 
 import time
-from collections.abc import Sequence
 
 from planner.api.sources import (
     InstanceSource,
-    Override,
     PlanSource,
     instance_of,
     plan_of,
     problem_of,
 )
+from planner.loading.changes.overrides import Overrides
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
 from planner.results.records import Timing
@@ -21,9 +20,7 @@ GIVEN = "given"
 """The method of a result whose plan came from outside."""
 
 
-def evaluate(
-    instance: InstanceSource, plan: PlanSource, *, overrides: Sequence[Override] = ()
-) -> Result:
+def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides = ()) -> Result:
     """Recompute objective, metrics and violations of a plan.
 
     Parameters
@@ -33,7 +30,7 @@ def evaluate(
     plan
         A plan, its data, a result, or the path of a file with one of these.
     overrides
-        Changes to the instance, as `path=value` or pairs of a path and a value.
+        Changes to the instance: values by path, or `path=value` texts; see `load`.
 
     Returns
     -------

@@ -1,15 +1,13 @@
 """`recertify`: whether an old plan, or an old proof, still holds for a changed instance."""
 
-from collections.abc import Sequence
-
 from planner.api.sources import (
     InstanceSource,
-    Override,
     ResultSource,
     instance_of,
     problem_of,
     result_of,
 )
+from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import (
     BoundSource,
@@ -92,7 +90,7 @@ def verdicts(found: Recertification) -> tuple[str | None, str | None]:
 
 
 def recertify(
-    instance: InstanceSource, result: ResultSource, *, overrides: Sequence[Override] = ()
+    instance: InstanceSource, result: ResultSource, *, overrides: Overrides = ()
 ) -> Recertification:
     """Evaluate an old plan and check an old certificate on a changed instance, without solving.
 

@@ -10,11 +10,11 @@ from planner.api.request import AUTO, Request, check_options, choose_method, req
 from planner.api.running import Finished, run_method
 from planner.api.sources import (
     InstanceSource,
-    Override,
     PlanSource,
     instance_of,
     problem_of,
 )
+from planner.loading.changes.overrides import Overrides
 from planner.models.base.evaluation import Metric
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
@@ -39,7 +39,7 @@ def solve(
     options: Mapping[str, Any] | None = None,
     previous: PlanSource | None = None,
     progress: Listener | None = None,
-    overrides: Sequence[Override] = (),
+    overrides: Overrides = (),
 ) -> Result:
     """Find a plan for an instance and re-check everything the method claims about it.
 
@@ -69,7 +69,7 @@ def solve(
     progress
         Called with a `Progress` and, for each new incumbent, the `Answer`.
     overrides
-        Changes to the instance, as `path=value` or pairs of a path and a value.
+        Changes to the instance: values by path, or `path=value` texts; see `load`.
 
     Returns
     -------

@@ -1,11 +1,12 @@
 """What a user may hand to a verb: objects already loaded, or the paths of their files."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from planner.catalog import Problem, get
 from planner.loading import load_document, load_instance
+from planner.loading.changes.overrides import Overrides
 from planner.loading.words import quote
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, refuse
@@ -14,11 +15,6 @@ from planner.results.document import Stored, artefact, read
 from planner.results.result import Result
 
 FAULTS = {
-    "override": (
-        "An override for an instance that is loaded already is a text.",
-        '`solve(instance, overrides=["a=1"])`',
-        "Give pairs of a path and a value.",
-    ),
     "plan-malformed": (
         "A plan is not as its kind asks.",
         "`kind: explicit` without `size`",
@@ -27,7 +23,6 @@ FAULTS = {
     "plan-none": ("The result has no plan.", "an infeasible result", "Give a result with a plan."),
 }
 
-Override = str | tuple[str, Any]
 InstanceSource = Instance | str | Path | Mapping[str, Any]
 ResultSource = Result | str | Path
 PlanSource = Plan | Result | str | Path | Mapping[str, Any]
@@ -37,22 +32,13 @@ _RESULT_KEYS = {"format", "instance", "provenance"}
 
 
 def instance_of(
-    source: InstanceSource, overrides: Sequence[Override] = (), folder: Path | None = None
+    source: InstanceSource, overrides: Overrides = (), folder: Path | None = None
 ) -> Instance:
     """Return the instance that `source` is, names or holds, with `overrides` applied.
 
     Raises `InputError` with every fault at once.
     """
-    from planner.loading import replace
-
-    if not isinstance(source, Instance):
-        return load_instance(source, overrides=overrides, folder=folder)
-    for override in overrides:
-        if isinstance(override, str):
-            message = f"`{override}` is text, but the instance is loaded already"
-            raise refuse("override", message, "Give pairs of a path and a value.", path=override)
-        source = replace(source, *override)
-    return source
+    return load_instance(source, overrides=overrides, folder=folder)
 
 
 def result_of(source: ResultSource) -> Result:

@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from planner.catalog import Problem
-from planner.loading.changes.overrides import Override, apply_overrides, parse_overrides
+from planner.loading.changes.overrides import Override, Overrides, apply_overrides, parse_overrides
 from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import KnownReader
-from planner.loading.documents.document import Document, from_data, load_document
+from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.documents.paths import format_path
 from planner.loading.validation.spelling import respelled, respelled_head
 from planner.loading.validation.validate import folder_reader, validate_document
-from planner.loading.validation.versions import migrate, problem_of
+from planner.loading.validation.versions import migrate, problem_of, with_default_head
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -23,9 +23,9 @@ _HEAD = ("problem", "schema_version")
 
 
 def load_instance(
-    source: str | Path | Mapping[str, Any],
+    source: str | Path | Mapping[str, Any] | Instance,
     *,
-    overrides: Sequence[str | tuple[str, Any]] = (),
+    overrides: Overrides = (),
     folder: Path | None = None,
 ) -> Instance:
     """Read and validate an instance.
@@ -33,9 +33,11 @@ def load_instance(
     Parameters
     ----------
     source
-        Path of a YAML, JSON or TOML file, or the data themselves.
+        Path of a YAML, JSON or TOML file, the text of one, an instance, or the data themselves,
+        which need no `name` and no `schema_version`.
     overrides
-        Values to change first, as `"workload.splitting=free"` or `("workload.splitting", "free")`.
+        Values to change first: `{"workload.splitting": "free"}`, or a list of `"path=value"` texts
+        or pairs. A path can select entries by name, `resources[crew]`, or all with `[*]`.
     folder
         Where side-cars are looked for; the folder of the file if not given.
 
@@ -49,10 +51,14 @@ def load_instance(
     InputError
         With every fault found, by line; the codes are listed in `docs/errors.md`.
     """
+    if isinstance(source, Instance):
+        return _replaced(source, overrides, folder) if overrides else source
     changes = parse_overrides(overrides)
     with paused_collector():
         if isinstance(source, Mapping):
-            document, name = from_data(source), None
+            document, name = with_default_head(respelled_head(from_data(source))), None
+        elif isinstance(source, str) and "\n" in source:
+            document, name = from_text(source, "<text>"), None
         else:
             document, name = load_document(source), Path(source).name
             folder = folder if folder is not None else Path(source).parent
@@ -67,18 +73,20 @@ def replace(instance: Instance, path: str, value: Any, *, folder: Path | None = 
     `value` is written as in a file: `"400 Gbit/s"`, `[]`, `None` for a field left out. Side-cars
     keep the content they were read with; new ones are looked for in `folder`. Raises `InputError`.
     """
-    changes = parse_overrides([(path, value)], "replace")
+    return _replaced(instance, [(path, value)], folder)
+
+
+def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Instance:
+    changes = parse_overrides(given, "replace")
     known = {format_path(changed): new for changed, new in changes}
     overrides = {**instance.origin.overrides, **known}
     origin = instance.origin.model_copy(update={"overrides": overrides})
     reader = KnownReader(instance, folder_reader(folder))
-    ((place, _),) = changes
-    return build_instance(
-        from_data(for_change(instance, place)), changes, reader, origin, "replace"
-    )
+    written = for_change(instance, *(path for path, _ in changes))
+    return build_instance(from_data(written), changes, reader, origin, "replace")
 
 
-def override(data: Mapping[str, Any], overrides: Sequence[str | tuple[str, Any]]) -> dict[str, Any]:
+def override(data: Mapping[str, Any], overrides: Overrides) -> dict[str, Any]:
     """Return a copy of the data of an instance with other values, not validated otherwise.
 
     Raises `InputError` as `load_instance` does for overrides and for an unknown problem.

@@ -13,9 +13,10 @@ from typing import Any
 from planner.api.request import AUTO, choose_method, find_method
 from planner.catalog import get
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
-from planner.loading.documents.document import Document, from_data, load_document
+from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.load import build_instance
 from planner.loading.validation.validate import validate_record
+from planner.loading.validation.versions import with_default_head
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, Finding, InputError
 from planner.models.base.instance import Instance, Origin
@@ -73,6 +74,8 @@ def study(
     given = from_data(keys)
     if given.findings:
         raise InputError(given.findings)
+    if isinstance(source, str) and "\n" in source:
+        source = from_text(source, "<text>").data
     if isinstance(source, Instance):
         document = from_data({"study": 1, "instance": source.data(), **given.data})
         return Study(document, sidecars=KnownReader(source, FolderReader(Path())), where=where)
@@ -80,7 +83,7 @@ def study(
     document = from_data(source) if isinstance(source, Mapping) else load_document(source)
     if keys and isinstance(document.data, dict):
         if "problem" in document.data:
-            inner = document.data if path is None else str(path)
+            inner = with_default_head(document).data if path is None else str(path)
             document, path = from_data({"study": 1, "instance": inner}), None
         touched = tuple((key,) for key in keys)
         document = document.changed(document.data | given.data, touched=touched, touched_by="study")

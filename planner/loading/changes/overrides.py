@@ -1,13 +1,14 @@
 """Changes single values of a document: `--set workload.splitting=free`, `replace`."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pydantic import BaseModel
 
+from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
-from planner.loading.documents.tree import exists, inside, put
+from planner.loading.documents.tree import exists, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
@@ -33,18 +34,20 @@ FAULTS = {
 }
 
 Override = tuple[Path, Any]
+Overrides = Mapping[str, Any] | Sequence[str | tuple[str, Any]]
+"""Changes as a user gives them: values by path, `path=value` texts, or pairs."""
 
 
-def parse_overrides(
-    overrides: Sequence[str | tuple[str, Any]], label: str = "--set"
-) -> list[Override]:
+def parse_overrides(overrides: Overrides, label: str = "--set") -> list[Override]:
     """Return overrides as paths and plain values; texts are `path=value`, the value YAML 1.2.
 
     Raises `InputError` with every fault found: `override-syntax`, `override-value`.
     """
     parsed: list[Override] = []
     findings: list[Finding] = []
-    for override in overrides:
+    if isinstance(overrides, str):
+        overrides = [overrides]
+    for override in overrides.items() if isinstance(overrides, Mapping) else overrides:
         try:
             parsed.append(_parse(override))
         except InputError as error:
@@ -55,7 +58,10 @@ def parse_overrides(
 
 
 def _parse(override: str | tuple[str, Any]) -> Override:
-    text = override if isinstance(override, str) else override[0]
+    is_pair = isinstance(override, tuple | list) and len(override) == 2
+    if not is_pair:
+        override = str(override)
+    text = override if isinstance(override, str) else str(override[0])
     path, rest = parse_path(text)
     is_whole = rest.startswith("=") if isinstance(override, str) else not rest
     if not path or not is_whole:
@@ -100,25 +106,30 @@ def apply_overrides(
     """Return the document with the values changed; unknown paths become findings of it.
 
     A field that the file leaves out can be set, and so can the entry after the last of a list.
+    Entries can be selected by name or with `[*]`; see `entries.selected_paths`.
     """
     for path, value in overrides:
-        fault = _obstacle(document.data, path, model)
-        if fault is not None:
-            message, fix = fault
-            found = _labelled(
-                Finding(code="override-path", message=message, fix=fix, path=format_path(path)),
-                label,
-            )
-            document = document.changed(document.data, findings=(found,))
+        try:
+            targets = list(selected_paths(document.data, path))
+            obstacles = (_obstacle(document.data, target, model) for target in targets)
+            obstacle = next(filter(None, obstacles), None)
+        except NoEntryError as error:
+            obstacle = (error.message, error.fix)
+        if obstacle is not None:
+            message, fix = obstacle
+            found = Finding(code="override-path", message=message, fix=fix, path=format_path(path))
+            document = document.changed(document.data, findings=(_labelled(found, label),))
             continue
-        known = next(
-            (depth for depth in range(len(path)) if not exists(document.data, path[: depth + 1])),
-            len(path) - 1,
-        )
-        document = document.changed(
-            put(document.data, path, value), touched=(path[: known + 1],), touched_by=label
-        )
+        touched = tuple(_first_change(document.data, target) for target in targets)
+        data = put_all(document.data, targets, value)
+        document = document.changed(data, touched=touched, touched_by=label)
     return document
+
+
+def _first_change(data: Any, path: Path) -> Path:
+    """Return the shortest part of `path` that is new in `data`, or else all of it."""
+    parts = (path[:length] for length in range(1, len(path)))
+    return next((part for part in parts if not exists(data, part)), path)
 
 
 def _obstacle(data: Any, path: Path, model: type[BaseModel]) -> tuple[str, str] | None:

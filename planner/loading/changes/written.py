@@ -5,6 +5,7 @@ from typing import Any
 
 from pydantic_core import to_json
 
+from planner.loading.changes.entries import parent_paths
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, exists, put
 from planner.models.base.instance import Instance
@@ -38,15 +39,14 @@ def for_result(instance: Instance) -> dict[str, Any]:
     return written
 
 
-def for_change(instance: Instance, path: Path) -> dict[str, Any]:
-    """Return what the user wrote, with any shorthand on the way to `path` written out.
+def for_change(instance: Instance, *paths: Path) -> dict[str, Any]:
+    """Return what the user wrote, with any shorthand on the way to `paths` written out.
 
     `gpu: H100-80G` has no field `memory` to change, but its canonical form has.
     """
     data = instance.data()
     written = unabridged(instance._written, data)
-    for depth in range(1, len(path)):
-        parent = path[:depth]
+    for parent in parent_paths(data, paths):
         is_in_both = exists(written, parent) and exists(data, parent)
         if is_in_both and type(at(written, parent)) is not type(at(data, parent)):
             written = put(written, parent, at(data, parent))

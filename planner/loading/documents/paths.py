@@ -4,15 +4,24 @@ import re
 
 Path = tuple[str | int, ...]
 
-_STEP = re.compile(r'\[(\d{1,9})\]|\["((?:[^"\\]|\\.)*)"\]|(\.?)([^\s.\[\]="]+)')
+_STEP = re.compile(
+    r"\[(\d{1,9})\]"  # [3]
+    r'|\["((?:[^"\\]|\\.)*)"\]'  # ["any text"]
+    r'|\[(?!-?\d+\])((?:[^\s\[\]="]|(?<=,) )+)\]'  # [crew], [a, b], [*]
+    r'|(\.?)([^\s.\[\]="]+)'  # .field
+)
 _PLAIN = re.compile(r"[^\W\d][\w-]*")
+
+
+class Selector(str):
+    """A step written in brackets without quotes: `[crew]` is an entry's name, `[*]` every entry."""
 
 
 def format_path(path: Path) -> str:
     """Return a path as text that `parse_path` reads back."""
     text = ""
     for step in path:
-        if isinstance(step, int):
+        if isinstance(step, int | Selector):
             text += f"[{step}]"
         elif _PLAIN.fullmatch(step) and len(step) <= 80:
             text += f".{step}" if text else step
@@ -30,11 +39,13 @@ def parse_path(text: str) -> tuple[Path, str]:
     path: list[str | int] = []
     position = 0
     while match := _STEP.match(text, position):
-        index, quoted, dot, name = match.groups()
+        index, quoted, selector, dot, name = match.groups()
         if name is not None and bool(dot) != bool(path):
             break
         if index is not None:
             path.append(int(index))
+        elif selector is not None:
+            path.append(Selector(selector.replace(" ", "")))
         else:
             path.append(name if name is not None else re.sub(r"\\(.)", r"\1", quoted))
         position = match.end()

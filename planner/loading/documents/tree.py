@@ -1,5 +1,6 @@
 """Looking into plain data along a path, and changing copies of them."""
 
+from collections.abc import Sequence
 from typing import Any
 
 from planner.loading.documents.paths import Path
@@ -47,6 +48,19 @@ def put(data: Any, path: Path, value: Any) -> Any:
         items[step : step + 1] = [put(inside(data, step), rest, value)]
         return items
     return {**(data or {}), step: put(inside(data, step), rest, value)}
+
+
+def put_all(data: Any, paths: Sequence[Path], value: Any) -> Any:
+    """Return `data` with `value` at paths of equal length; each list on the way is copied once."""
+    if len(paths) == 1:
+        return put(data, paths[0], value)
+    rests: dict[Any, list[Path]] = {}
+    for path in paths:
+        rests.setdefault(path[0], []).append(path[1:])
+    changed = data.copy()
+    for step, inner in rests.items():
+        changed[step] = put_all(data[step], inner, value)
+    return changed
 
 
 def remove(data: Any, path: Path) -> Any:

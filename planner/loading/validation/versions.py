@@ -68,6 +68,19 @@ def problem_of(document: Document) -> Problem:
     raise _stop(document, issue)
 
 
+def with_default_head(document: Document) -> Document:
+    """Return Python data with the `name` and `schema_version` that they may leave out.
+
+    A file outlives the release it was written for and must state its version; a script need not.
+    """
+    name = document.data.get("problem")
+    if not isinstance(name, str) or name not in names():
+        return document
+    defaults = {"schema_version": get(name).schema_version, "name": name}
+    missing = {key: value for key, value in defaults.items() if key not in document.data}
+    return document.changed({"problem": name, **missing, **document.data}) if missing else document
+
+
 def migrate(document: Document, problem: Problem) -> Document:
     """Return the document in the problem's present schema version.
 

@@ -1,0 +1,81 @@
+"""Overrides as a mapping, by the name of an entry, and for every entry."""
+
+from typing import Any
+
+import pytest
+
+import planner as pl
+
+PROJECT: dict[str, Any] = {
+    "problem": "rcpsp",
+    "resources": [{"name": "crew", "capacity": 1}],
+    "activities": [
+        {"name": "a", "duration": 3, "demand": {"crew": 1}},
+        {"name": "7", "duration": 2, "demand": {"crew": 1}},
+    ],
+}
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+@pytest.mark.parametrize(
+    ("overrides", "makespan"),
+    [
+        ({"resources[0].capacity": 2}, 3),
+        (["resources[crew].capacity=2"], 3),
+        ("resources.crew.capacity=2", 3),
+        ({'activities["7"].duration': 10}, 13),
+        (["activities[*].duration=4"], 8),
+        ({"activities[*].demand[*]": 0}, 3),
+        # Valid only together.
+        ({"resources[0].name": "team", "activities[*].demand": {"team": 1}}, 5),
+    ],
+)
+def test_overrides_change_the_makespan(overrides: Any, makespan: int, is_loaded: bool) -> None:
+    source = pl.load(PROJECT) if is_loaded else PROJECT
+    assert pl.solve(source, "sgs", overrides=overrides).value == makespan
+
+
+@pytest.mark.parametrize(
+    ("override", "said"),
+    [
+        ("resources[krew].capacity=2", "Did you mean `crew`?"),
+        ("resources.capacity=2", "`resources[0].capacity`"),
+        ("time_lags[*].min=1", "`[*]` selects nothing"),
+        ("activities[*].duraton=1", "Did you mean `activities[0].duration`?"),
+    ],
+)
+def test_selector_that_selects_nothing_is_one_error(override: str, said: str) -> None:
+    (found,) = pl.check(PROJECT, overrides=[override])
+    assert found.code == "override-path"
+    assert said in str(found)
+
+
+def test_link_is_selected_by_its_ends_in_either_order() -> None:
+    data = {
+        "problem": "gossip_rates",
+        "topology": {"kind": "graph", "nodes": ["p", "q"], "edges": [{"a": "p", "b": "q"}]},
+    }
+    changed = pl.load(data, overrides={"topology.edges[q, p].cost": 3})
+    assert changed.data()["topology"]["edges"] == [{"a": "p", "b": "q", "cost": 3}]
+    assert changed.origin.overrides == {"topology.edges[q,p].cost": 3}
+
+
+def test_selector_reaches_into_a_named_gpu() -> None:
+    loaded = pl.load(pl.new("heterogeneous_training"))
+    changed = pl.replace(loaded, "clusters[*].gpu.memory", "50 GB").data()
+    assert {each["gpu"]["memory"] for each in changed["clusters"]} == {"50000000000.0 B"}
+
+
+def test_study_axis_selects_entries() -> None:
+    axes = {"activities[*].duration": [1, 4], "resources[crew].capacity": [1, 2]}
+    table = pl.study(PROJECT, axes=axes, methods=["sgs"]).run(workers=1).to_frame()
+    assert sorted(table["value"]) == [1, 2, 4, 8]
+
+
+def test_python_data_need_no_name_and_no_version() -> None:
+    assert pl.load(PROJECT) == pl.load({**PROJECT, "name": "rcpsp", "schema_version": 1})
+
+
+def test_comparison_as_a_frame() -> None:
+    frame = pl.compare(PROJECT, ["sgs", "branching"]).to_frame()
+    assert frame[["method", "value", "gap"]].values.tolist() == [["sgs", 5, 0], ["branching", 5, 0]]
