@@ -68,8 +68,8 @@ def test_selector_reaches_into_a_named_gpu() -> None:
 
 def test_study_axis_selects_entries() -> None:
     axes = {"activities[*].duration": [1, 4], "resources[crew].capacity": [1, 2]}
-    table = pl.study(PROJECT, axes=axes, methods=["sgs"]).run(workers=1).to_frame()
-    assert sorted(table["value"]) == [1, 2, 4, 8]
+    run = pl.study(PROJECT, axes=axes, methods=["sgs"]).run(workers=1)
+    assert sorted(entry.result().value for entry in run) == [1, 2, 4, 8]
 
 
 def test_python_data_need_no_name_and_no_version() -> None:
