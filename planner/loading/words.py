@@ -7,6 +7,11 @@ from collections.abc import Iterable
 
 from planner.loading.limits import DIGITS
 
+LINKS = ("links", "edges")
+"""Names for the list of a graph's links."""
+RATES = ("rate", "bandwidth", "capacity", "link_rate", "trunk")
+"""Names for the data rate of a link."""
+
 _SIGNS = re.compile(r"[\W_]+")
 
 
@@ -79,3 +84,12 @@ def same_word(word: str, options: Iterable[str]) -> str | None:
     """Return the only option that is `word` but for its spelling, or `None`."""
     found = [option for option in options if fold(option) == fold(word)]
     return found[0] if len(found) == 1 else None
+
+
+def synonym(word: str, options: Iterable[str]) -> str | None:
+    """Return the only option that is another name for the same part of a graph, or `None`."""
+    for names in (LINKS, RATES):
+        if same_word(word, names):
+            found = [option for option in options if same_word(option, names)]
+            return found[0] if len(found) == 1 else None
+    return None

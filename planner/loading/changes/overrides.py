@@ -12,6 +12,7 @@ from planner.loading.documents.tree import exists, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
+from planner.loading.validation.spelling import respelled_path
 from planner.loading.words import nearest, printable, shorten, show, suggest
 from planner.models.base.errors import Finding, InputError
 
@@ -110,7 +111,8 @@ def apply_overrides(
     """
     for path, value in overrides:
         try:
-            targets = list(selected_paths(document.data, path))
+            spelled = respelled_path(path, model, document.data)
+            targets = list(selected_paths(document.data, spelled))
             obstacles = (_obstacle(document.data, target, model) for target in targets)
             obstacle = next(filter(None, obstacles), None)
         except NoEntryError as error:

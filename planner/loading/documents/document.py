@@ -59,6 +59,8 @@ class Document:
     """Faults that were found while reading and do not keep the rest from being checked."""
     spellings: tuple[tuple[str, str], ...] = ()
     """Keys and choices that are spelled otherwise than ours: as written, and as read."""
+    unused: tuple[str, ...] = ()
+    """Columns of tables and attributes of graphs that stand for no field."""
     scan: Callable[[], Spot] | None = None
     """Finds where everything stands in the file."""
     touched: tuple[Path, ...] = ()

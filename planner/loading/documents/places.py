@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from planner.loading.documents.paths import Path
-from planner.loading.words import same_word
+from planner.loading.words import same_word, synonym
 from planner.models.base.errors import Finding
 
 
@@ -68,7 +68,10 @@ class Spot:
         found = self.inside.get(step)
         if found is None and isinstance(step, str):
             # The key may be spelled otherwise in the text, see `spelling`.
-            written = same_word(step, (key for key in self.inside if isinstance(key, str)))
+            keys = [key for key in self.inside if isinstance(key, str)]
+            if step == "pairs" and not keys:
+                return self  # Demands may be a bare list.
+            written = same_word(step, keys) or synonym(step, keys)
             found = self.inside.get(written) if written is not None else None
         return found
 

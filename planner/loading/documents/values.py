@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.loading.documents.objects import as_data
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.limits import DEPTH, DIGITS, VALUES
 from planner.loading.words import show
@@ -99,8 +100,8 @@ def _scalar_issue(value: object, path: Path) -> Issue | None:
 def plain(value: object) -> Any:
     """Return a copy of Python data with lists, dicts and Python's own scalars only.
 
-    Tuples, ranges and arrays become lists, numpy scalars Python's, paths text. What cannot be
-    turned is left for `check_values`.
+    Tuples, ranges and arrays become lists, numpy scalars Python's, paths text; `as_data` converts
+    DataFrames, graphs and records. What cannot be turned is left for `check_values`.
 
     Raises `InputError` (`too-deep`, `too-many-values`, `key-not-text`).
     """
@@ -116,8 +117,12 @@ class _Copier:
         if self._left < 0:
             message = f"the data hold more than {VALUES:,} values"
             raise refuse("too-many-values", message, "Move large tables into side-cars.")
+        if type(value) in (str, float, int):
+            return value
         if isinstance(value, np.ndarray | np.generic):
             value = value.tolist()
+        if type(value) not in (dict, list):
+            value = as_data(value)
         if isinstance(value, Mapping | list | tuple | range):
             return self._copy_collection(value, path)
         for kind in (bool, str, int, float):

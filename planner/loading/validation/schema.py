@@ -12,6 +12,7 @@ from pydantic.fields import FieldInfo
 
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import inside
+from planner.models.base.quantities import Dimension, Quantity
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,8 @@ class Kind:
 
     type: Any
     labels: frozenset[str] = frozenset()
+    dimension: Dimension | None = None
+    """What it measures, if it is a quantity."""
 
     @property
     def model(self) -> type[BaseModel] | None:
@@ -54,7 +57,7 @@ class Kind:
         if isinstance(step, str):
             if self.model is not None:
                 info = self.fields.get(step)
-                return kinds(info.annotation) if info is not None else ()
+                return kinds(info.annotation, info.metadata) if info is not None else ()
             return kinds(arguments[1]) if self.is_mapping and len(arguments) == 2 else ()
         if not self.is_list or not arguments:
             return ()
@@ -69,25 +72,29 @@ def _fields(model: type[BaseModel]) -> dict[str, FieldInfo]:
     return {info.alias or name: info for name, info in model.model_fields.items()}
 
 
-def kinds(annotation: Any) -> tuple[Kind, ...]:
+def kinds(annotation: Any, marks: Sequence[Any] = ()) -> tuple[Kind, ...]:
     """Return the types that an annotation allows, unions taken apart, `None` left out."""
-    return tuple(_kinds(annotation, frozenset()))
+    return tuple(_kinds(annotation, frozenset(), _dimension(marks)))
 
 
-def _kinds(annotation: Any, labels: frozenset[str]) -> Iterator[Kind]:
+def _dimension(marks: Sequence[Any]) -> Dimension | None:
+    return next((mark.dimension for mark in marks if isinstance(mark, Quantity)), None)
+
+
+def _kinds(annotation: Any, labels: frozenset[str], dimension: Dimension | None) -> Iterator[Kind]:
     origin = typing.get_origin(annotation)
     if isinstance(annotation, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
-        yield from _kinds(annotation.__value__, labels)
+        yield from _kinds(annotation.__value__, labels, dimension)
     elif origin is Annotated:
         inner, *marks = typing.get_args(annotation)
         tags = {mark.tag for mark in marks if isinstance(mark, Tag)}
-        yield from _kinds(inner, labels | tags)
+        yield from _kinds(inner, labels | tags, _dimension(marks) or dimension)
     elif origin is typing.Union or origin is UnionType:
         for member in typing.get_args(annotation):
-            yield from _kinds(member, labels)
+            yield from _kinds(member, labels, dimension)
     elif annotation is not NoneType:
         kind = Kind(annotation)
-        yield Kind(annotation, labels | set(_own_labels(kind)))
+        yield Kind(annotation, labels | set(_own_labels(kind)), dimension)
 
 
 def _own_labels(kind: Kind) -> Iterator[str]:

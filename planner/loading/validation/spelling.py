@@ -1,16 +1,16 @@
 """Takes keys and choices in another spelling for ours: `link-rate`, `Link Rate`, `FREE`."""
 
-import functools
-from collections.abc import Sequence
-from typing import Any, Literal, get_args, get_origin
+from dataclasses import replace
+from typing import Any
 
 from pydantic import BaseModel
 
 from planner.catalog import names
-from planner.loading.data_files.tables import same_end
 from planner.loading.documents.document import Document
-from planner.loading.documents.paths import Path
-from planner.loading.validation.schema import Kind, field_names, fitting
+from planner.loading.documents.paths import Path, Selector
+from planner.loading.documents.tree import inside
+from planner.loading.validation import graphs, tables
+from planner.loading.validation.forms import Form, Reading, ShapeError, form_of
 from planner.loading.words import quote, same_word
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance
@@ -25,13 +25,37 @@ def respelled(document: Document, model: type[BaseModel]) -> Document:
     A key is taken for a field, and a text for one of a few choices, where they differ in case,
     blanks and the signs between words only, and one alone can be meant; the ends of an edge or a
     flow are known by the names that tables have for them. The document keeps what was taken for
-    what. A second spelling of a key is a finding (`duplicate-key`).
+    what. A second spelling of a key is a finding (`duplicate-key`). Tables, arrays with one unit
+    and graphs become the lists and mappings of their fields; see `tables` and `graphs`.
     """
     speller = _Speller(document)
-    data = speller.value(document.data, _form_of(model), ())
+    data = speller.value(document.data, form_of(model), ())
     if data is document.data:
         return document
+    document = replace(document, unused=(*document.unused, *speller.reading.unused))
     return document.changed(data, findings=tuple(speller.findings), spellings=tuple(speller.read))
+
+
+def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
+    """Return a path into a graph in the field names of `model`: `links[0].capacity` in any."""
+    form = form_of(model)
+    found: list[str | int] = []
+    for step in path:
+        form = form.fitted(data)
+        is_entry = isinstance(step, int | Selector)
+        if is_entry and _is_demands(form):
+            found.append("pairs")
+            form, data = form.at("pairs"), inside(data, "pairs")
+        key = None if is_entry else form.field_for(str(step))
+        is_synonym = key is not None and key.is_standard and key.unit is None
+        found.append(key.name if key and is_synonym else step)
+        form = form.entry if isinstance(data, list) else form.at(found[-1])
+        data = inside(data, found[-1])
+    return tuple(found)
+
+
+def _is_demands(form: Form) -> bool:
+    return "pairs" in form.fields and "matrix" in form.fields
 
 
 def respelled_head(document: Document) -> Document:
@@ -47,73 +71,15 @@ def respelled_head(document: Document) -> Document:
 
 
 def spelling_note(document: Document) -> tuple[str, ...]:
-    """Return the sentence that says which words were read as which, if there were any."""
+    """Return the sentences that say which words were read as which, and what was not used."""
     read = [f"{quote(written)} as {quote(meant)}" for written, meant in document.spellings]
     if len(read) > _MOST:
         read[_MOST:] = [f"{len(read) - _MOST} more in the same way"]
-    return (f"Read {', '.join(read)}.",) if read else ()
-
-
-class _Form:
-    """What the kinds that a value may have allow: keys, choices, and the forms inside."""
-
-    def __init__(self, kinds: Sequence[Kind]) -> None:
-        self._kinds = tuple(kinds)
-        self._inner: dict[str | int, _Form] = {}
-        self._fitted: dict[tuple[int, ...], _Form] = {}
-        self.fields = dict.fromkeys(field_names(kinds))
-        self.is_free = any(kind.is_mapping or kind.is_open for kind in kinds)
-        words = [kind.type for kind in kinds if get_origin(kind.type) is Literal]
-        is_text = any(kind.type is str or kind.is_open for kind in kinds)
-        options = () if is_text else [option for word in words for option in get_args(word)]
-        self.options = [option for option in options if isinstance(option, str)]
-
-    def at(self, step: str | int) -> "_Form":
-        """Return the form of what stands at `step` inside."""
-        if isinstance(step, str) and step not in self.fields:
-            step = ""  # Users' own keys share one form, so that none of them is kept.
-        if step not in self._inner:
-            self._inner[step] = _Form([child for kind in self._kinds for child in kind.child(step)])
-        return self._inner[step]
-
-    def fitted(self, data: object) -> "_Form":
-        """Return the form of those kinds that `data` are meant as."""
-        if len(self._kinds) < 2:
-            return self
-        kinds = fitting(self._kinds, data)
-        if (key := tuple(map(id, kinds))) not in self._fitted:
-            self._fitted[key] = self if len(kinds) == len(self._kinds) else _Form(kinds)
-        return self._fitted[key]
-
-    @functools.cached_property
-    def entries(self) -> "list[_Form]":
-        """The forms of the first entries of a list; that of the last holds for all that follow."""
-        lists = [kind for kind in self._kinds if kind.is_list]
-        fixed = [len(get_args(kind.type)) for kind in lists if Ellipsis not in get_args(kind.type)]
-        return [self.at(step) for step in range(max(fixed, default=1))] if lists else []
-
-    @functools.cached_property
-    def has_ends(self) -> bool:
-        """Whether two of the fields are the ends of an edge or a flow, which have many names."""
-        return None not in (same_end("from", self.fields), same_end("to", self.fields))
-
-    @functools.cached_property
-    def deep(self) -> frozenset[str]:
-        """The fields inside of which there can be another word."""
-        return frozenset(name for name in self.fields if self.at(name).matters)
-
-    @functools.cached_property
-    def matters(self) -> bool:
-        """Whether there can be a word in it that is spelled otherwise."""
-        is_mapping = self.is_free and self.at("").matters
-        return bool(self.fields or self.options or is_mapping) or any(
-            form.matters for form in self.entries
-        )
-
-
-@functools.cache
-def _form_of(model: type[BaseModel]) -> _Form:
-    return _Form([Kind(model)])
+    unused = list(document.unused)
+    if len(unused) > _MOST:
+        unused[_MOST:] = [f"{len(unused) - _MOST} more"]
+    notes = {"Read": read, "Not used:": unused}
+    return tuple(f"{start} {', '.join(parts)}." for start, parts in notes.items() if parts)
 
 
 class _Speller:
@@ -122,17 +88,24 @@ class _Speller:
     def __init__(self, document: Document) -> None:
         self.read: dict[tuple[str, str], None] = {}
         self.findings: list[Finding] = []
+        self.reading = Reading()
         self._document = document
 
-    def value(self, data: Any, form: _Form, path: Path) -> Any:
+    def value(self, data: Any, form: Form, path: Path) -> Any:
         """Return what stands at `path` in our spelling."""
         if not form.matters:
             return data
         if isinstance(data, str):
             return self._choice(data, form)
+        try:
+            data = self._reshaped(data, form)
+        except ShapeError as error:
+            finding = self._document.finding("wrong-type", path, error.message, error.fix)
+            self.findings.append(finding)
+            return None
         if isinstance(data, dict):
             return self._mapping(data, form, path)
-        if isinstance(data, list) and form.entries:
+        if isinstance(data, list) and any(entry.matters for entry in form.entries):
             last = len(form.entries) - 1
             found = [
                 self.value(item, form.entries[min(at, last)], (*path, at))
@@ -142,14 +115,35 @@ class _Speller:
                 return found
         return data
 
-    def _choice(self, word: str, form: _Form) -> str:
+    def _reshaped(self, data: Any, form: Form) -> Any:
+        """Return a table, an array, a graph or a pair as the list or mapping that `form` has."""
+        if _is_demands(form):
+            data = tables.read_demands(data)
+        if isinstance(data, list):
+            return graphs.read_pair(data, form) if form.ends else data
+        if not isinstance(data, dict):
+            return data
+        if tables.has_unit(data) and (form.entries or form.is_free):
+            data = tables.read_array(data, form)
+        if tables.is_table(data):
+            return tables.read_table(data, form, self.reading)
+        if form.entries:
+            is_graph = graphs.is_node_link(data)
+            return graphs.read_list(data, form.entry, self.reading) if is_graph else data
+        if isinstance(data, dict) and form.fields:
+            data = tables.inline_tables(data, form)
+        if isinstance(data, dict) and form.graph is not None:
+            return graphs.read_topology(data, form.graph, self.reading)
+        return data
+
+    def _choice(self, word: str, form: Form) -> str:
         if word in form.options or (meant := same_word(word, form.options)) is None:
             return word
         self.read[word, meant] = None
         return meant
 
-    def _mapping(self, data: dict[str, Any], form: _Form, path: Path) -> dict[str, Any]:
-        if not form.is_free and not data.keys() <= form.fields.keys():
+    def _mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
+        if not form.is_free and not data.keys() <= form.fitted(data).fields.keys():
             data = self._keys(data, form, path)
         # The words that tell kinds apart come before what only one of the kinds has.
         words = {
@@ -165,22 +159,22 @@ class _Speller:
         changed = {key: value for key, value in found.items() if value is not data[key]}
         return {**data, **changed} if changed else data
 
-    def _keys(self, data: dict[str, Any], form: _Form, path: Path) -> dict[str, Any]:
+    def _keys(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with the keys in our spelling, the first of several."""
         found: dict[str, Any] = {}
+        fitted = form.fitted(data)
         for key, value in data.items():
-            meant = key if key in form.fields else same_word(key, form.fields)
-            if meant is None and form.has_ends:
-                meant = same_end(key, form.fields)
-            if meant is None or meant == key:
+            meant = fitted.field_for(key) or form.field_for(key)
+            if meant is None or meant.name == key:
                 found[key] = value
-            elif meant in data or meant in found:
-                message = f"{quote(key)} and {quote(meant)} are the same key"
+            elif meant.name in data or meant.name in found:
+                message = f"{quote(key)} and {quote(meant.name)} are the same key"
                 fix = "Keep one of the two."
                 self.findings.append(
                     self._document.finding("duplicate-key", (*path, key), message, fix, at_key=True)
                 )
             else:
-                self.read[key, meant] = None
-                found[meant] = value
+                if not meant.is_standard:
+                    self.read[key, meant.name] = None
+                found[meant.name] = tables.with_unit(value, meant.unit) if meant.unit else value
         return found if found.keys() != data.keys() else data

@@ -1,0 +1,197 @@
+"""Reads every usual way to write a graph as the fields that a problem has for it.
+
+Links may be `links` or `edges`, mappings or pairs; nodes may be names, mappings, a number, or
+implied by the links. A networkx graph arrives in its node-link layout.
+"""
+
+import graphlib
+from typing import Any
+
+from planner.loading.data_files.tables import same_end
+from planner.loading.validation.forms import Form, Reading, ShapeError
+from planner.loading.validation.tables import is_table, read_nodes, read_table
+from planner.loading.words import LINKS, same_word
+
+_MOST_NODES = 100_000
+"""Nodes given by a number that are written out."""
+_ENDS = ("source", "target")
+
+
+def is_node_link(data: Any) -> bool:
+    """Return whether a value has networkx's node-link layout."""
+    if not isinstance(data, dict) or not isinstance(data.get("directed"), bool):
+        return False
+    known = {"directed", "multigraph", "graph", "nodes", *LINKS}
+    return (
+        data.keys() <= known
+        and isinstance(data.get("graph", {}), dict)
+        and _all_have(data.get("nodes"), ("id",))
+        and _all_have(_edges(data), _ENDS)
+    )
+
+
+def _all_have(rows: Any, keys: tuple[str, ...]) -> bool:
+    return isinstance(rows, list) and all(
+        isinstance(row, dict) and all(isinstance(row.get(key), str | int) for key in keys)
+        for row in rows
+    )
+
+
+def _edges(graph: dict[str, Any]) -> Any:
+    return graph.get("edges", graph.get("links"))
+
+
+def read_pair(pair: list[Any], form: Form) -> Any:
+    """Return `[a, b]` or `[a, b, {...}]` as a mapping; any other list unchanged."""
+    if len(pair) == 2 or (len(pair) == 3 and isinstance(pair[2], dict)):
+        attributes = pair[2] if len(pair) == 3 else {}
+        return {**attributes, **dict(zip(form.ends, pair[:2], strict=True))}
+    return pair
+
+
+def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
+    """Return a graph with the `kind`, `nodes` and list of links that `form` has."""
+    links = next(name for name in LINKS if name in form.fields)
+    if is_node_link(data):
+        attributes = {key: value for key, value in data.get("graph", {}).items() if key != "name"}
+        used = reading.used_keys(attributes, form, "graph attribute")
+        data = {**{key: attributes[key] for key in used}, links: data}
+    written = [key for key in data if same_word(key, (*LINKS, "arcs", "edge_table"))]
+    if data.get("kind", "graph") != "graph" or not (written or "kind" in data):
+        return data
+    graph = {"kind": "graph", **data}
+    for key in written:
+        field = form.field_for(key)
+        if field is None or not form.at(field.name).entry.ends:
+            continue
+        if is_node_link(graph[key]):
+            network = graph.pop(key)
+            target = "arcs" if network["directed"] and "arcs" in form.fields else field.name
+            if target in graph:
+                raise ShapeError(f"`{target}` is given twice", "Keep the graph or the list.")
+            graph[target] = _links(network, form.at(target).entry, reading)
+            graph.setdefault("nodes", _network_nodes(network, form, reading))
+        elif is_table(graph[key]):
+            graph[key] = read_table(graph[key], form.at(field.name), reading)
+    if not any(same_word(key, ["nodes"]) for key in graph) and (implied := _implied_nodes(graph)):
+        graph["nodes"] = implied
+    if "nodes" in graph:
+        graph |= _nodes(graph, form, reading)
+    return data if graph == data else graph
+
+
+def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+    """Return a networkx graph as a list of links, or of steps that name their neighbours."""
+    if entry.ends:
+        return _links(network, entry, reading)
+    field = next((name for name in ("successors", "after", "inputs") if name in entry.fields), None)
+    if field is None or (field == "inputs" and not entry.at(field).is_free):
+        raise ShapeError("this field takes no graph", "Give a list of mappings or a DataFrame.")
+    if not network["directed"]:
+        raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
+    rows = _used(network["nodes"], entry, reading, "node attribute", ("id",))
+    key = "name" if "name" in entry.fields else "layer"
+    predecessors: dict[str, dict[str, Any]] = {str(node["id"]): {} for node in network["nodes"]}
+    successors: dict[str, list[str]] = {name: [] for name in predecessors}
+    for edge in _edges(network):
+        source, target = (str(edge[end]) for end in _ENDS)
+        predecessors.setdefault(target, {})[source] = edge.get("size")
+        successors.setdefault(source, []).append(target)
+        for unused in edge.keys() - {*_ENDS, *(["size"] if field == "inputs" else [])}:
+            reading.unused[f"edge attribute `{unused}`"] = None
+    steps = {}
+    for node, row in zip(network["nodes"], rows, strict=True):
+        name = str(node["id"])
+        before = predecessors[name]
+        neighbours = {"successors": successors[name], "after": list(before), "inputs": before}
+        steps[name] = {**row, key: name, field: neighbours[field]}
+    order = list(steps) if field == "successors" else _predecessors_first(predecessors)
+    return [steps[name] for name in order if name in steps]
+
+
+def _predecessors_first(predecessors: dict[str, dict[str, Any]]) -> list[str]:
+    """Return the nodes in their own order if that is topological, and else in one that is."""
+    position = {name: at for at, name in enumerate(predecessors)}
+    if all(position.get(p, -1) < position[name] for name in position for p in predecessors[name]):
+        return list(predecessors)
+    try:
+        return list(graphlib.TopologicalSorter(predecessors).static_order())
+    except graphlib.CycleError:
+        return list(predecessors)  # The problem's own check names the cycle.
+
+
+def _links(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+    is_two_way = entry.ends == ("a", "b")
+    if network["directed"] and is_two_way:
+        fix = "Give an undirected graph, for example `graph.to_undirected()`."
+        raise ShapeError("the graph is directed, but these links work both ways", fix)
+    if not network["directed"] and not is_two_way:
+        fix = "Give a `networkx.DiGraph`; `graph.to_directed()` has both directions."
+        raise ShapeError("the graph is undirected, but these entries have a direction", fix)
+    edges = _edges(network)
+    rows = _used(edges, entry, reading, "edge attribute", _ENDS)
+    first, second = entry.ends
+    return [
+        {**row, first: edge["source"], second: edge["target"]}
+        for row, edge in zip(rows, edges, strict=True)
+    ]
+
+
+def _used(
+    rows: list[dict[str, Any]], form: Form, reading: Reading, what: str, skipped: tuple[str, ...]
+) -> list[dict[str, Any]]:
+    """Return the attributes of each row that are fields of `form`; the others are noted."""
+    keys = dict.fromkeys(key for row in rows for key in row if key not in skipped)
+    used = reading.used_keys(keys, form, what)
+    return [{key: value for key, value in row.items() if key in used} for row in rows]
+
+
+def _node_form(form: Form) -> Form:
+    """Return the form of what a problem can say about one node; it may have no fields."""
+    own = form.at("nodes").entry
+    return own if own.fields or "workers" not in form.fields else form.at("workers").entry
+
+
+def _network_nodes(network: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:
+    rows = _used(network["nodes"], _node_form(form), reading, "node attribute", ("id",))
+    return [{**row, "name": node["id"]} for row, node in zip(rows, network["nodes"], strict=True)]
+
+
+def _implied_nodes(graph: dict[str, Any]) -> list[Any]:
+    """Return the ends of all links: numbers in rising order, names in order of appearance."""
+    ends = []
+    for key, links in graph.items():
+        if same_word(key, (*LINKS, "arcs")) and isinstance(links, list):
+            for link in links:
+                if isinstance(link, dict):
+                    ends += [link.get(same_end(end, link)) for end in _ENDS]
+                elif isinstance(link, list):
+                    ends += link[:2]
+    names = list(dict.fromkeys(str(end) for end in ends if type(end) in (str, int)))
+    is_numbered = all(name.isdecimal() and len(name) < 20 for name in names)
+    return sorted(names, key=int) if is_numbered else names
+
+
+def _nodes(graph: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
+    """Return the fields that describe the nodes, as records or as names, whichever `form` has."""
+    nodes = graph["nodes"]
+    takes_records = bool(form.at("nodes").entry.fields)
+    if takes_records and type(nodes) is int and 0 < nodes <= _MOST_NODES:
+        nodes = [f"node{number}" for number in range(nodes)]
+    if is_table(nodes) and not takes_records:
+        nodes = read_nodes(nodes, _node_form(form), reading)
+    if not isinstance(nodes, list):
+        return {}
+    if takes_records:
+        return {"nodes": [{"name": node} if type(node) in (str, int) else node for node in nodes]}
+    names, workers = [], []
+    for node in nodes:
+        is_named = isinstance(node, dict) and "name" in node
+        attributes = {key: node[key] for key in node if key != "name"} if is_named else {}
+        is_readable = is_named and (not attributes or "workers" in form.fields)
+        names.append(node["name"] if is_readable else node)
+        if is_readable and attributes:
+            workers.append({"node": node["name"], **attributes})
+    if workers and graph.get("workers"):
+        raise ShapeError("nodes have attributes, and `workers` is given too", "Keep one of them.")
+    return {"nodes": names, **({"workers": workers} if workers else {})}

@@ -1,0 +1,197 @@
+"""Reads tables and arrays as the list, mapping or matrix that a field expects.
+
+A table is a DataFrame in pandas' "split" layout: `index`, `columns` and `data`. An array with one
+unit is `{values: [...], unit: GB}`.
+"""
+
+from typing import Any
+
+from planner.loading.data_files.tables import same_end
+from planner.loading.validation.forms import Form, Reading, ShapeError
+from planner.loading.words import choices
+from planner.models.base.quantities import RATE, SIZE, dimension_of
+
+_TABLE_KEYS = {"index", "columns", "data"}
+_LIST_OF_FILE = {"flow_table": ("flows",), "edge_table": ("edges",), "table": ("pairs", "ranges")}
+"""Fields that name a data file, and the fields that hold the same rows inline."""
+
+
+def is_table(data: Any) -> bool:
+    """Return whether a value has the layout of a table."""
+    return (
+        isinstance(data, dict)
+        and data.keys() - {"index_names", "column_names"} == _TABLE_KEYS
+        and all(isinstance(part, list) for part in data.values())
+        and len(data["data"]) == len(data["index"])
+        and all(isinstance(row, list) and len(row) == len(data["columns"]) for row in data["data"])
+    )
+
+
+def has_unit(data: Any) -> bool:
+    """Return whether a value is an array with one unit."""
+    return (
+        isinstance(data, dict)
+        and data.keys() == {"values", "unit"}
+        and isinstance(data["values"], list | dict)
+        and isinstance(data["unit"], str)
+    )
+
+
+def with_unit(values: Any, unit: str) -> Any:
+    """Return values with the unit behind every number."""
+    if is_table(values):
+        return {**values, "data": with_unit(values["data"], unit)}
+    if isinstance(values, dict):
+        return {key: with_unit(value, unit) for key, value in values.items()}
+    if isinstance(values, list):
+        return [with_unit(value, unit) for value in values]
+    return f"{values!r} {unit}" if type(values) in (int, float) else values
+
+
+def read_array(data: dict[str, Any], form: Form) -> Any:
+    """Return the values of an array with one unit, each with that unit."""
+    values = data["values"]
+    if is_table(values) and (form.entry.fields or _has_ends(values)):
+        fix = f"Put the unit in the column's name, as in `size [{data['unit']}]`."
+        raise ShapeError("one unit cannot apply to all columns of this table", fix)
+    return with_unit(values, data["unit"])
+
+
+def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
+    """Return a table as a list of records, a mapping of records, or a matrix."""
+    if form.entry.fields:
+        return _records(table, form.entry, reading)
+    if form.entries:
+        return _matrix(table, reading)
+    if form.is_free and form.at("").fields:
+        rows = _records(table, form.at(""), reading, has_index=False)
+        return dict(zip(map(str, table["index"]), rows, strict=True))
+    if "file" in form.fields:
+        fix = 'Save it with `to_csv("table.csv", index=False)` and give `{"file": "table.csv"}`.'
+        raise ShapeError("this field takes a data file, not a table in memory", fix)
+    raise ShapeError("this field takes no table", "Give the value as in `planner new`.")
+
+
+def read_nodes(table: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:
+    """Return a table of nodes, named by the column `name` or else by the index, as mappings."""
+    columns = table["columns"]
+    names = table["index"]
+    if "name" in columns:
+        names = [row[columns.index("name")] for row in table["data"]]
+    used = reading.used_keys([str(each) for each in columns if each != "name"], form, "column")
+    return [
+        {"name": name, **_record(list(map(str, columns)), row, used)}
+        for name, row in zip(names, table["data"], strict=True)
+    ]
+
+
+def inline_tables(data: dict[str, Any], form: Form) -> dict[str, Any]:
+    """Return a record with each table that stands for a data file in the field for inline rows."""
+    for file_field, list_fields in _LIST_OF_FILE.items():
+        inline = next((name for name in list_fields if name in form.fields), None)
+        if inline is not None and inline not in data and is_table(data.get(file_field)):
+            data = {inline if key == file_field else key: value for key, value in data.items()}
+    return data
+
+
+def read_demands(data: Any) -> Any:
+    """Return demands that are given as a bare list, table, graph or matrix as `pairs` or `matrix`.
+
+    A matrix with labelled rows and columns becomes pairs, so that its order does not matter.
+    """
+    given = data["matrix"] if isinstance(data, dict) and data.keys() == {"matrix"} else data
+    values = with_unit(given["values"], given["unit"]) if has_unit(given) else given
+    if is_table(values) and not _has_ends(values):
+        return {"pairs": _pairs(values)} if _has_labels(values) else {"matrix": given}
+    if given is not data:
+        return data
+    if isinstance(values, list):
+        is_matrix = bool(values) and all(_is_matrix_row(row, len(values)) for row in values)
+        return {"matrix" if is_matrix else "pairs": given}
+    is_graph = isinstance(values, dict) and "directed" in values
+    return {"pairs": given} if is_table(values) or is_graph else data
+
+
+def _is_matrix_row(row: Any, length: int) -> bool:
+    """Return whether a row belongs to a square matrix; a pair would end in a mapping."""
+    return isinstance(row, list) and len(row) == length and not isinstance(row[-1], dict)
+
+
+def _has_ends(table: dict[str, Any]) -> bool:
+    """Return whether a table lists pairs; a matrix may have the nodes `a` and `b` as columns."""
+    index_names = table.get("index_names", [])
+    if len(index_names) < 2 and any(isinstance(label, str) for label in table["index"]):
+        return False
+    columns = [str(name) for name in (*table["columns"], *index_names)]
+    return None not in (same_end("from", columns), same_end("to", columns))
+
+
+def _has_labels(table: dict[str, Any]) -> bool:
+    return any(table[axis] != list(range(len(table[axis]))) for axis in ("index", "columns"))
+
+
+def _pairs(table: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the cells of a labelled matrix that hold a demand; the diagonal holds none."""
+    pairs = []
+    for source, row in zip(table["index"], table["data"], strict=True):
+        for target, cell in zip(table["columns"], row, strict=True):
+            is_zero = cell is None or str(cell).partition(" ")[0] in ("0", "0.0")
+            if source != target and not is_zero:
+                dimension = dimension_of(cell) if isinstance(cell, str) else SIZE
+                field = "rate" if dimension is RATE else "size"
+                pairs.append({"from": source, "to": target, field: cell})
+    return pairs
+
+
+def _matrix(table: dict[str, Any], reading: Reading) -> list[Any]:
+    """Return the rows; where both axes have the same labels, columns follow the rows' order."""
+    index, columns = (list(map(str, table[axis])) for axis in ("index", "columns"))
+    if _has_labels(table):
+        reading.unused[f"the labels of a matrix ({choices(index, 3)}); its order counts"] = None
+    if index != columns and sorted(index) == sorted(columns):
+        position = {label: at for at, label in enumerate(columns)}
+        return [[row[position[label]] for label in index] for row in table["data"]]
+    return list(table["data"])
+
+
+def _records(
+    table: dict[str, Any], form: Form, reading: Reading, *, has_index: bool = True
+) -> list[dict[str, Any]]:
+    """Return a mapping per row, with the columns that are fields of `form`."""
+    columns = [str(name) for name in table["columns"]]
+    rows = table["data"]
+    index_names = _index_names(table, columns, form) if has_index else []
+    if index_names:
+        labels = [each if isinstance(each, list) else [each] for each in table["index"]]
+        rows = [[*label, *row] for label, row in zip(labels, rows, strict=True)]
+        columns = [*index_names, *columns]
+    if len(set(columns)) < len(columns) or any(len(row) != len(columns) for row in rows):
+        raise ShapeError("the table's columns have no distinct names", "Name each column once.")
+    if rows and not any(form.field_for(name.partition(".")[0]) for name in columns):
+        fix = f"Name the columns after the fields {choices(form.fields)}."
+        raise ShapeError(f"none of the columns {choices(columns, 6)} is a field here", fix)
+    used = reading.used_keys([name.partition(".")[0] for name in columns], form, "column")
+    return [_record(columns, row, used) for row in rows]
+
+
+def _record(columns: list[str], row: list[Any], used: set[str]) -> dict[str, Any]:
+    """Return the cells of a row that are not empty; `demand.crew` is a key inside `demand`."""
+    record: dict[str, Any] = {}
+    for name, cell in zip(columns, row, strict=True):
+        field, is_nested, key = name.partition(".")
+        if cell is None or field not in used:
+            continue
+        if is_nested and isinstance(record.setdefault(field, {}), dict):
+            record[field] = {**record[field], key: cell}
+        else:
+            record[name] = cell
+    return record
+
+
+def _index_names(table: dict[str, Any], columns: list[str], form: Form) -> list[str]:
+    """Return the columns that the index stands for: its own names, or `name` if it holds text."""
+    names = table.get("index_names", [None])
+    if None not in names:
+        return [] if set(map(str, names)) <= set(columns) else list(map(str, names))
+    is_text = all(isinstance(label, str) for label in table["index"])
+    return ["name"] if is_text and "name" in form.fields and "name" not in columns else []
