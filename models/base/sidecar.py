@@ -10,6 +10,7 @@ from typing import Any, Protocol, Self
 
 from numpy.typing import NDArray
 from pydantic import PrivateAttr, ValidationInfo, model_validator
+from pydantic_core import PydanticCustomError
 
 from planner.models.base.faults import fault
 from planner.models.base.record import Record, Text
@@ -87,6 +88,8 @@ class SidecarContent:
     """Reads a column of a table again, as text: the name `1.10` is not the number 1.1."""
     ambiguous: AmbiguousPoints | None = field(default=None, compare=False)
     """Numbers of a table that were read as decimals and may have thousands separators."""
+    document: bytes | None = field(default=None, compare=False, repr=False)
+    """The bytes of a YAML, JSON or TOML file, which holds a description and no arrays."""
 
     def place(self, row: int) -> str:
         """Return where a row stands, for messages."""
@@ -107,6 +110,18 @@ def no_number(content: SidecarContent, name: str) -> str:
         except (TypeError, ValueError):
             return f"it holds {content.entry(name, row)}"
     return f"it holds values of the type `{column.dtype}`"
+
+
+def is_document(file: str) -> bool:
+    """Return whether a file is YAML, JSON or TOML by its name."""
+    return file.lower().endswith((".yaml", ".yml", ".json", ".toml"))
+
+
+def no_arrays(file: str) -> PydanticCustomError:
+    """Return the error for a data file of an unknown format."""
+    message = f"`{file[:200]}` is none of `.npz`, `.npy` and `.csv`"
+    fix = "Save the arrays with `numpy.savez_compressed`, or as a table with a header."
+    return fault("sidecar-format", message, fix)
 
 
 class SidecarReader(Protocol):
@@ -134,6 +149,8 @@ class Sidecar(Record):
             message = f"`{self.file}` cannot be read here: the instance has no folder"
             fix = "Load the instance from a file, or pass `folder=` to `planner.load`."
             raise fault("sidecar-folder", message, fix)
+        if is_document(self.file):
+            raise no_arrays(self.file)
         self._content = reader(self.file)
         return self
 

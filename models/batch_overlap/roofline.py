@@ -1,19 +1,19 @@
 """Times of a tensor-parallel layer from data sheets (NanoFlow, arXiv 2408.12757, section 3)."""
 
+from collections.abc import Mapping
 from typing import Annotated, Any
 
-from pydantic import Field, SerializerFunctionWrapHandler, model_serializer, model_validator
+from pydantic import Field
 
-from planner.models.base.faults import fault
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Compute, Duration, Rate, Size
 from planner.models.base.record import Count, Name, Record
-from planner.models.topologies.hardware import hardware
+from planner.models.descriptions.hardware import Preset, look_up
 
 Amount = Annotated[float, Field(ge=1, le=1e15), COUNT]
 
 
-class Gpus(Record):
+class Gpus(Preset):
     """The GPUs that share every layer."""
 
     count: Count
@@ -31,25 +31,11 @@ class Gpus(Record):
     latency: Duration = 0.0
     """Start-up time of every collective."""
 
-    @model_validator(mode="before")
     @classmethod
-    def _with_preset(cls, given: Any) -> Any:
-        if not isinstance(given, dict) or given.get("preset") is None:
-            return given
-        known, name = hardware("gpus"), str(given["preset"])
-        if name not in known:
-            raise fault("not-one-of", f"there is no GPU `{name}`", f"Take {', '.join(known)}.")
-        return {key: each for key, each in known[name].items() if key in cls.model_fields} | given
-
-    @model_serializer(mode="wrap")
-    def _without_preset(self, handler: SerializerFunctionWrapHandler) -> Any:
-        # Figures that were written out would outlive a change of the preset.
-        named = self.preset and Gpus.model_validate({"count": 1, "preset": self.preset})
-        return {
-            key: each
-            for key, each in handler(self).items()
-            if key in ("count", "preset") or getattr(named, key, None) != getattr(self, key)
-        }
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the figures of the `preset`."""
+        figures = {} if values.get("preset") is None else look_up("gpus", values["preset"])
+        return {field: each for field, each in figures.items() if field in cls.model_fields}
 
 
 class ServedModel(Record):

@@ -21,9 +21,9 @@ Edition = Literal["current", "frozen", "none"]
 
 PACKAGES = {
     "architectures": "planner.models.hierarchical_sharding",
-    "calibrations": "planner.models.heterogeneous_training",
-    "clusters": "planner.models.topologies",
-    "hardware": "planner.models.topologies",
+    "calibrations": "planner.models.descriptions",
+    "clusters": "planner.models.descriptions",
+    "hardware": "planner.models.descriptions",
     "known_models": "planner.models.expert_placement",
     "models": "planner.models.descriptions",
     "profiles": "planner.models.entanglement_scheduling",

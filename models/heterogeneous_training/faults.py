@@ -11,11 +11,6 @@ from planner.models.heterogeneous_training.layer_graph import (
 from planner.models.heterogeneous_training.machines import Scattered
 
 FAULTS = {
-    "profile-unknown": (
-        "No shipped GPU, card or calibration has this name.",
-        "`gpu: A100`",
-        "Write one of those listed, or give the figures.",
-    ),
     "profile-mismatch": (
         "Profiles differ in their layers, take no time, or leave out a cluster.",
         "24 and 26 layers",

@@ -7,9 +7,10 @@ from pydantic import BeforeValidator, ConfigDict, Field
 
 from planner.models.base.faults import fault
 from planner.models.base.instance import Instance
-from planner.models.base.numbers import COUNT, NUMBER, WHOLE
+from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration
 from planner.models.base.record import Count, Name, Record, Text
+from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.machines import (
     Amount,
@@ -28,7 +29,6 @@ RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
 
 _LISTED = BeforeValidator(lambda value: [value] if isinstance(value, int | str) else value)
 Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), _LISTED]
-Bytes = Annotated[float, Field(ge=0, le=64), NUMBER]
 
 
 class Model(Preset):
@@ -59,7 +59,7 @@ class Model(Preset):
     """Whether one matrix serves as embedding and as output layer."""
 
     @classmethod
-    def preset(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the shape of the `architecture`."""
         if values.get("architecture") is None:
             return {}
@@ -118,27 +118,11 @@ class BandwidthFit(Record):
     """c2, c1 and c0."""
 
 
-class Training(Record):
+class Training(Recipe):
     """How the model is trained, with 16-bit activations."""
 
     global_batch: Count
     """Samples of an iteration."""
-    pad: bool = False
-    """Whether the batch may be rounded up to a multiple of data degree times micro-batch."""
-    parameter_bytes: Bytes = 2.0
-    """Bytes of a parameter."""
-    gradient_bytes: Bytes = 4.0
-    """Bytes of a gradient as it is kept and reduced."""
-    optimizer_bytes: Bytes = 12.0
-    """Bytes of optimizer state per parameter."""
-    sequence_parallel: bool = True
-    """Whether tensor groups also split norms and residuals."""
-    flash_attention: bool = True
-    """Whether attention scores are never stored, and masked ones never computed."""
-    overlap_gradients: bool = False
-    """Whether gradients are reduced during the last backward pass."""
-    collectives: Literal["flat", "best"] = "flat"
-    """Across clusters: one ring as NCCL makes it, or the faster of that and a hierarchical one."""
 
 
 class Search(Record):

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import RATE
 from planner.models.base.readable import readable
+from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -23,7 +24,7 @@ WARNINGS = {
         "Untie the embedding, or add the stated time.",
     ),
     "gpu-link-assumed": (
-        "The plan sends between GPUs of a node at the default rate, that of an A100's NVLink.",
+        "GPUs of a node communicate at an assumed rate: an A100's NVLink, or a line rate.",
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
         "Set `gpu.link_bandwidth` of the cluster.",
     ),
@@ -88,8 +89,17 @@ def _assumed_links(played: Iteration) -> Iterator[PlanWarning]:
     default = Gpu.model_fields["link_bandwidth"].default
     for at in sorted(_clusters_using_gpu_links(played)):
         cluster = played.view.clusters[at]
-        if cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():
-            field = f"clusters[{at}].gpu.link_bandwidth"
+        field = f"clusters[{at}].gpu.link_bandwidth"
+        if cluster.gpu.link != "switch":
+            yield PlanWarning(
+                code="gpu-link-assumed",
+                field=field,
+                message=f"GPUs in a node of `{cluster.name}` are taken to communicate at "
+                f"{readable(cluster.gpu.link_bandwidth, RATE)}. {LINK_LIMITS[cluster.gpu.link]} "
+                "Give the bus bandwidth that nccl-tests measures: "
+                f"`gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
+            )
+        elif cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,

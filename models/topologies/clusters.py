@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 
 from planner.models.base.quantities import SIZE, parse
+from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.tables import table
-from planner.models.topologies.hardware import hardware
 from planner.models.topologies.hierarchy import Hierarchy, NamedCluster, Torus
 
 
@@ -20,7 +20,7 @@ class Cluster:
 def find_cluster(named: NamedCluster) -> Cluster:
     """Return the machine that an instance names, with the fanouts it asks for."""
     entry = table("clusters", named.edition)[named.cluster]
-    gpu = hardware("gpus", named.edition)[entry["gpu"]] if "gpu" in entry else None
+    gpu = look_up("gpus", entry["gpu"], named.edition) if "gpu" in entry else None
     if "axes" in entry:
         machine: Hierarchy | Torus = Torus(
             kind="torus",

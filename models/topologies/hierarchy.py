@@ -6,10 +6,24 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from planner.models.base.errors import Issue
-from planner.models.base.numbers import SHARE
-from planner.models.base.quantities import Duration, Rate, Size
+from planner.models.base.quantities import Duration, Rate
 from planner.models.base.record import Count, Name, Record
+from planner.models.descriptions.curves import Curve, CurvePoint, Fraction, Operation
 from planner.models.descriptions.tables import NamedRecord, table
+
+__all__ = [
+    "MOST_DEVICES",
+    "Curve",
+    "CurvePoint",
+    "Fraction",
+    "Hierarchy",
+    "Level",
+    "Machine",
+    "NamedCluster",
+    "Operation",
+    "Torus",
+    "check_devices",
+]
 
 FAULTS = {
     "level-repeated": (
@@ -44,30 +58,7 @@ FAULTS = {
     ),
 }
 
-Operation = Literal["all_gather", "reduce_scatter", "all_reduce"]
-Fraction = Annotated[float, Field(gt=0, le=1), SHARE]
-
 MOST_DEVICES = 1_000_000
-
-
-class CurvePoint(Record):
-    """Share of the peak rate that a collective of one size reaches."""
-
-    size: Size
-    """Full (gathered) size of the buffer of one call."""
-    efficiency: Fraction
-
-
-class Curve(Record):
-    """Measured efficiency over buffer size, interpolated in the logarithm of the size."""
-
-    operation: Operation | None = None
-    """The collective it was measured with; every collective without a curve if not given. Where a
-    level has no curve for a collective, that of another one stands in."""
-    group: Count | None = None
-    """Number of members it was measured with; every number if not given."""
-    points: tuple[CurvePoint, ...] = Field(min_length=1)
-    """In order of size; below the first and above the last the curve is flat."""
 
 
 class Level(Record):

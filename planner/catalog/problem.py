@@ -30,6 +30,11 @@ class Problem:
     """Whether claimed and evaluated objective must agree to 1e-9 (else 1e-6)."""
     migrations: Mapping[int, str] = field(default_factory=dict)
     """From schema version n: `module:function` that turns raw data of version n into n + 1."""
+    expand: str | None = None
+    """`module:function` `(cluster, model, job, given) -> Expansion`: the problem's own fields from
+    the shared descriptions. Without it the problem refuses these keys."""
+    takes_model_name: bool = False
+    """Whether `model: NAME` is a field of the problem itself, which is not expanded."""
     samples: str | None = None
     """`module:function` `(rng) -> dict`: a small random instance, for the conformance suite."""
     enumerate_optimum: str | None = None

@@ -12,6 +12,7 @@ from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import KnownReader
 from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.documents.paths import format_path
+from planner.loading.shared.keys import sets_description, shared_paths
 from planner.loading.validation.spelling import respelled, respelled_head
 from planner.loading.validation.validate import folder_reader, validate_document
 from planner.loading.validation.versions import migrate, problem_of, with_default_head
@@ -80,7 +81,7 @@ def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Inst
     changes = parse_overrides(given, "replace")
     known = {format_path(changed): new for changed, new in changes}
     overrides = {**instance.origin.overrides, **known}
-    origin = instance.origin.model_copy(update={"overrides": overrides})
+    origin = Origin(source=instance.origin.source, overrides=overrides)
     reader = KnownReader(instance, folder_reader(folder))
     written = for_change(instance, *(path for path, _ in changes))
     return build_instance(from_data(written), changes, reader, origin, "replace")
@@ -91,7 +92,7 @@ def override(data: Mapping[str, Any], overrides: Overrides) -> dict[str, Any]:
 
     Raises `InputError` as `load_instance` does for overrides and for an unknown problem.
     """
-    document, _ = _changed(from_data(data), parse_overrides(overrides), "--set")
+    document, _ = _changed(from_data(data), parse_overrides(overrides), None, "--set")
     if document.findings:
         raise InputError(document.report([]))
     changed: dict[str, Any] = document.data
@@ -99,7 +100,7 @@ def override(data: Mapping[str, Any], overrides: Overrides) -> dict[str, Any]:
 
 
 def _changed(
-    document: Document, changes: Sequence[Override], label: str
+    document: Document, changes: Sequence[Override], sidecars: SidecarReader | None, label: str
 ) -> tuple[Document, Problem]:
     """Apply changes, those of the problem and its version before the others."""
     head = [change for change in changes if len(change[0]) == 1 and change[0][0] in _HEAD]
@@ -109,7 +110,11 @@ def _changed(
         document = apply_overrides(document, head, Instance, label)
     problem = problem_of(document)
     document = migrate(document, problem)
-    if rest:
+    if rest and (shared_paths(document.data, problem) or sets_description(rest, problem)):
+        from planner.loading.shared.overrides import apply_shared_overrides
+
+        document = apply_shared_overrides(document, rest, problem, sidecars, label)
+    elif rest:
         model = problem.model_room().Instance
         document = apply_overrides(respelled(document, model), rest, model, label)
     return document, problem
@@ -123,7 +128,7 @@ def build_instance(
     label: str = "--set",
 ) -> Instance:
     """Return the instance of a document with changes, whose faults are laid to `label`."""
-    document, problem = _changed(document, changes, label)
+    document, problem = _changed(document, changes, sidecars, label)
     return validate_document(document, problem, sidecars, origin)
 
 

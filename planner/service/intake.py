@@ -20,7 +20,7 @@ from planner.loading.documents.text import TextError, decode
 from planner.loading.documents.tree import at
 from planner.loading.load import build_instance
 from planner.loading.validation.figures import figures
-from planner.loading.validation.validate import validate_record
+from planner.loading.validation.records import validate_record
 from planner.loading.words import quote
 from planner.models.base.errors import CapabilityError, Finding, InputError, refuse
 from planner.models.base.faults import fault

@@ -10,7 +10,7 @@ from typing import Literal
 from planner.formats.yaml_writer import instance_text
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.text import decode
-from planner.loading.validation.validate import validate_record
+from planner.loading.validation.records import validate_record
 from planner.models.base.errors import InputError
 from planner.service.bodies import Cases, Drawing, SolveBody, StudyBody, Table
 from planner.service.fields import text_of

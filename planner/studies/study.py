@@ -15,7 +15,7 @@ from planner.catalog import get
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
 from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.load import build_instance
-from planner.loading.validation.validate import validate_record
+from planner.loading.validation.records import validate_record
 from planner.loading.validation.versions import with_default_head
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, Finding, InputError
@@ -381,7 +381,7 @@ class Study:
 @contextmanager
 def _without_notes() -> Iterator[None]:
     """Keep the loader from repeating for each variant what it noted of the instance."""
-    log, own = logging.getLogger("planner.loading.validation.validate"), threading.get_ident()
+    log, own = logging.getLogger("planner.loading.validate"), threading.get_ident()
 
     def is_foreign(record: logging.LogRecord) -> bool:
         return record.thread != own

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.descriptions.hardware import LATENCY
 from planner.models.heterogeneous_training.fields import Fields, Training
 from planner.models.heterogeneous_training.machines import Calibration
 
-LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6}
 OVERLAP_SLOWDOWN = 0.1256
 """Share of hidden communication by which computing slows down (Galvatron's figure for A100)."""
 INSIDE = "(node)"

@@ -10,6 +10,7 @@ PROBLEM = Problem(
     summary="Choose parallel degrees, layers per stage and nodes where GPUs and networks differ.",
     models=_ROOM,
     solvers="planner.solvers.heterogeneous_training",
+    expand="planner.models.heterogeneous_training.expand:expand",
     samples=f"{_ROOM}.samples:draw",
     enumerate_optimum=f"{_ROOM}.enumeration:optimum",
     report=f"{_ROOM}.explain:report",

@@ -5,9 +5,11 @@ from typing import Any
 
 from pydantic_core import to_json
 
+from planner.catalog import get
 from planner.loading.changes.entries import parent_paths
 from planner.loading.documents.paths import Path
-from planner.loading.documents.tree import at, exists, put
+from planner.loading.documents.tree import at, exists, inside, put
+from planner.loading.shared.keys import is_shared
 from planner.models.base.instance import Instance
 
 BULKY = 100_000
@@ -46,7 +48,10 @@ def for_change(instance: Instance, *paths: Path) -> dict[str, Any]:
     """
     data = instance.data()
     written = unabridged(instance._written, data)
-    for parent in parent_paths(data, paths):
+    problem = get(instance.problem)
+    # The data holds what a description was expanded into, which is not a longer form of it.
+    own = [path for path in paths if not is_shared(str(path[0]), inside(written, path[0]), problem)]
+    for parent in parent_paths(data, own):
         is_in_both = exists(written, parent) and exists(data, parent)
         if is_in_both and type(at(written, parent)) is not type(at(data, parent)):
             written = put(written, parent, at(data, parent))

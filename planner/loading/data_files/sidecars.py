@@ -11,11 +11,11 @@ from pydantic_core import PydanticCustomError
 
 from planner.loading.data_files import csv_table, npz
 from planner.loading.data_files.columns import Columns
-from planner.loading.limits import CSV_BYTES, MEBIBYTE, SIDECAR_BYTES
+from planner.loading.limits import CSV_BYTES, DOCUMENT_BYTES, MEBIBYTE, SIDECAR_BYTES
 from planner.loading.words import nearest, quote, shorten
 from planner.models.base.faults import fault
 from planner.models.base.instance import Instance
-from planner.models.base.sidecar import SidecarContent, SidecarReader
+from planner.models.base.sidecar import SidecarContent, SidecarReader, is_document, no_arrays
 
 FAULTS = {
     "sidecar-missing": (
@@ -50,11 +50,12 @@ _INSIDE = "Put the file beside the instance, and name it relative to the instanc
 
 def read_sidecar(file: str, fetch: Callable[[int], bytes]) -> SidecarContent:
     """Return a side-car whose bytes come from `fetch`, which is told how many there may be."""
+    if is_document(file):
+        raw = fetch(DOCUMENT_BYTES)
+        return SidecarContent(hashlib.sha256(raw).hexdigest(), {}, document=raw)
     suffix = PurePosixPath(file).suffix.lower()
     if suffix not in _FORMATS:
-        message = f"{quote(file)} is none of `.npz`, `.npy` and `.csv`"
-        fix = "Save the arrays with `numpy.savez_compressed`, or as a table with a header."
-        raise fault("sidecar-format", message, fix)
+        raise no_arrays(file)
     reader, limit = _FORMATS[suffix]
     raw = fetch(limit)
     arrays, lines = reader(raw, file)

@@ -66,6 +66,10 @@ class Document:
     touched: tuple[Path, ...] = ()
     """Paths whose values do not come from the file but from `touched_by`."""
     touched_by: str = "--set"
+    notes: tuple[str, ...] = ()
+    """What was approximated or left out in making the data from what was written."""
+    source_of: Callable[[Path], Path | None] | None = None
+    """Finds where a value that is not in the file was derived from."""
 
     @functools.cached_property
     def _root(self) -> Spot | None:
@@ -90,6 +94,9 @@ class Document:
         self, code: str, path: Path, message: str, fix: str, *, at_key: bool = False
     ) -> Finding:
         """Return a finding that names the file and the place of `path`."""
+        if self.source_of is not None and (source := self.source_of(path)) is not None:
+            message = f"{message} (in `{format_path(path)}`, which is derived from this)"
+            path = source
         is_touched = any(path[: len(prefix)] == prefix for prefix in self.touched)
         place = None if is_touched else self.place(path, at_key=at_key)
         return Finding(
@@ -139,6 +146,7 @@ class Document:
         spellings: tuple[tuple[str, str], ...] = (),
         touched: tuple[Path, ...] = (),
         touched_by: str | None = None,
+        notes: tuple[str, ...] = (),
     ) -> "Document":
         """Return the document with other data, and what more there is to say of it."""
         return replace(
@@ -148,6 +156,7 @@ class Document:
             spellings=(*self.spellings, *spellings),
             touched=(*self.touched, *touched),
             touched_by=touched_by or self.touched_by,
+            notes=(*self.notes, *notes),
         )
 
 

@@ -1,0 +1,318 @@
+"""A cluster: pools of identical nodes, the fabrics between them, and the part that a job has."""
+
+import functools
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, Literal, Self
+
+from pydantic import ConfigDict, Field, model_validator
+
+from planner.models.base.errors import Issue, repeated
+from planner.models.base.faults import fault
+from planner.models.base.quantities import LinkRate, Rate
+from planner.models.base.record import Count, Name, Record, Text
+from planner.models.descriptions import names
+from planner.models.descriptions.curves import Curve
+from planner.models.descriptions.hardware import (
+    LATENCY,
+    Amount,
+    Calibration,
+    Degree,
+    Efficiency,
+    Factor,
+    Gpu,
+    GpusPerNode,
+    Link,
+    Nic,
+    default_calibration,
+    named,
+)
+from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.tables import table
+
+FAULTS = {
+    "selection-invalid": (
+        "`pool`, `nodes` or `hosts` selects what the cluster does not have, or is ambiguous.",
+        "`nodes: 4` of a cluster with two pools",
+        "Name the `pool` too, or list the `hosts`.",
+    ),
+}
+
+SELECTORS = ("pool", "nodes", "hosts")
+"""The fields that say which part of the cluster a job has."""
+
+
+class PoolNic(Nic):
+    """The NICs that each node of a pool has on one fabric."""
+
+    efficiency: Efficiency | Annotated[tuple[Curve, ...], Field(min_length=1)] = 0.9  # type: ignore[assignment]
+    """Share of `bandwidth` that transfers reach: one figure, or curves from nccl-tests."""
+
+    @property
+    def large_efficiency(self) -> float:
+        """The efficiency of large transfers: of curves, the lowest at their largest sizes."""
+        if isinstance(self.efficiency, float):
+            return self.efficiency
+        ends = (max(curve.points, key=lambda point: point.size) for curve in self.efficiency)
+        return min(point.efficiency for point in ends)
+
+    @property
+    def one_way_latency(self) -> float:
+        """`latency` in seconds, or the default of the protocol."""
+        return LATENCY[self.protocol] if self.latency is None else self.latency
+
+    @property
+    def node_bandwidth(self) -> float:
+        """Bytes per second of all these NICs of a node, one way, at line rate."""
+        return self.count * self.bandwidth
+
+
+class Pool(Record):
+    """Identical nodes. Nodes with a dead NIC, or slow ones, are a pool of their own."""
+
+    name: Name
+    """What plans and links call it."""
+    nodes: Amount = 0
+    """May be left out beside `hosts`; 0 where the pool is down."""
+    hosts: Hosts = ()
+    """Host names in rank order, as a list or a range: `"gpu[01-08]"`."""
+    gpus_per_node: GpusPerNode = 8
+    """GPUs of a host."""
+    gpu: Annotated[Gpu, named("gpus", Gpu)]
+    """A name such as `H100-80G`, its figures, or `{base: H100-80G, memory: 94 GB}`."""
+    nics: tuple[PoolNic, ...] = Field(default=(), max_length=32)
+    """One entry per fabric."""
+    nodes_per_domain: Degree = 1
+    """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
+    calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
+    """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `h100` above
+    500 TFLOP/s, else `a100`."""
+    speed: Factor = 1.0
+    """Layers take their time divided by this: 0.8 for stragglers."""
+
+    @model_validator(mode="after")
+    def _counted(self) -> Self:
+        if "nodes" not in self.model_fields_set:
+            if not self.hosts:
+                raise fault("missing-key", "the pool has no size", "Give `nodes` or `hosts`.")
+            vars(self)["nodes"] = len(self.hosts)
+        return self
+
+    @property
+    def gpus(self) -> int:
+        """Number of GPUs."""
+        return self.nodes * self.gpus_per_node
+
+    @property
+    def gpus_per_domain(self) -> int:
+        """GPUs that reach each other at `gpu.link_bandwidth`."""
+        return self.gpus_per_node * min(self.nodes_per_domain, max(self.nodes, 1))
+
+    @property
+    def host_names(self) -> tuple[str, ...]:
+        """The name of each node: `hosts`, or `NAME-0`, `NAME-1` and so on."""
+        return self.hosts[: self.nodes] or tuple(f"{self.name}-{at}" for at in range(self.nodes))
+
+    @property
+    def fit(self) -> Calibration:
+        """`calibration`, or the default for the GPU."""
+        return self.calibration or default_calibration(self.gpu.peak)
+
+
+class Fabric(Record):
+    """A topology of `flow_splitting` without its hosts, which come from the pools."""
+
+    model_config = ConfigDict(extra="allow")
+
+    kind: Literal["leaf_spine", "fat_tree", "graph"]
+    """The other fields are those that `flow_splitting` has for this kind."""
+    leaves: Count | tuple[Name, ...] | None = None
+    """Number or names of the leaves of a `leaf_spine`."""
+    spines: Count | tuple[Name, ...] | None = None
+    """Number or names of its spines."""
+    link_rate: LinkRate | None = None
+    """Rate of one link between switches, per direction."""
+    parallel_links: Count = 1
+    """Links between each leaf and each spine."""
+
+    @property
+    def uplink_bandwidth(self) -> float | None:
+        """Bytes per second from all leaves to the spines; `None` unless it is a plain fabric."""
+        is_plain = self.kind == "leaf_spine" and set(self.model_extra or ()) <= _HARMLESS
+        if not is_plain or self.leaves is None or self.spines is None or self.link_rate is None:
+            return None
+        links = _count(self.leaves) * _count(self.spines) * self.parallel_links
+        return links * self.link_rate
+
+
+_HARMLESS = {"rails", "latency", "hosts_per_leaf"}
+"""Fields of a leaf-spine fabric that leave the bandwidth of its uplinks as it is."""
+
+
+def _count(nodes: int | tuple[str, ...]) -> int:
+    return nodes if isinstance(nodes, int) else len(nodes)
+
+
+class Storage(Record):
+    """The file system that holds checkpoints and weights."""
+
+    bandwidth: Rate
+    """What all nodes together can read."""
+
+
+class Cluster(Record):
+    """The machines of a site; `pool`, `nodes` and `hosts` select the part that a job has."""
+
+    kind: Literal["cluster"] = "cluster"
+    """Tells this file from others."""
+    schema_version: Literal[1] = 1
+    """Version of this format."""
+    name: Text | None = None
+    """What the user calls it."""
+    source: Text | None = None
+    """Where the figures come from."""
+    pools: tuple[Pool, ...] = Field(min_length=1, max_length=16)
+    """The nodes, by kind."""
+    fabrics: Mapping[Name, Fabric] = {}
+    """The switches of each fabric; a fabric that is not listed does not block."""
+    links: tuple[Link, ...] = ()
+    """Trunks and distances between pools."""
+    storage: Storage | None = None
+    """The shared file system."""
+    pool: Name | None = None
+    """The job has only nodes of this pool."""
+    nodes: Count | None = None
+    """The job has the first so many nodes. A pool without `hosts` and fabric grows to this size."""
+    hosts: Hosts = ()
+    """The job has these hosts, in this rank order within each pool."""
+
+    @functools.cached_property
+    def selected(self) -> tuple[Pool, ...]:
+        """The pools as the job has them; those that it has no part of are left out."""
+        pools = [each for each in self.pools if self.pool in (None, each.name)]
+        if self.nodes is not None:
+            return tuple(_resized(each, self.nodes, each.hosts[: self.nodes]) for each in pools)
+        if not self.hosts:
+            return tuple(pools)
+        parts = []
+        for each in pools:
+            own = set(each.host_names)
+            if hosts := tuple(host for host in self.hosts if host in own):
+                parts.append(_resized(each, len(hosts), hosts))
+        return tuple(parts)
+
+    @property
+    def gpus(self) -> int:
+        """Number of GPUs that the job has."""
+        return sum(pool.gpus for pool in self.selected)
+
+    def uplink_share(self, fabric: str) -> float | None:
+        """Return the share of the NICs' rate that a fabric's uplinks carry when all nodes send.
+
+        It is 1 for a fabric that does not block, and `None` where it is no single figure.
+        """
+        if fabric not in self.fabrics or self.fabrics[fabric].leaves == 1:
+            return 1.0
+        uplinks = self.fabrics[fabric].uplink_bandwidth
+        offered = sum(
+            pool.nodes * nic.node_bandwidth
+            for pool in self.pools
+            for nic in pool.nics
+            if nic.fabric == fabric
+        )
+        return None if uplinks is None else uplinks / max(offered, uplinks)
+
+    def cross_check(self) -> Iterator[Issue]:
+        """Yield the errors that concern several fields."""
+        yield from repeated(("pools",), (pool.name for pool in self.pools))
+        seen: set[str] = set()
+        for at, pool in enumerate(self.pools):
+            yield from _pool_issues(pool, ("pools", at), seen)
+        yield from self._unknown_names()
+        yield from self._selection_issues()
+
+    def _unknown_names(self) -> Iterator[Issue]:
+        pools = [pool.name for pool in self.pools]
+        fabrics = list(dict.fromkeys(nic.fabric for pool in self.pools for nic in pool.nics))
+        references: list[tuple[tuple[str | int, ...], str | None, list[str]]]
+        references = [(("fabrics", name), name, fabrics) for name in self.fabrics]
+        references.append((("pool",), self.pool, pools))
+        for at, link in enumerate(self.links):
+            references.append((("links", at, "a"), link.a, pools))
+            references.append((("links", at, "b"), link.b, pools))
+            references.append((("links", at, "fabric"), link.fabric, fabrics))
+        for loc, name, known in references:
+            if name is not None and name not in known:
+                what = "there is no pool" if known is pools else "no NIC is on a fabric"
+                fix = f"Write one of {', '.join(known)}." if known else "Give the pools `nics`."
+                yield Issue(code="unknown-node", loc=loc, message=f"{what} `{name}`", fix=fix)
+
+    def _selection_issues(self) -> Iterator[Issue]:
+        def issue(field: str, message: str, fix: str) -> Issue:
+            return Issue(code="selection-invalid", loc=(field,), message=message, fix=fix)
+
+        pools = [each for each in self.pools if self.pool in (None, each.name)]
+        if self.nodes is not None and self.hosts:
+            yield issue("nodes", "`nodes` and `hosts` both select nodes", "Keep one of them.")
+        elif self.nodes is not None and len(pools) > 1:
+            fix = "Add `pool`, list `hosts`, or change `pools[NAME].nodes`."
+            yield issue("nodes", f"the cluster has {len(pools)} pools to take nodes from", fix)
+        elif self.nodes is not None and pools:
+            pool = pools[0]
+            is_wired = any(nic.fabric in self.fabrics for nic in pool.nics)
+            if self.nodes > pool.nodes and (pool.hosts or is_wired):
+                message = f"the pool `{pool.name}` has only {pool.nodes} nodes"
+                yield issue("nodes", message, "Select fewer, or add nodes to the pool.")
+        elif self.hosts and pools:
+            known = {host for pool in pools for host in pool.host_names}
+            if unknown := [host for host in self.hosts if host not in known]:
+                message = f"no selected pool has the host `{unknown[0]}`"
+                yield issue("hosts", message, "Write the names that the pools have.")
+            elif len(set(self.hosts)) < len(self.hosts):
+                yield issue("hosts", "a host is selected twice", "Give each once.")
+
+
+def _resized(pool: Pool, nodes: int, hosts: tuple[str, ...]) -> Pool:
+    return pool.model_copy(update={"nodes": nodes, "hosts": hosts})
+
+
+def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iterator[Issue]:
+    """Yield the errors of one pool, and add its hosts to `seen`."""
+    for host in pool.hosts:
+        if host in seen:
+            message = f"the host `{host}` is listed twice"
+            yield Issue(
+                code="name-repeated", loc=(*loc, "hosts"), message=message, fix="Give it once."
+            )
+            break
+        seen.add(host)
+    if len({nic.fabric for nic in pool.nics}) < len(pool.nics):
+        message = "two entries are on the same fabric"
+        fix = "Write one entry per fabric, with `count`."
+        yield Issue(code="name-repeated", loc=(*loc, "nics"), message=message, fix=fix)
+    if 0 < len(pool.hosts) < pool.nodes:
+        message = f"there are {len(pool.hosts)} names for {pool.nodes} nodes"
+        fix = "Name every node, or leave out `nodes`."
+        yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
+    if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
+        message = "the rate between the GPUs of a node is missing; NVLink is not assumed"
+        fix = "Add `link_bandwidth`, one way: the bus bandwidth of nccl-tests, or NVLink's rate."
+        yield Issue(code="missing-key", loc=(*loc, "gpu"), message=message, fix=fix)
+
+
+def cluster_fields_of(name: object) -> dict[str, Any]:
+    """Return the fields of a cluster of the catalog; raises the error `cluster-unknown`."""
+    known = table("clusters")
+    key = names.find(
+        name,
+        known,
+        code="cluster-unknown",
+        what="cluster",
+        otherwise="name a file: `{file: site.yaml}`",
+    )
+    entry = known[key]
+    if "pool" not in entry:
+        message = f"`{key}` is described by its bandwidth levels only, not as a pool of nodes"
+        fix = f"In `hierarchical_sharding` write `topology: {{kind: cluster, cluster: {key}}}`."
+        raise fault("cluster-unknown", message, fix)
+    pool = {"name": key, "gpu": entry["gpu"], **entry["pool"]}
+    return {"name": key, "source": entry["source"], "pools": [pool]}

@@ -1,0 +1,156 @@
+"""What a problem's `expand` returns, and the steps that several problems share.
+
+`expand(cluster, model, job, given)` turns the shared descriptions into the problem's own fields.
+Each of the three may be `None`. `given` holds the other top-level fields as the user wrote them,
+not yet validated; the loader merges them over the result.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from planner.models.base.errors import PicklableError
+from planner.models.base.quantities import Dimension
+from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
+from planner.models.descriptions.hardware import LINK_LIMITS
+from planner.models.descriptions.job import Job
+
+FAULTS = {
+    "description-unsupported": (
+        "The problem cannot express something that `cluster`, `model` or `job` describes.",
+        "two pools in `operator_sharding`",
+        "Select a part, or take the problem that the message names.",
+    ),
+}
+
+
+@dataclass(kw_only=True)
+class Expansion:
+    """A problem's own fields, derived from the shared descriptions."""
+
+    fields: dict[str, Any] = field(default_factory=dict)
+    """As a user would write them, with units. A value of the user wins: mappings merge, unless
+    their `kind` differs, and lists replace."""
+    sources: dict[str, str] = field(default_factory=dict)
+    """Where errors in `fields` are reported, by path: `{"clusters": "cluster.pools"}`."""
+    uses: set[str] = field(default_factory=set)
+    """What had an effect: `cluster`, `model` and `job.FIELD`. A note names the rest."""
+    notes: list[str] = field(default_factory=list)
+    """What was approximated or left out, as sentences."""
+    rewritten: dict[str, Any] = field(default_factory=dict)
+    """Top-level fields of `given` that are replaced, such as a list whose entries name models."""
+
+
+class ExpansionError(PicklableError):
+    """A description that the problem cannot take; the loader adds the file and line of `path`."""
+
+    def __init__(
+        self, path: str, message: str, fix: str, *, code: str = "description-unsupported"
+    ) -> None:
+        super().__init__(message)
+        self.path = path
+        self.message = message
+        self.fix = fix
+        self.code = code
+
+
+def quantity(value: float, dimension: Dimension) -> str:
+    """Return a value in base units as text that reads back exactly."""
+    return f"{float(value)!r} {dimension.unit}"
+
+
+def given_at(given: Mapping[str, Any], path: str) -> Any:
+    """Return what the user wrote at a dotted path, or `None`."""
+    value: Any = given
+    for key in path.split("."):
+        value = value.get(key) if isinstance(value, Mapping) else None
+    return value
+
+
+def job_value(job: Job | None, name: str, example: str) -> Any:
+    """Return a field of the job that the problem needs; `example` is a value for the message."""
+    value = None if job is None else getattr(job, name)
+    if value is None:
+        message = f"this problem needs `job.{name}`"
+        fix = f"Add it, for example `job: {{{name}: {example}}}`."
+        raise ExpansionError("job", message, fix, code="missing-key")
+    return value
+
+
+def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
+    """Return the one pool of the job; `otherwise` is a further suggestion if it has several."""
+    pools = [pool for pool in cluster.selected if pool.nodes]
+    if not pools:
+        raise ExpansionError("cluster", "the job has no node", "Give a pool with nodes.")
+    if len(pools) > 1:
+        message = f"this problem takes identical nodes, and the cluster has {len(pools)} pools"
+        fix = f"Select one with `pool: {pools[0].name}`{otherwise and f', or {otherwise}'}."
+        raise ExpansionError("cluster", message, fix)
+    return pools[0]
+
+
+def gpu_value(pool: Pool, name: str) -> float:
+    """Return a figure of a pool's GPU that the problem needs, in base units."""
+    value: float | None = getattr(pool.gpu, name)
+    if value is None:
+        message = f"this problem needs `{name}` of the GPU of `{pool.name}`"
+        raise ExpansionError("cluster.pools", message, "Add it, or name a GPU.", code="missing-key")
+    return value
+
+
+def link_notes(pool: Pool) -> list[str]:
+    """Return a note if the rate between the GPUs of a node is only an upper limit."""
+    if pool.gpu.link == "switch" or pool.gpus_per_node == 1:
+        return []
+    return [
+        f"The GPUs of `{pool.name}` are taken to reach their `link_bandwidth`. "
+        f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with "
+        f"`gpu: {{base: {pool.gpu.name}, link_bandwidth: ...}}`."
+    ]
+
+
+@dataclass(frozen=True)
+class Network:
+    """The NICs of a node on one fabric, as one rate."""
+
+    nic: PoolNic
+    share: float
+    """Of the NICs' rate that the fabric carries when all nodes send; 1 if it does not block."""
+    notes: Sequence[str]
+
+    @property
+    def node_bandwidth(self) -> float:
+        """Bytes per second that a node can send, before the NICs' `efficiency`."""
+        return self.nic.node_bandwidth * self.share
+
+    @property
+    def achieved(self) -> float:
+        """Bytes per second that large transfers of a node reach."""
+        return self.node_bandwidth * self.nic.large_efficiency
+
+
+def network_of(cluster: Cluster, nic: PoolNic) -> Network:
+    """Return the rate of some NICs, for a problem that does not model switches."""
+    share = cluster.uplink_share(nic.fabric)
+    notes = []
+    if share is None:
+        notes.append(
+            f"The switches of the fabric `{nic.fabric}` are not modelled: it is taken not to "
+            "block. `flow_splitting` plans on them."
+        )
+    elif share < 1:
+        notes.append(
+            f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
+            f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
+        )
+    return Network(nic, share or 1.0, notes)
+
+
+def fastest_network(cluster: Cluster, pool: Pool) -> Network:
+    """Return the fabric over which the nodes of a pool communicate: their fastest."""
+    networks = [network_of(cluster, nic) for nic in pool.nics if nic.count]
+    if not networks:
+        message = f"the nodes of `{pool.name}` have no network"
+        fix = "Add NICs to the pool, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
+        raise ExpansionError("cluster.pools", message, fix, code="missing-key")
+    return max(networks, key=lambda network: network.achieved)

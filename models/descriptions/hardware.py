@@ -1,0 +1,221 @@
+"""GPUs, NICs, links and calibrations, and the catalog of their names (`hardware.toml`)."""
+
+from abc import abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Annotated, Any, Literal
+
+from pydantic import BeforeValidator, ConfigDict, Field, model_serializer, model_validator
+
+from planner.models.base.numbers import NUMBER, SHARE, WHOLE
+from planner.models.base.quantities import Compute, Duration, LinkRate, Rate, Size
+from planner.models.base.record import Name, Record, Text
+from planner.models.descriptions import names
+from planner.models.descriptions.tables import Edition, table
+
+FAULTS = {
+    "profile-unknown": (
+        "No GPU, NIC or calibration of the catalog has this name, or several have.",
+        "`gpu: A100`",
+        "Write one of those listed, or give the figures.",
+    ),
+}
+
+Degree = Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE]
+Amount = Annotated[int, Field(strict=True, ge=0, le=1_000_000), WHOLE]
+GpusPerNode = Annotated[int, Field(strict=True, ge=1, le=1024), WHOLE]
+Efficiency = Annotated[float, Field(ge=1e-3, le=1), SHARE]
+Factor = Annotated[float, Field(ge=1e-3, le=1e9), NUMBER]
+Constant = Annotated[float, Field(ge=0, le=1e9), NUMBER]
+
+Section = Literal["gpus", "nics", "calibrations"]
+
+LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6}
+"""Seconds one way of a NIC whose `latency` is not given. Stored results depend on these."""
+
+LINK_LIMITS = {
+    "pcie": "That is the line rate of PCIe; collectives through the host reach far less.",
+    "mesh": "On a mesh only a group of all GPUs of a node reaches that.",
+}
+"""Why `link_bandwidth` is an upper limit, by the kind of link."""
+
+_ENTRY = {"gpus": "GPU", "nics": "NIC", "calibrations": "calibration"}
+_ABOUT = ("source", "aliases", "is_variant")
+
+
+def catalog(section: Section, edition: Edition | None = None) -> names.Catalog:
+    """Return the entries of a section by name, with quantities as a user would write them."""
+    if section == "calibrations":
+        return table(section, edition)
+    entries = table("hardware", edition).get(section, {})
+    return {key: {**entry, "aliases": _aliases(key, entry)} for key, entry in entries.items()}
+
+
+def _aliases(key: str, entry: Mapping[str, Any]) -> list[str]:
+    """Return the other names of an entry: `H100-80GB` and `H100` for `H100-80G`."""
+    in_bytes = [f"{key}B"] if key.endswith("G") else []
+    family = [] if entry.get("is_variant") else [key.partition("-")[0]]
+    return [*entry.get("aliases", ()), *in_bytes, *family]
+
+
+def look_up(section: Section, name: object, edition: Edition | None = None) -> dict[str, Any]:
+    """Return the figures behind a name; raises the validator error `profile-unknown`."""
+    known = catalog(section, edition)
+    key = names.find(
+        name, known, code="profile-unknown", what=_ENTRY[section], otherwise="give the figures"
+    )
+    return {field: value for field, value in known[key].items() if field not in _ABOUT}
+
+
+def named(section: Section, record: type[Record]) -> BeforeValidator:
+    """Let a field take `NAME` or `{base: NAME, ...}`, and replace the name by its figures."""
+
+    def read(value: object) -> object:
+        if isinstance(value, str):
+            value = {"base": value}
+        if not isinstance(value, Mapping) or "base" not in value:
+            return value
+        figures = look_up(section, value["base"])
+        own = {field: each for field, each in value.items() if field != "base"}
+        if "link_bandwidth" in own:
+            figures.pop("link", None)  # The user's rate is an achieved one, not an upper limit.
+        known = {field: each for field, each in figures.items() if field in record.model_fields}
+        return {"name": value["base"], **known, **own}
+
+    based = Annotated[dict[str, Any], Field(json_schema_extra={"required": ["base"]})]
+    return BeforeValidator(read, json_schema_input_type=str | record | based)
+
+
+class Gpu(Record):
+    """One kind of GPU, with the rates of its data sheet."""
+
+    name: Text = "gpu"
+    """What results call it."""
+    memory: Size
+    """Capacity as the driver reports it."""
+    peak: Compute | None = None
+    """Rate of dense 16-bit matrix products."""
+    peak_8bit: Compute | None = None
+    """Rate of dense FP8 matrix products."""
+    peak_4bit: Compute | None = None
+    """Rate of dense FP4 matrix products."""
+    memory_bandwidth: Rate | None = None
+    """Bandwidth of its memory."""
+    link_bandwidth: Rate | None = None
+    """What it sends to the other GPUs of its node, one way. Required where a node has several."""
+    link: Literal["switch", "mesh", "pcie"] = "switch"
+    """How these GPUs are connected. With `mesh`, a group of j of a node's n GPUs reaches
+    (j - 1) / (n - 1) of `link_bandwidth`; with `pcie` it is the line rate, an upper limit."""
+
+
+class Calibration(Record):
+    """How far software stays below the data sheet; `planner import training-runs` fits it."""
+
+    name: Text | None = None
+    """Where the constants come from."""
+    matrix_efficiency: Efficiency = 1.0
+    """Share of the peak that large matrix products reach."""
+    matrix_width: Constant = 0.0
+    """Hidden size per GPU at which they reach half of that."""
+    kernel_time: Duration = 0.0
+    """Fixed time of the GPU for the forward pass of a layer."""
+    token_bytes: Constant = 0.0
+    """Memory traffic of norms, residuals and dropout per token and hidden unit."""
+    score_bytes: Constant = 0.0
+    """Memory traffic per attention score, without FlashAttention."""
+    logit_bytes: Constant = 0.0
+    """Memory traffic per logit in the forward pass."""
+    update_bytes: Constant = 0.0
+    """Memory traffic of the optimizer per parameter."""
+    launch_time: Duration = 0.0
+    """Time of the host to launch the forward pass of a layer; small layers wait for it."""
+    collective_launch: Duration = 0.0
+    """What tensor parallelism adds to that."""
+    batch_time: Duration = 0.0
+    """Fixed time of the loss per micro-batch."""
+    link_efficiency: Efficiency = 1.0
+    """Share of `link_bandwidth` that large collectives reach."""
+    collective_time: Duration = 0.0
+    """Fixed time of an all-reduce of a tensor group."""
+    send_time: Duration = 0.0
+    """Delay between stages beside that of the wire, per GB that a GPU sends."""
+
+
+def default_calibration(peak: float | None, edition: Edition | None = None) -> Calibration:
+    """Return the constants for a GPU of `peak` FLOP/s for which no calibration is given."""
+    name = "h100" if (peak or 0) > 500e12 else "a100"
+    return Calibration.model_validate({"name": name, **look_up("calibrations", name, edition)})
+
+
+class Preset(Record):
+    """A record in which a name gives the fields that are left out."""
+
+    @classmethod
+    @abstractmethod
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields that the name among these values gives."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _filled(cls, values: Any) -> Any:
+        return {**cls.named_fields(values), **values} if isinstance(values, Mapping) else values
+
+    @model_serializer(mode="wrap")
+    def _as_given(self, write: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
+        """Leave out what the name gives, so that `--set` of another name has its effect."""
+        values = write(self)
+        if not (given := self.named_fields(values)):
+            return values
+        plain = self.model_validate(values | given)
+        values = dict.fromkeys(given) | values
+        return {
+            key: x
+            for key, x in values.items()
+            if key not in given or getattr(plain, key) != getattr(self, key)
+        }
+
+
+class Nic(Preset):
+    """The NICs that each node of a cluster has on one fabric."""
+
+    model_config = ConfigDict(json_schema_extra={"required": ["fabric"]})
+
+    fabric: Name
+    """Nodes can talk over a fabric that both have, in whichever cluster they are."""
+    profile: Name | None = None
+    """Gives `protocol` and `bandwidth`: `EDR`, `HDR`, `NDR`, `XDR`, `RoCE-100`, `RoCE-200`,
+    `RoCE-400`, `TCP-10`, `TCP-25` or `TCP-100`."""
+    protocol: Literal["ib", "roce", "tcp"]
+    """InfiniBand, RDMA over Ethernet, or sockets."""
+    count: Amount = 1
+    """NICs per node; 0 where they are down."""
+    bandwidth: LinkRate
+    """Of one NIC in one direction."""
+    efficiency: Efficiency = 0.9
+    """Share of it that transfers reach."""
+    latency: Duration | None = None
+    """One way; 2 us (ib), 4 us (roce) or 40 us (tcp) if not given."""
+    devices: tuple[Name, ...] = ()
+    """Their names on a node (`mlx5_0`, `eth0`), for the NCCL settings."""
+
+    @classmethod
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the figures of the `profile`."""
+        name = values.get("profile")
+        return {} if name is None else look_up("nics", name)
+
+
+class Link(Record):
+    """What lies between two clusters on a fabric; without a link only their NICs limit them."""
+
+    a: Name
+    """One cluster."""
+    b: Name
+    """The other."""
+    fabric: Name | None = None
+    """Every fabric that both have, if not given."""
+    trunk: LinkRate | None = None
+    """Rate in each direction that all transfers share; unlimited if not given."""
+    latency: Duration = 0.0
+    """One way, on top of that of the NICs."""
+    down: bool = False
+    """Whether it carries nothing."""

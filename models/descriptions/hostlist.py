@@ -1,0 +1,76 @@
+"""Host names in Slurm's range notation: `gpu[01-08,11],login1`."""
+
+import itertools
+import math
+import re
+from typing import Annotated
+
+from pydantic import BeforeValidator
+
+from planner.models.base.faults import fault
+from planner.models.base.record import Name
+
+FAULTS = {
+    "hostlist-invalid": (
+        "A range of host names is malformed, or stands for too many.",
+        "`gpu[08-01]`",
+        'Write it as Slurm does: `"gpu[01-08,11]"`.',
+    ),
+}
+
+MAX_HOSTS = 1_000_000
+
+_ITEM = re.compile(r"(?:[^\s,\[\]]|\[[^\[\]]*\])+")
+_BRACKET = re.compile(r"\[([^\[\]]*)\]")
+_RANGE = re.compile(r"\s*([0-9]{1,18})(?:\s*-\s*([0-9]{1,18}))?\s*")
+_FIX = 'Write it as Slurm does, in quotes: `"gpu[01-08,11]"`.'
+
+
+def expand_hostlist(text: str) -> list[str]:
+    """Return the names that a list stands for, in its order; raises `hostlist-invalid`."""
+    if re.search(r"[\[\]]", _ITEM.sub("", text)):
+        raise fault("hostlist-invalid", f"the brackets of `{text[:80]}` do not match", _FIX)
+    hosts: list[str] = []
+    for item in _ITEM.findall(text):
+        # Splitting at the brackets leaves literal text at even places, ranges at odd ones.
+        pieces = _BRACKET.split(item)
+        choices = [_numbers(each) if at % 2 else [each] for at, each in enumerate(pieces)]
+        _check_count(len(hosts) + math.prod(map(len, choices)))
+        hosts += map("".join, itertools.product(*choices))
+    return hosts
+
+
+def _numbers(ranges: str) -> list[str]:
+    """Return the numbers of `01-03,7`, each padded to the width of its range's start."""
+    numbers: list[str] = []
+    for each in ranges.split(","):
+        match = _RANGE.fullmatch(each)
+        span = range(int(match[1]), int(match[2] or match[1]) + 1) if match else range(0)
+        if match is None or not span:
+            raise fault("hostlist-invalid", f"`{each[:40]}` is no rising range of numbers", _FIX)
+        _check_count(len(numbers) + len(span))
+        numbers += (str(number).zfill(len(match[1])) for number in span)
+    return numbers
+
+
+def _check_count(count: int) -> None:
+    if count > MAX_HOSTS:
+        message = f"the list stands for more than {MAX_HOSTS:,} hosts"
+        raise fault("hostlist-invalid", message, "Check the ends of its ranges.")
+
+
+def _listed(value: object) -> object:
+    items = [value] if isinstance(value, str) else value
+    if not isinstance(items, list | tuple):
+        return value
+    hosts: list[object] = []
+    for item in items:
+        hosts += expand_hostlist(item) if isinstance(item, str) else [item]
+        _check_count(len(hosts))
+    return hosts
+
+
+Hosts = Annotated[
+    tuple[Name, ...], BeforeValidator(_listed, json_schema_input_type=str | list[str | int])
+]
+"""Host names, as a list or in range notation."""

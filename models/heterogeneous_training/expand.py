@@ -1,0 +1,87 @@
+"""The fields of this problem from the shared `cluster`, `model` and `job`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.descriptions.cluster import Cluster, Pool
+from planner.models.descriptions.expansion import Expansion, given_at, job_value, network_of
+from planner.models.descriptions.job import Job, Recipe
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.fields import Model
+from planner.models.heterogeneous_training.machines import Gpu
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `clusters`, `links`, `model`, `training` and `limits`."""
+    expansion = Expansion()
+    if cluster is not None:
+        _add_clusters(expansion, cluster)
+    if model is not None:
+        shape = model.model_dump(
+            mode="json", include=set(Model.model_fields), exclude_defaults=True
+        )
+        expansion.fields["model"] = shape | {"sequence": job_value(job, "sequence", "4096")}
+        expansion.sources |= {"model": "model", "model.sequence": "job.sequence"}
+        expansion.uses |= {"model", "job.sequence"}
+    elif job is not None and job.sequence is not None and given.get("model") is not None:
+        expansion.fields["model"] = {"sequence": job.sequence}
+        expansion.sources["model.sequence"] = "job.sequence"
+        expansion.uses.add("job.sequence")
+    if job is not None:
+        _add_training(expansion, job, given)
+    return expansion
+
+
+def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
+    names = {pool.name for pool in cluster.selected}
+    expansion.fields["clusters"] = [_cluster(expansion, cluster, pool) for pool in cluster.selected]
+    links = [link for link in cluster.links if {link.a, link.b} <= names]
+    if links:
+        expansion.fields["links"] = [
+            link.model_dump(mode="json", exclude_defaults=True) for link in links
+        ]
+    is_whole = len(names) == len(cluster.pools)
+    expansion.sources["clusters"] = "cluster.pools" if is_whole else "cluster"
+    expansion.sources["links"] = "cluster.links" if is_whole else "cluster"
+    expansion.uses.add("cluster")
+
+
+def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, Any]:
+    """Return a pool as an entry of `clusters`, and add what is approximated to the notes."""
+    fields = pool.model_dump(
+        mode="json",
+        include={"name", "hosts", "gpus_per_node", "calibration", "speed"},
+        exclude_defaults=True,
+    )
+    gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
+    nics = []
+    for nic in pool.nics:
+        network = network_of(cluster, nic)
+        efficiency = nic.large_efficiency * network.share
+        plain = nic.model_copy(update={"profile": None, "efficiency": efficiency})
+        nics.append(plain.model_dump(mode="json", exclude_defaults=True))
+        expansion.notes += [note for note in network.notes if note not in expansion.notes]
+        if not isinstance(nic.efficiency, float):
+            expansion.notes.append(
+                f"Of the efficiency curves of `{pool.name}` on `{nic.fabric}`, the value at the "
+                f"largest size is used for all transfers: {nic.large_efficiency:.0%}."
+            )
+    if pool.gpus_per_domain > pool.gpus_per_node:
+        expansion.notes.append(
+            f"NVLink between the nodes of `{pool.name}` is not modelled: traffic that leaves a "
+            "node is priced on its NICs, so predicted times may be too long."
+        )
+    return fields | {"nodes": pool.nodes, "gpu": gpu, "nics": nics}
+
+
+def _add_training(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
+    if given_at(given, "training.global_batch") is None:
+        job_value(job, "global_batch", "256")
+    names = {"global_batch", *Recipe.model_fields}
+    expansion.fields["training"] = job.model_dump(mode="json", include=names, exclude_unset=True)
+    if "memory_share" in job.model_fields_set:
+        expansion.fields["limits"] = {"memory_share": job.memory_share}
+    expansion.sources |= {"training": "job", "limits.memory_share": "job.memory_share"}
+    expansion.uses |= {f"job.{name}" for name in (*names, "memory_share")}

@@ -1,0 +1,136 @@
+"""Expands shared descriptions into a problem's own fields: after overrides, before validation."""
+
+import dataclasses
+import functools
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from planner.catalog import Problem
+from planner.catalog.problem import resolve
+from planner.loading.changes.written import abridged
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path, format_path, parse_path
+from planner.loading.documents.tree import at, exists, put
+from planner.loading.shared.keys import shared_paths
+from planner.loading.shared.sources import Descriptions, check_cluster, with_file_inlined
+from planner.loading.validation.records import validate_record
+from planner.loading.validation.spelling import respelled
+from planner.loading.words import choices, fold
+from planner.models.base.sidecar import SidecarReader
+from planner.models.descriptions.expansion import Expansion, ExpansionError
+
+OWN_CLUSTERS: tuple[Path, ...] = (("clusters",), ("topology", "cluster"))
+"""Fields of problems that describe the machines whole, and so exclude `cluster`."""
+
+
+def expanded(
+    document: Document, problem: Problem, sidecars: SidecarReader | None
+) -> tuple[Document, dict[str, Any]]:
+    """Return the document in the problem's own fields, and what the user wrote.
+
+    The latter is `instance.written` of a result, with files inlined. Raises `InputError`.
+    """
+    assert problem.expand is not None
+    document = in_our_spelling(document, problem)
+    paths = shared_paths(document.data, problem)
+    for path in paths:
+        document = with_file_inlined(document, path, sidecars)
+    written = document.data
+    described = _validated(document, {str(path[0]) for path in paths})
+
+    own = {key: value for key, value in written.items() if (key,) not in paths}
+    given = own
+    for position, entry in enumerate(described.models):
+        if entry.model is not None:
+            given = put(given, ("models", position, "model"), entry.model)
+    try:
+        expansion: Expansion = resolve(problem.expand)(
+            described.cluster, described.model, described.job, given
+        )
+    except ExpansionError as error:
+        path, _ = parse_path(error.path)
+        raise document.error(error.code, path, error.message, error.fix) from None
+
+    replaced: list[Path] = []
+    data = _merged(expansion.fields, own, (), replaced) | expansion.rewritten
+    notes = (*expansion.notes, *_unused(described, expansion, problem), *_overruled(replaced))
+    document = dataclasses.replace(
+        document.changed(data, notes=notes),
+        source_of=functools.partial(_source_of, expansion.sources, own, written),
+    )
+    # These are kept whatever their size, since the data does not hold them as they were written.
+    changed = {key: value for key, value in written.items() if data.get(key) is not value}
+    return document, abridged(written) | changed
+
+
+def in_our_spelling(document: Document, problem: Problem) -> Document:
+    """Return the document with the keys of descriptions and of the problem respelled."""
+    keys = {str(path[0]) for path in shared_paths(document.data, problem)}
+    shared = respelled(_only(document, keys), Descriptions)
+    others = {key: value for key, value in document.data.items() if key not in keys}
+    own = respelled(dataclasses.replace(shared, data=others), problem.model_room().Instance)
+    order = {fold(key): position for position, key in enumerate(document.data)}
+    fields = sorted((own.data | shared.data).items(), key=lambda item: order.get(fold(item[0]), 0))
+    return own.changed(dict(fields))
+
+
+def _only(document: Document, keys: set[str]) -> Document:
+    return document.changed({key: value for key, value in document.data.items() if key in keys})
+
+
+def _validated(document: Document, keys: set[str]) -> Descriptions:
+    _, described = validate_record(_only(document, keys), Descriptions)
+    if described.cluster is None:
+        return described
+    check_cluster(described.cluster, document, ("cluster",))
+    for path in OWN_CLUSTERS:
+        if at(document.data, path):
+            message = f"both `cluster` and `{format_path(path)}` describe the machines"
+            raise document.error("one-of", path, message, "Keep one of them.")
+    if document.data.get("units") == "normalised":
+        message = "the figures of a `cluster` have units"
+        raise document.error("one-of", ("units",), message, "Leave out `units: normalised`.")
+    return described
+
+
+def _merged(derived: Any, own: Any, path: Path, replaced: list[Path]) -> Any:
+    """Return derived values under the user's own, and add to `replaced` where these won."""
+    are_mappings = isinstance(derived, dict) and isinstance(own, dict)
+    if not are_mappings or ("kind" in own and own["kind"] != derived.get("kind", own["kind"])):
+        if own != derived:
+            replaced.append(path)
+        return own
+    merged = derived | own
+    for key in derived:
+        if key in own:
+            merged[key] = _merged(derived[key], own[key], (*path, key), replaced)
+    return merged
+
+
+def _overruled(replaced: list[Path]) -> Iterator[str]:
+    if replaced:
+        fields = choices(format_path(path) for path in replaced)
+        yield f"Given directly, and so not taken from `cluster`, `model` or `job`: {fields}."
+
+
+def _unused(described: Descriptions, expansion: Expansion, problem: Problem) -> Iterator[str]:
+    written = [key for key in ("cluster", "model") if getattr(described, key) is not None]
+    if described.job is not None:
+        written += [f"job.{name}" for name in sorted(described.job.model_fields_set)]
+    if unused := [each for each in written if each not in expansion.uses]:
+        yield f"Without effect in this `{problem.name}` instance: {choices(unused)}."
+
+
+def _source_of(
+    sources: Mapping[str, str], own: dict[str, Any], written: dict[str, Any], path: Path
+) -> Path | None:
+    """Return the place in a description that a field was derived from; `None` if it was given."""
+    if exists(own, path):
+        return None
+    for depth in range(len(path), 0, -1):
+        if (source := sources.get(format_path(path[:depth]))) is not None:
+            place = (*parse_path(source)[0], *path[depth:])
+            while not exists(written, place):
+                place = place[:-1]
+            return place or None
+    return None

@@ -1,0 +1,100 @@
+"""Applies overrides to an instance that has shared descriptions, or gets some."""
+
+from collections.abc import Sequence
+
+from planner.catalog import Problem
+from planner.loading.changes.overrides import Override, apply_overrides
+from planner.loading.documents.document import Document
+from planner.loading.documents.paths import Path, Selector
+from planner.loading.documents.tree import exists
+from planner.loading.shared.expand import expanded, in_our_spelling
+from planner.loading.shared.keys import is_shared, shared_paths
+from planner.loading.shared.sources import (
+    Descriptions,
+    ModelSource,
+    with_base_inlined,
+    with_file_inlined,
+)
+from planner.loading.validation.schema import field_names, kinds_at
+from planner.models.base.sidecar import SidecarReader
+from planner.models.descriptions.cluster import SELECTORS
+
+
+def apply_shared_overrides(
+    document: Document,
+    changes: Sequence[Override],
+    problem: Problem,
+    sidecars: SidecarReader | None,
+    label: str,
+) -> Document:
+    """Return the document with its descriptions changed first, then the problem's own fields.
+
+    A change to a field that only the expansion has, such as `clusters[0].nodes`, writes the
+    expansion out: the instance then has no descriptions any more.
+    """
+    instance = problem.model_room().Instance
+    document = in_our_spelling(document, problem)
+    own: list[Override] = []
+    for path, value in changes:
+        if not _changes_description(document, path, problem):
+            own.append((path, value))
+            continue
+        own = [change for change in own if change[0][: len(path)] != path]
+        document = _opened(document, path, sidecars)
+        document = apply_overrides(document, [(path, value)], Descriptions, label)
+    for path, value in own:
+        if _needs_expansion(document, path, problem):
+            document, _ = expanded(document, problem, sidecars)
+        document = apply_overrides(document, [(path, value)], instance, label)
+    return document
+
+
+def _changes_description(document: Document, path: Path, problem: Problem) -> bool:
+    key = str(path[0])
+    own_fields = problem.model_room().Instance.model_fields
+    if key == "models":
+        return key in own_fields and path[2:3] == ("model",)
+    if key != "model" or key not in own_fields:
+        return is_shared(key, None, problem)
+    if len(path) == 1:
+        return True
+    if path[1] in ("file", "base"):
+        return True
+    return is_shared(key, document.data.get(key), problem) and (
+        path[1] in ModelSource.model_fields or not _is_own_model_field(path[1], problem)
+    )
+
+
+def _is_own_model_field(name: object, problem: Problem) -> bool:
+    return name in field_names(kinds_at(problem.model_room().Instance, ("model",), None))
+
+
+def _opened(document: Document, path: Path, sidecars: SidecarReader | None) -> Document:
+    """Return the document with the description that `path` leads into in a form that has it."""
+    key = str(path[0])
+    if len(path) == 1 or key not in ("cluster", "model"):
+        return document
+    value = document.data.get(key)
+    if path[1] in ("file", "base"):
+        if isinstance(value, dict) and value.keys() & {"file", "base"}:
+            kept = {name: each for name, each in value.items() if name not in ("file", "base")}
+        elif isinstance(value, dict) and key == "cluster":
+            kept = {name: each for name, each in value.items() if name in SELECTORS}
+        else:
+            kept = {}  # Inline fields would override all of the new file or name.
+        return document.changed(document.data | {key: kept})
+    if isinstance(value, str):
+        document = document.changed(document.data | {key: {"base": value}})
+    if key == "cluster" and path[1] not in SELECTORS:
+        document = with_base_inlined(with_file_inlined(document, (key,), sidecars), (key,))
+    return document
+
+
+def _needs_expansion(document: Document, path: Path, problem: Problem) -> bool:
+    shared = shared_paths(document.data, problem)
+    if path[0] == "model":
+        return ("model",) in shared
+    if path[0] == "clusters":
+        return ("cluster",) in shared
+    lists = (path[:depth] for depth, step in enumerate(path) if isinstance(step, int | Selector))
+    return bool(shared) and not all(exists(document.data, each) for each in lists)

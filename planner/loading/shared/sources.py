@@ -1,0 +1,183 @@
+"""How a description is given: inline, by name, as `{base: NAME}` or as `{file: PATH}`."""
+
+import dataclasses
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from pydantic import ConfigDict, model_validator
+from pydantic_core import PydanticCustomError
+
+from planner.loading.documents.document import Document, from_text
+from planner.loading.documents.paths import Path
+from planner.loading.documents.text import TextError, decode
+from planner.loading.documents.tree import at, put
+from planner.loading.validation.records import validate_record
+from planner.loading.words import quote, show
+from planner.models.base.errors import InputError
+from planner.models.base.faults import fault
+from planner.models.base.record import Record, Text
+from planner.models.base.sidecar import SidecarReader, is_document
+from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer, model_fields_of
+
+FAULTS = {
+    "description-kind": (
+        "A file does not hold the description that is asked for.",
+        "`cluster: {file: llama.yaml}`",
+        "Name a file with `kind: cluster`, `kind: transformer`, or a `config.json`.",
+    ),
+}
+
+Description = TypeVar("Description", Cluster, Transformer)
+
+
+def _with_base(value: Any, fields_of: Callable[[object], dict[str, Any]]) -> Any:
+    """Return the fields of a catalog entry under the user's own."""
+    if isinstance(value, str):
+        if is_document(value):
+            message = f"{quote(value)} is a file, not a name of the catalog"
+            raise fault("wrong-type", message, f"Write `{{file: {value[:200]}}}`.")
+        value = {"base": value}
+    if not isinstance(value, Mapping) or value.get("base") is None:
+        return value
+    return {**fields_of(value["base"]), **value}
+
+
+class ClusterSource(Cluster):
+    """The machines: a name of the catalog, or a mapping whose fields override `file` or `base`."""
+
+    file: Text | None = None
+    """A file with `kind: cluster`, inside the folder of the instance."""
+    base: Text | None = None
+    """A cluster of the catalog, such as `dgx_h100`."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _based(cls, value: Any) -> Any:
+        return _with_base(value, cluster_fields_of)
+
+
+class ModelSource(Transformer):
+    """The model: a name of the catalog, or a mapping whose fields override `file` or `base`."""
+
+    file: Text | None = None
+    """A Hugging Face `config.json` or a file with `kind: transformer`, inside the folder of the
+    instance."""
+    base: Text | None = None
+    """A model of the catalog, such as `llama-3-8b`."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _based(cls, value: Any) -> Any:
+        return _with_base(value, model_fields_of)
+
+
+class _ListedModel(Record):
+    """An entry of a problem's list `models`, whose other fields are the problem's."""
+
+    model_config = ConfigDict(extra="ignore")
+
+    name: Any = None
+    model: ModelSource | None = None
+
+
+class Descriptions(Record):
+    """The shared descriptions of an instance."""
+
+    cluster: ClusterSource | None = None
+    """The machines."""
+    model: ModelSource | None = None
+    """The model."""
+    job: Job | None = None
+    """What is done with the model."""
+    models: tuple[_ListedModel, ...] = ()
+
+
+def read_description(document: Document, record: type[Description]) -> tuple[Document, Description]:
+    """Return the description that a whole file holds; raises `InputError`.
+
+    The document comes back as a description, with notes, also where it was a `config.json`.
+    """
+    kind = record.model_fields["kind"].default
+    data = document.data
+    if kind == "transformer" and is_hf_config(data):
+        try:
+            fields, notes = read_hf_config(data)
+        except PydanticCustomError as error:
+            raise _placed(error, document, ()) from None
+        # Findings such as `Infinity` are in keys that were not read.
+        document = Document(data=fields, file=document.file, notes=tuple(notes))
+    elif not isinstance(data, dict) or "problem" in data or data.get("kind", kind) != kind:
+        other = data.get("kind", "instance") if isinstance(data, dict) else None
+        holds = f"is of the kind {quote(other)}" if other else f"holds {show(data)}"
+        fix = f"Name a file with `kind: {kind}`."
+        raise document.error("description-kind", (), f"the file {holds}", fix)
+    document, description = validate_record(document, record)
+    if isinstance(description, Cluster):
+        check_cluster(description, document, ())
+    return document, description
+
+
+def check_cluster(cluster: Cluster, document: Document, path: Path) -> None:
+    """Raise `InputError` with the errors between the fields of the cluster at `path`."""
+    findings = [
+        document.finding(each.code, (*path, *each.loc), each.message, each.fix)
+        for each in cluster.cross_check()
+    ]
+    if findings:
+        raise InputError(document.report(findings))
+
+
+def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | None) -> Document:
+    """Return the document with the content of the file that the description at `path` names."""
+    own = at(document.data, path)
+    if not isinstance(own, dict) or not isinstance(own.get("file"), str):
+        return document
+    if own.get("base") is not None:
+        raise document.error("one-of", path, "both `file` and `base` are given", "Keep one.")
+    try:
+        file = _read(own["file"], sidecars)
+    except PydanticCustomError as error:
+        raise _placed(error, document, (*path, "file")) from None
+    if path == ("cluster",):
+        file, _ = read_description(file, Cluster)
+        kind = "cluster"
+    else:
+        file, _ = read_description(file, Transformer)
+        kind = "transformer"
+    beside = {key: value for key, value in own.items() if key != "file"}
+    inlined = {"kind": kind, **file.data, **beside}
+    return document.changed(put(document.data, path, inlined), notes=file.notes)
+
+
+def with_base_inlined(document: Document, path: Path) -> Document:
+    """Return the document with the fields of the cluster of the catalog that is named at `path`."""
+    try:
+        fields = _with_base(at(document.data, path), cluster_fields_of)
+    except PydanticCustomError as error:
+        raise _placed(error, document, path) from None
+    if not isinstance(fields, dict) or "base" not in fields:
+        return document
+    inlined = {"kind": "cluster"} | {key: value for key, value in fields.items() if key != "base"}
+    return document.changed(put(document.data, path, inlined))
+
+
+def _read(file: str, sidecars: SidecarReader | None) -> Document:
+    if sidecars is None:
+        message = f"{quote(file)} cannot be read here: the instance has no folder"
+        fix = "Pass `folder=`, or pass `Cluster.load(path)` or `Transformer.load(path)` itself."
+        raise fault("sidecar-folder", message, fix)
+    if not is_document(file):
+        message = f"{quote(file)} is no YAML, JSON or TOML file"
+        raise fault("description-kind", message, "Name the file itself, with its suffix.")
+    try:
+        return from_text(decode(sidecars(file).document or b""), file)
+    except TextError as error:
+        raise fault("file-encoding", f"{quote(file)}: {error.message}", error.fix) from None
+
+
+def _placed(error: PydanticCustomError, document: Document, path: Path) -> InputError:
+    clean = dataclasses.replace(document, findings=())
+    return clean.error(error.type, path, error.message(), str((error.context or {}).get("fix", "")))

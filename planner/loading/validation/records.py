@@ -1,0 +1,75 @@
+"""Validates a document against a record type, and words the errors of its fields."""
+
+import logging
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from planner.loading.documents.document import Document
+from planner.loading.documents.tree import remove
+from planner.loading.limits import FINDINGS
+from planner.loading.validation import faults
+from planner.loading.validation.spelling import respelled, spelling_note
+from planner.loading.validation.wording import word
+from planner.models.base.errors import Finding, InputError
+from planner.models.base.sidecar import SidecarReader
+
+log = logging.getLogger("planner.loading.validate")
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+def validate_record(document: Document, model: type[Model]) -> tuple[Document, Model]:
+    """Return a document that is no instance in our spelling, and typed; raises `InputError`."""
+    if document.findings:
+        raise InputError(document.report([]))
+    document, record, findings = build_record(document, model, None)
+    if record is None or findings or document.findings:
+        raise InputError(document.report(findings))
+    for note in spelling_note(document):
+        log.warning("%s", note)
+    return document, record
+
+
+def build_record(
+    document: Document, model: type[Model], sidecars: SidecarReader | None
+) -> tuple[Document, Model | None, list[Finding]]:
+    """Return the instance, without its unknown keys, and the findings of its fields.
+
+    The document comes back in our spelling, which only one with faults needs.
+    """
+    instance, found = _attempt(document.data, model, sidecars)
+    if found and (spelled := respelled(document, model)) is not document:
+        document = spelled
+        instance, found = _attempt(document.data, model, sidecars)
+    findings = _findings(found, document, model)
+    unknown = [fault.path for fault in found if fault.type == "extra_forbidden"]
+    if unknown and len(unknown) == len(found) <= FINDINGS:
+        data = document.data
+        for path in unknown:
+            data = remove(data, path)
+        instance, found = _attempt(data, model, sidecars)
+        findings += _findings(found, document.changed(data), model)
+    return document, instance, findings
+
+
+def _attempt(
+    data: Any, model: type[Model], sidecars: SidecarReader | None
+) -> tuple[Model | None, list[faults.Fault]]:
+    context = {"normalised": data.get("units") == "normalised", "sidecars": sidecars}
+    try:
+        return model.model_validate(data, context=context), []
+    except ValidationError as error:
+        return None, faults.collect(error, model, data)
+
+
+def _findings(
+    found: list[faults.Fault], document: Document, model: type[BaseModel]
+) -> list[Finding]:
+    findings = []
+    for fault in faults.without_echoes(found, document.data)[: FINDINGS + 1]:
+        issue = word(fault, model, document.data)
+        findings.append(
+            document.finding(issue.code, issue.loc, issue.message, issue.fix, at_key=fault.at_key)
+        )
+    return findings
