@@ -9,10 +9,19 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
+from planner.models.checkpoint_resharding.bands import Bands
+from planner.models.checkpoint_resharding.faults import MOST_PIECES
 from planner.models.checkpoint_resharding.fields import Rates
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.plan import ReshardingPlan, StoragePlan, TransfersPlan
+from planner.models.checkpoint_resharding.plan import (
+    DirectPlan,
+    ReshardingPlan,
+    StoragePlan,
+    StridedPlan,
+    TransfersPlan,
+)
 from planner.models.checkpoint_resharding.ranges import Ranges, uncovered
+from planner.models.checkpoint_resharding.strided import Strided, rows_at
 from planner.models.checkpoint_resharding.view import View
 from planner.models.checkpoint_resharding.warnings import missing_rates, split_groups
 
@@ -28,7 +37,7 @@ METRICS = {
         unit=SIZE,
         is_main=True,
     ),
-    "transfers": Measure(meaning="Ranges of parameters that are sent."),
+    "transfers": Measure(meaning="Ranges of parameters that are sent; a strided one counts once."),
     "most_received": Measure(meaning="Most bytes that one device receives.", unit=SIZE),
     "most_sent": Measure(meaning="Most bytes that one device sends.", unit=SIZE),
     "between_nodes": Measure(meaning="Bytes that cross from node to node.", unit=SIZE),
@@ -90,7 +99,7 @@ def evaluate(instance: CheckpointResharding, plan: ReshardingPlan) -> Evaluation
     """
     view = instance.view
     shape = list(_placement_faults(view, plan))
-    if isinstance(plan, TransfersPlan) and not shape:
+    if isinstance(plan, DirectPlan) and not shape:
         shape = list(_transfer_faults(view, plan))
     if shape:
         return Evaluation(
@@ -98,7 +107,7 @@ def evaluate(instance: CheckpointResharding, plan: ReshardingPlan) -> Evaluation
         )
     if isinstance(plan, StoragePlan):
         return _through_storage(instance, plan)
-    amount = plan.stop - plan.start
+    amount = plan.amount
     ports = _load_ports(view, instance.rates, plan.sender, plan.receiver, amount)
     moved = sum(amount.tolist())
     return Evaluation(
@@ -136,9 +145,10 @@ def _placement_faults(view: View, plan: ReshardingPlan) -> Iterator[Violation]:
             yield _fault("device-shared", "devices.new", where)
 
 
-def _transfer_faults(view: View, plan: TransfersPlan) -> Iterator[Violation]:
+def _transfer_faults(view: View, plan: DirectPlan) -> Iterator[Violation]:
     """Yield what makes the transfers unreadable: lengths, devices or ranges that are not there."""
-    columns = {name: getattr(plan, name) for name in ("sender", "receiver", "start", "stop")}
+    extent = ("stop",) if isinstance(plan, TransfersPlan) else ("length", "repeats", "stride")
+    columns = {name: getattr(plan, name) for name in ("sender", "receiver", "start", *extent)}
     if len({len(column) for column in columns.values()}) > 1:
         lengths = ", ".join(f"{name} {len(column)}" for name, column in columns.items())
         yield _fault("plan-shape", "plan", lengths)
@@ -148,24 +158,63 @@ def _transfer_faults(view: View, plan: TransfersPlan) -> Iterator[Violation]:
         for row in np.flatnonzero((column < 0) | (column >= len(view.names))).tolist():
             where = f"transfer {row}: {name} {int(column[row])}"
             yield _fault("unknown-device", f"plan.{name}", where)
+    if isinstance(plan, StridedPlan):
+        yield from _stride_faults(view, plan)
+        return
     bad = (plan.start < 0) | (plan.stop <= plan.start) | (plan.stop > view.parameters)
     for row in np.flatnonzero(bad).tolist():
         where = f"transfer {row}: {int(plan.start[row])} to {int(plan.stop[row])}"
         yield _fault("range-outside", "plan.start", where)
 
 
-def _range_faults(view: View, plan: TransfersPlan) -> Iterator[Violation]:
+def _stride_faults(view: View, plan: StridedPlan) -> Iterator[Violation]:
+    """Yield transfers that are empty, leave the state, or repeat other than row after row."""
+    # Lengths are compared with what is left, because sums of wild numbers could overflow.
+    start = plan.start.clip(0, view.parameters)
+    is_inside = (plan.start >= 0) & (plan.length > 0) & (plan.length <= view.parameters - start)
+    rows = rows_at(view.state, start)
+    follows_rows = (
+        (plan.stride == rows.length)
+        & (plan.length <= rows.start + rows.length - start)
+        & (plan.repeats > 0)
+        & (plan.repeats <= rows.remaining)
+    )
+    for row in np.flatnonzero(~is_inside | ((plan.repeats != 1) & ~follows_rows)).tolist():
+        where = (
+            f"transfer {row}: {int(plan.repeats[row])} x {int(plan.length[row])} parameters from "
+            f"{int(plan.start[row])}, stride {int(plan.stride[row])}"
+        )
+        if is_inside[row]:
+            where += "; repeats must follow the rows of one split tensor"
+        yield _fault("range-outside", "plan.start", where)
+
+
+def _range_faults(view: View, plan: DirectPlan) -> Iterator[Violation]:
     """Yield ranges that a sender does not hold, and what shards lack when all is done."""
+    number = np.arange(len(plan.start))
+    if isinstance(plan, StridedPlan):
+        transfers = Strided(number, plan.start, plan.length, plan.repeats, plan.stride)
+    else:
+        transfers = Strided.plain(Ranges(number, plan.start, plan.stop))
+    # A plan may cut rows that the layouts treat alike, so it needs bands of its own.
+    bands = Bands(view.state, view.shards, view.stored, transfers)
+    pieces = max(bands.count(view.shards), bands.count(view.stored), bands.count(transfers))
+    if pieces > max(MOST_PIECES, len(transfers)):
+        where = f"the transfers cut the state into {pieces:,} pieces, more than {MOST_PIECES:,}"
+        yield _fault("plan-shape", "plan", where)
+        return
     devices = len(view.names)
-    sent = Ranges(plan.sender, plan.start, plan.stop)
-    for device, missing in _first(uncovered(sent, view.held, devices)):
+    held = bands.renumber(view.stored)
+    moved = bands.renumber(transfers)
+    for device, missing in _first(uncovered(moved.of(plan.sender), held, devices)):
         yield _lack(view, "range-not-held", "layout.old", view.names[device], missing)
     after = Ranges(
-        np.concatenate([view.held.owner, plan.receiver]),
-        np.concatenate([view.held.start, plan.start]),
-        np.concatenate([view.held.stop, plan.stop]),
+        np.concatenate([held.owner, plan.receiver[moved.owner]]),
+        np.concatenate([held.start, moved.start]),
+        np.concatenate([held.stop, moved.stop]),
     )
-    for device, missing in _first(uncovered(view.wanted.of(plan.device), after, devices)):
+    wanted = bands.renumber(view.shards).of(plan.device)
+    for device, missing in _first(uncovered(wanted, after, devices)):
         yield _lack(view, "range-missing", "layout.new", view.names[device], missing)
 
 

@@ -52,8 +52,8 @@ FAULTS = {
     ),
     "layout-too-large": (
         "The layouts cut the state into more pieces than fit in memory.",
-        "millions of rows cut 64 ways",
-        "Describe a part of the layers.",
+        "10,000 copies before and after",
+        "Describe a part of the layers, or fewer copies.",
     ),
     "state-missing": (
         "Some parameters are in no shard.",
@@ -96,6 +96,10 @@ def check_fields(instance: Fields) -> Iterator[Issue]:
 
 def check_ranges(view: View) -> Iterator[Issue]:
     """Yield faults of the compiled ranges: parts without a shard, and more pieces than fit."""
+    pieces = max(view.bands.count(view.shards), view.bands.count(view.stored))
+    if pieces > MOST_PIECES:
+        yield _too_many_shared(pieces)
+        return
     whole = equal_pieces(view.parameters, 1)
     for side, ranges in (("old", view.held), ("new", view.wanted)):
         together = Ranges(np.zeros_like(ranges.owner), ranges.start, ranges.stop)
@@ -112,9 +116,13 @@ def check_ranges(view: View) -> Iterator[Issue]:
     pieces = count_atoms(view.wanted, cuts) + count_atoms(view.held, cuts)
     pieces = max(pieces, count_pairs(view.wanted, held, cuts))
     if pieces > MOST_PIECES:
-        message = f"the two layouts share {pieces:,} pieces"
-        fix = f"Describe a part of the state or fewer copies, for at most {MOST_PIECES:,}."
-        yield Issue(code="layout-too-large", loc=("layout", "new"), message=message, fix=fix)
+        yield _too_many_shared(pieces)
+
+
+def _too_many_shared(pieces: int) -> Issue:
+    message = f"the two layouts share {pieces:,} pieces"
+    fix = f"Describe a part of the state or fewer copies, for at most {MOST_PIECES:,}."
+    return Issue(code="layout-too-large", loc=("layout", "new"), message=message, fix=fix)
 
 
 def _check_state(state: State) -> Iterator[Issue]:

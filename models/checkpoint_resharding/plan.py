@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from planner.models.base.arrays import Integers
+from planner.models.base.arrays import IntArray, Integers
 from planner.models.base.artefacts import Plan
 
 
@@ -23,6 +23,38 @@ class TransfersPlan(Plan):
     stop: Integers
     """First parameter behind it."""
 
+    @property
+    def amount(self) -> IntArray:
+        """Parameters of each transfer."""
+        return self.stop - self.start
+
+
+class StridedPlan(Plan):
+    """Direct transfers in which one entry stands for the same columns of many rows of a tensor.
+
+    Transfer k sends `length[k]` parameters from each of `start[k] + r x stride[k]`, for r from 0 to
+    `repeats[k]` - 1. Devices are numbered as in a plan of the kind `transfers`.
+    """
+
+    kind: Literal["strided_transfers"] = "strided_transfers"
+    device: Integers
+    """Device of each new shard, copies included."""
+    sender: Integers
+    receiver: Integers
+    start: Integers
+    """First parameter of the transfer, counted from 0."""
+    length: Integers
+    """Consecutive parameters; within one row if they repeat."""
+    repeats: Integers
+    """Consecutive rows of one tensor; 1 for a plain range."""
+    stride: Integers
+    """Parameters of a row (of one of its `parts`); not read where `repeats` is 1."""
+
+    @property
+    def amount(self) -> IntArray:
+        """Parameters of each transfer."""
+        return self.length * self.repeats
+
 
 class StoragePlan(Plan):
     """Everything goes through a universal checkpoint, whatever devices hold.
@@ -36,5 +68,6 @@ class StoragePlan(Plan):
     """Device of each new shard, copies included."""
 
 
-ReshardingPlan = TransfersPlan | StoragePlan
-PLANS = (TransfersPlan, StoragePlan)
+DirectPlan = TransfersPlan | StridedPlan
+ReshardingPlan = DirectPlan | StoragePlan
+PLANS = (TransfersPlan, StoragePlan, StridedPlan)

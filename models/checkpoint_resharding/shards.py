@@ -1,6 +1,7 @@
 """Which parameters each shard of a layout holds."""
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
@@ -13,6 +14,7 @@ from planner.models.checkpoint_resharding.fields import (
     Tensor,
 )
 from planner.models.checkpoint_resharding.ranges import Ranges, copies, equal_pieces, expand, tidy
+from planner.models.checkpoint_resharding.strided import Strided
 
 
 def count_slots(layout: Layout) -> int:
@@ -24,7 +26,7 @@ def count_slots(layout: Layout) -> int:
     return int(layout.columns()[:, 0].max(initial=-1) + 1) * layout.replicas
 
 
-def layout_ranges(state: State, layout: Layout, parameters: int) -> Ranges:
+def layout_ranges(state: State, layout: Layout, parameters: int) -> Strided:
     """Return what each shard of a layout holds, the shard as owner."""
     if isinstance(layout, ParallelLayout):
         return parallel_ranges(state, layout)
@@ -33,7 +35,7 @@ def layout_ranges(state: State, layout: Layout, parameters: int) -> Ranges:
     else:
         owner, start, stop = layout.columns().T
         shards, ranges = count_slots(layout) // layout.replicas, tidy(Ranges(owner, start, stop))
-    return copies(ranges, shards, layout.replicas)
+    return Strided.plain(copies(ranges, shards, layout.replicas))
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,35 +71,76 @@ def cut_tensor(tensor: Tensor, layout: ParallelLayout) -> Cut:
 
 
 def count_pieces(state: State, layout: ParallelLayout) -> int:
-    """Return how many ranges the layout has at most, before any is built."""
-    repeats = {"layer": state.layers, "first": 1, "last": 1}
-    blocks = sum(
-        repeats[tensor.place] * cut_tensor(tensor, layout).outer for tensor in state.tensors
-    )
+    """Return how many strided ranges the layout has at most, before any is built."""
+    tensors = sum(state.layers if tensor.place == "layer" else 1 for tensor in state.tensors)
     if layout.zero:
-        return (blocks + layout.pipeline * layout.data) * layout.tensor
-    return blocks * layout.tensor * layout.data
+        # A cut between two data-parallel ranks adds the two ends of a row and the rows below it.
+        return (tensors + 3 * layout.pipeline * layout.data) * layout.tensor
+    return tensors * layout.tensor * layout.data
 
 
-def parallel_ranges(state: State, layout: ParallelLayout) -> Ranges:
+class _Shares(NamedTuple):
+    """What tensor-parallel ranks have of tensors: one entry per rank and copy of a tensor."""
+
+    stage: IntArray
+    rank: IntArray
+    start: IntArray
+    """First parameter in storage."""
+    length: IntArray
+    """Parameters that the rank has of each row, without padding."""
+    rows: IntArray
+    stride: IntArray
+    """Parameters of a whole row."""
+    local: IntArray
+    """Place in the rank's own buffer, which holds its parts of the rows back to back."""
+
+
+def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
     """Return the ranges of every rank, the rank as owner; see `ParallelLayout` for its number."""
     groups = [
         _piece(state, layout, tensor, rank)
         for tensor in range(len(state.tensors))
         for rank in range(layout.tensor)
     ]
-    stage, rank, start, length, local = (
-        np.concatenate(column) for column in zip(*groups, strict=True)
-    )
-    row, data = _deal(state, layout, stage, local, length)
-    begin, end = start[row], start[row] + length[row]
+    shares = _Shares(*(np.concatenate(column) for column in zip(*groups, strict=True)))
+    size: IntArray = shares.rows * shares.length
+    entry, data = _deal(state, layout, shares.stage, shares.local, size)
+    shares = _Shares(*(column[entry] for column in shares))
+    # The data-parallel rank has the parameters from `begin` to `end` of the share.
+    begin: IntArray = np.zeros_like(entry)
+    end = size[entry]
     if layout.zero:
-        chunk = _chunks(state, layout)[stage[row]]
-        shift = start[row] - local[row]
-        begin = np.maximum(begin, data * chunk + shift)
-        end = np.minimum(end, (data + 1) * chunk + shift)
-    owner = (stage[row] * layout.data + data) * layout.tensor + rank[row]
-    return tidy(Ranges(owner, begin, end))
+        chunk = _chunks(state, layout)[shares.stage]
+        begin = np.maximum(begin, data * chunk - shares.local)
+        end = np.minimum(end, (data + 1) * chunk - shares.local)
+    owner = (shares.stage * layout.data + data) * layout.tensor + shares.rank
+    return _in_storage(shares, Ranges(owner, begin, end))
+
+
+def _in_storage(shares: _Shares, held: Ranges) -> Strided:
+    """Return ranges within shares as the end of a row, whole rows, and the start of a row."""
+
+    def position(offset: IntArray) -> IntArray:
+        row, column = np.divmod(offset, shares.length)
+        result: IntArray = shares.start + row * shares.stride + column
+        return result
+
+    def in_one_row(start: IntArray, stop: IntArray) -> Strided:
+        first = position(start)
+        return Strided.plain(Ranges(held.owner, first, first + stop - start))
+
+    whole_start = np.minimum(-(-held.start // shares.length) * shares.length, held.stop)
+    whole_stop = np.maximum(held.stop // shares.length * shares.length, whole_start)
+    whole = Strided(
+        owner=held.owner,
+        start=position(whole_start),
+        length=shares.length,
+        repeats=(whole_stop - whole_start) // shares.length,
+        stride=shares.stride,
+    )
+    head = in_one_row(held.start, whole_start)
+    tail = in_one_row(whole_stop, held.stop)
+    return Strided.together([head, whole, tail])
 
 
 def _deal(
@@ -140,13 +183,8 @@ def _chunks(state: State, layout: ParallelLayout) -> IntArray:
     return chunk
 
 
-def _piece(
-    state: State, layout: ParallelLayout, number: int, rank: int
-) -> tuple[IntArray, IntArray, IntArray, IntArray, IntArray]:
-    """Return what a tensor-parallel rank holds of a tensor in all stages.
-
-    Columns: stage, rank, first parameter in storage, length, and place in the rank's own buffer.
-    """
+def _piece(state: State, layout: ParallelLayout, number: int, rank: int) -> _Shares:
+    """Return what a tensor-parallel rank holds of a tensor in all stages."""
     cut = cut_tensor(state.tensors[number], layout)
     _, base = _places(state, [tensor.size for tensor in state.tensors], number, stages=1)
     stage, local = _places(state, _shares(state, layout), number, stages=layout.pipeline)
@@ -155,11 +193,16 @@ def _piece(
     length = max(0, min(cut.length - lead, width)) * cut.inner
     if not length:
         stage, base, local = stage[:0], base[:0], local[:0]
-    block = np.tile(np.arange(cut.outer, dtype=np.int64), len(stage))
-    stage, base, local = (np.repeat(column, cut.outer) for column in (stage, base, local))
-    start = base + (block * cut.length + lead) * cut.inner
     same = np.ones(len(stage), dtype=np.int64)
-    return stage, same * rank, start, same * length, local + block * width * cut.inner
+    return _Shares(
+        stage=stage,
+        rank=same * rank,
+        start=base + lead * cut.inner,
+        length=same * length,
+        rows=same * cut.outer,
+        stride=same * cut.length * cut.inner,
+        local=local,
+    )
 
 
 def _places(

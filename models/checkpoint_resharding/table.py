@@ -7,7 +7,7 @@ from planner.models.base.quantities import SIZE
 from planner.models.base.table import Column, Table, pick
 from planner.models.checkpoint_resharding.fields import ParallelLayout
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.plan import ReshardingPlan, TransfersPlan
+from planner.models.checkpoint_resharding.plan import DirectPlan, ReshardingPlan
 
 SENDERS = 3
 """Senders of one device that are named."""
@@ -20,7 +20,7 @@ def table(instance: CheckpointResharding, plan: ReshardingPlan) -> Table:
     """
     view = instance.view
     order = np.argsort(plan.device, kind="stable")
-    transfers = plan if isinstance(plan, TransfersPlan) else None
+    transfers = plan if isinstance(plan, DirectPlan) else None
 
     def make(rows: IntArray) -> list[Column]:
         shard = order[rows]
@@ -53,14 +53,14 @@ def _shards(instance: CheckpointResharding, shard: IntArray) -> list[Column]:
 
 
 def _fetched(
-    plan: TransfersPlan, device: IntArray, names: tuple[str, ...]
+    plan: DirectPlan, device: IntArray, names: tuple[str, ...]
 ) -> tuple[IntArray, list[str | None]]:
     """Return the parameters that each device receives, and from whom in words."""
     place = {each: row for row, each in enumerate(device.tolist())}
     mine = np.flatnonzero(np.isin(plan.receiver, device))
     row = np.array([place[each] for each in plan.receiver[mine].tolist()], dtype=np.int64)
     fetched = np.zeros(len(device), dtype=np.int64)
-    np.add.at(fetched, row, (plan.stop - plan.start)[mine])
+    np.add.at(fetched, row, plan.amount[mine])
     sources: list[dict[str, None]] = [{} for _ in place]
     for at, sender in zip(row.tolist(), plan.sender[mine].tolist(), strict=True):
         sources[at][names[sender]] = None

@@ -6,7 +6,7 @@ import numpy as np
 
 from planner.models.base.readable import counted
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.plan import ReshardingPlan, TransfersPlan
+from planner.models.checkpoint_resharding.plan import DirectPlan, ReshardingPlan
 from planner.models.checkpoint_resharding.view import View
 from planner.pictures import charts
 from planner.pictures.picture import Picture, guarded
@@ -22,13 +22,13 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `transfers` where devices send each other something, and `devices`."""
     view = cast("CheckpointResharding", instance_of(result)).view
     plan = cast("ReshardingPlan", result.plan)
-    if isinstance(plan, TransfersPlan) and len(plan.sender):
+    if isinstance(plan, DirectPlan) and len(plan.sender):
         return _transfers(view, plan), _devices(view, plan)
     return (_devices(view, plan),)
 
 
 @guarded
-def _transfers(view: View, plan: TransfersPlan) -> Picture:
+def _transfers(view: View, plan: DirectPlan) -> Picture:
     group, kind, step = np.arange(len(view.names)), "device", 1
     if len(group) > MOST_GROUPS and 1 < view.node.max() + 1 < len(group):
         group, kind = view.node, "node"
@@ -37,7 +37,7 @@ def _transfers(view: View, plan: TransfersPlan) -> Picture:
     senders, row = np.unique(group[plan.sender] // step, return_inverse=True)
     receivers, column = np.unique(group[plan.receiver] // step, return_inverse=True)
     matrix = np.zeros((len(senders), len(receivers)))
-    np.add.at(matrix, (row, column), (plan.stop - plan.start) * view.weight)
+    np.add.at(matrix, (row, column), plan.amount * view.weight)
 
     def name(each: int) -> str:
         if step > 1:
@@ -69,8 +69,8 @@ def _devices(view: View, plan: ReshardingPlan) -> Picture:
     count = len(view.names)
     holds = np.bincount(plan.device, view.size, count)
     sent, received = 0 * holds, holds
-    if isinstance(plan, TransfersPlan):
-        size = plan.stop - plan.start
+    if isinstance(plan, DirectPlan):
+        size = plan.amount
         sent, received = (np.bincount(end, size, count) for end in (plan.sender, plan.receiver))
     parameters = {"sent": sent, "received": received, "kept": (holds - received).clip(0)}
     series = {name: each * view.weight for name, each in parameters.items()}
@@ -81,7 +81,7 @@ def _devices(view: View, plan: ReshardingPlan) -> Picture:
         charts.sorted_curves(axes, series, "devices, each curve sorted", ("state", "B"))
     most = {name: text(each.max(), "B") for name, each in series.items()}
     caption = f"No device sends more than {most['sent']} or receives more than {most['received']}."
-    if not isinstance(plan, TransfersPlan):
+    if not isinstance(plan, DirectPlan):
         caption = f"Every device loads its shard from storage, at most {most['received']}."
     table = [
         {"device": view.names[at]} | {name: text(each[at], "B") for name, each in series.items()}

@@ -49,7 +49,9 @@ def solve(instance: CheckpointResharding, run: Run) -> Answer:
     _number(instance, run)
     match = match_overlaps(instance.overlaps, view.slots, len(view.new))
     prices = dual_prices(instance.overlaps, match, len(view.new))
-    answer = answer_for(instance, fill(match, len(view.new)), certificate_for(instance, prices))
+    answer = answer_for(
+        instance, fill(match, len(view.new)), certificate_for(instance, prices), run
+    )
     return Answer(
         plan=answer.plan,
         objective=answer.objective,
@@ -64,7 +66,7 @@ def _number(instance: CheckpointResharding, run: Run) -> None:
     # That is so where shards have many ranges.
     if view.slots * len(view.new) > len(view.wanted):
         first = first_devices(view.slots)
-        run.report("numbering", answer=answer_for(instance, first, certificate_for(instance)))
+        run.report("numbering", answer=answer_for(instance, first, certificate_for(instance), run))
 
 
 def match_overlaps(overlaps: Overlaps, slots: int, devices: int) -> IntArray:

@@ -14,7 +14,7 @@ from planner.solvers.contract import Answer, Run
 def in_place(instance: CheckpointResharding, run: Run) -> Answer:
     """Place new shard k on the k-th new device and send it what it lacks."""
     place = first_devices(instance.view.slots)
-    return shortage(instance) or answer_for(instance, place, certificate_for(instance))
+    return shortage(instance) or answer_for(instance, place, certificate_for(instance), run)
 
 
 def storage(instance: CheckpointResharding, run: Run) -> Answer:

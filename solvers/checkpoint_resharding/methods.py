@@ -1,12 +1,18 @@
 """The methods of checkpoint re-sharding, in the order in which `auto` asks whether they fit."""
 
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
+from planner.solvers.checkpoint_resharding.placement import MOST_LISTED
 from planner.solvers.contract import Answer, Method
 
 _ROOM = "planner.solvers.checkpoint_resharding"
 
 RANGE = 4e-7
 """Seconds per range that a shard, a device or a transfer holds."""
+
+_STRIDED = {
+    "strided": "`true`: one transfer for the same columns of many rows; `false`: one for each row "
+    f"(unless given, up to {MOST_LISTED:,} transfers)."
+}
 
 METHODS = (
     Method(
@@ -17,6 +23,7 @@ METHODS = (
         isolated=True,
         opening=f"{_ROOM}.assignment:opening",
         fits=lambda instance: "the assignment of shards to devices is solved exactly",
+        options=_STRIDED,
         wins_on="two_to_four",
     ),
     Method(
@@ -24,6 +31,7 @@ METHODS = (
         proves="baseline",
         summary="New shard k on the k-th new device, whatever that device holds.",
         entry=f"{_ROOM}.baselines:in_place",
+        options=_STRIDED,
     ),
     Method(
         name="storage",

@@ -3,6 +3,7 @@
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.errors import refuse
 from planner.models.checkpoint_resharding.certificate import (
     PricesCertificate,
     ShortageCertificate,
@@ -10,11 +11,17 @@ from planner.models.checkpoint_resharding.certificate import (
     in_bytes,
     least_moved,
 )
+from planner.models.checkpoint_resharding.faults import MOST_PIECES
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 from planner.models.checkpoint_resharding.overlaps import Atoms, Overlaps, atoms, cut_points
-from planner.models.checkpoint_resharding.plan import TransfersPlan
+from planner.models.checkpoint_resharding.plan import DirectPlan, StridedPlan, TransfersPlan
+from planner.models.checkpoint_resharding.ranges import Ranges, tidy
+from planner.models.checkpoint_resharding.strided import Strided
 from planner.models.checkpoint_resharding.view import View
-from planner.solvers.contract import Answer
+from planner.solvers.contract import Answer, Run
+
+MOST_LISTED = 200_000
+"""Ranges up to which a plan lists every row, unless the option `strided` says otherwise."""
 
 
 def shortage(instance: CheckpointResharding) -> Answer | None:
@@ -45,16 +52,24 @@ def certificate_for(
 
 
 def answer_for(
-    instance: CheckpointResharding, place: IntArray, certificate: PricesCertificate
+    instance: CheckpointResharding, place: IntArray, certificate: PricesCertificate, run: Run
 ) -> Answer:
     """Return the answer for shards on `place[shard]`, positions in the list of new devices."""
     view, overlaps = instance.view, instance.overlaps
     kept = overlaps.amount[place[overlaps.slot] == overlaps.place]
     return Answer(
-        plan=plan_transfers(view, view.new[place]),
+        plan=plan_transfers(view, view.new[place], _strided_option(run)),
         objective=(view.total - int(kept.sum())) * view.weight,
         certificate=certificate,
     )
+
+
+def _strided_option(run: Run) -> bool | None:
+    value = run.options.get("strided")
+    if value is not None and not isinstance(value, bool):
+        message = f"{value!r} is neither true nor false"
+        raise refuse("option-value", message, "Give `true` or `false`.", "options.strided")
+    return value
 
 
 def first_devices(slots: int) -> IntArray:
@@ -72,17 +87,31 @@ def simple_prices(overlaps: Overlaps, slots: int, devices: int) -> tuple[IntArra
     return np.zeros_like(shard), device
 
 
-def plan_transfers(view: View, device: IntArray) -> TransfersPlan:
+def plan_transfers(view: View, device: IntArray, strided: bool | None) -> DirectPlan:
     """Return the transfers that complete the shards on `device[shard]`, each range sent once.
 
     Where several devices hold a range, those on the node of the receiver send first, and among
-    equals the sending is dealt round.
+    equals the sending is dealt round. `strided` chooses the kind of plan; `None` goes by its size.
     """
     cuts = cut_points(view.wanted, view.held)
     holders = atoms(view.held, cuts)
     missing = _missing(atoms(view.wanted.of(device), cuts), holders, len(view.names))
-    sender = _senders(view, missing, holders)
-    return _joined(cuts, missing, sender, device)
+    # Dealing the largest pieces first keeps the senders within one piece of each other.
+    order = np.argsort(-np.diff(cuts)[missing.piece], kind="stable")
+    missing = Atoms(missing.piece[order], missing.owner[order])
+    # The owner of a transfer is its pair of devices, so that `tidy` joins neighbouring pieces.
+    pair = missing.owner * len(view.names) + _senders(view, missing, holders)
+    pieces = Ranges(pair, cuts[missing.piece], cuts[missing.piece + 1])
+    transfers = view.bands.in_storage(tidy(pieces))
+    ranges = int(transfers.repeats.sum())
+    if strided is None:
+        strided = ranges > max(MOST_LISTED, len(transfers))
+    if strided:
+        return _strided_plan(view, device, transfers)
+    if ranges > max(MOST_PIECES, len(transfers)):
+        message = f"listing every row takes {ranges:,} transfers, more than {MOST_PIECES:,}"
+        raise refuse("option-value", message, "Leave the option out.", "options.strided")
+    return _listed_plan(view, device, tidy(transfers.listed()))
 
 
 def _missing(needed: Atoms, holders: Atoms, devices: int) -> Atoms:
@@ -122,22 +151,22 @@ def _turns(group: IntArray) -> IntArray:
     return turn
 
 
-def _joined(cuts: IntArray, missing: Atoms, sender: IntArray, device: IntArray) -> TransfersPlan:
-    """Return the plan with neighbouring pieces of one sender and receiver as one transfer."""
-    order = np.lexsort((missing.piece, sender, missing.owner))
-    piece, receiver, sender = missing.piece[order], missing.owner[order], sender[order]
-    begins = np.ones(len(piece), dtype=bool)
-    begins[1:] = (
-        (receiver[1:] != receiver[:-1])
-        | (sender[1:] != sender[:-1])
-        | (piece[1:] != piece[:-1] + 1)
-    )
-    first = np.flatnonzero(begins)
-    last = np.append(first[1:], len(piece))[: len(first)] - 1
+def _listed_plan(view: View, device: IntArray, transfers: Ranges) -> TransfersPlan:
+    receiver, sender = np.divmod(transfers.owner, len(view.names))
     return TransfersPlan(
+        device=device, sender=sender, receiver=receiver, start=transfers.start, stop=transfers.stop
+    )
+
+
+def _strided_plan(view: View, device: IntArray, transfers: Strided) -> StridedPlan:
+    transfers = transfers.take(np.lexsort((transfers.start, transfers.owner)))
+    receiver, sender = np.divmod(transfers.owner, len(view.names))
+    return StridedPlan(
         device=device,
-        sender=sender[first],
-        receiver=receiver[first],
-        start=cuts[piece[first]],
-        stop=cuts[piece[last] + 1],
+        sender=sender,
+        receiver=receiver,
+        start=transfers.start,
+        length=transfers.length,
+        repeats=transfers.repeats,
+        stride=transfers.stride,
     )

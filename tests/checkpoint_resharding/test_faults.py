@@ -9,9 +9,9 @@ import planner as pl
 
 PARALLEL = {"kind": "parallel", "tensor": 2}
 TENSORS = {"tensors": [{"name": "a", "shape": [7, 4], "split": "column"}]}
-WIDE = {
-    "layers": 1000,
-    "tensors": [{"name": "a", "shape": [100_000, 4], "split": "row"}],
+DEEP = {
+    "layers": 10_000_000,
+    "tensors": [{"name": name, "shape": [10, 4], "split": "row"} for name in "ab"],
 }
 
 
@@ -31,7 +31,7 @@ WIDE = {
         ({"units": "normalised"}, "units-physical", "units"),
         ({"new": PARALLEL}, "tensors-missing", "layout.new.kind"),
         ({"new": PARALLEL, "state": TENSORS}, "tensor-indivisible", "layout.new.tensor"),
-        ({"new": PARALLEL, "state": WIDE}, "layout-too-large", "layout.new"),
+        ({"new": PARALLEL, "state": DEEP}, "layout-too-large", "layout.new"),
         ({"old": [(0, 0, 6), (1, 7, 12)]}, "state-missing", "layout.old"),
         ({"new": [(0, 0, 6), (1, 6, 11)]}, "state-missing", "layout.new"),
         ({"new": [(0, 0, 6), (1, 6, 13)]}, "range-outside", "layout.new.ranges"),
