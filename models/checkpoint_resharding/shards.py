@@ -103,11 +103,11 @@ def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
         for rank in range(layout.tensor)
     ]
     shares = _Shares(*(np.concatenate(column) for column in zip(*groups, strict=True)))
-    size: IntArray = shares.rows * shares.length
+    size = shares.rows * shares.length
     entry, data = _deal(state, layout, shares.stage, shares.local, size)
     shares = _Shares(*(column[entry] for column in shares))
     # The data-parallel rank has the parameters from `begin` to `end` of the share.
-    begin: IntArray = np.zeros_like(entry)
+    begin = np.zeros_like(entry)
     end = size[entry]
     if layout.zero:
         chunk = _chunks(state, layout)[shares.stage]
@@ -121,9 +121,9 @@ def _in_storage(shares: _Shares, held: Ranges) -> Strided:
     """Return ranges within shares as the end of a row, whole rows, and the start of a row."""
 
     def position(offset: IntArray) -> IntArray:
-        row, column = np.divmod(offset, shares.length)
-        result: IntArray = shares.start + row * shares.stride + column
-        return result
+        row = offset // shares.length
+        column = offset % shares.length
+        return shares.start + row * shares.stride + column
 
     def in_one_row(start: IntArray, stop: IntArray) -> Strided:
         first = position(start)
