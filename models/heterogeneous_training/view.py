@@ -5,6 +5,9 @@ import math
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from planner.models.costs.compute import Device
+from planner.models.costs.layout import Layout
+from planner.models.costs.memory import state_bytes
 from planner.models.heterogeneous_training.costs.layers import Layers, measured, predicted
 from planner.models.heterogeneous_training.costs.network import Network
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
@@ -80,6 +83,7 @@ class View:
             len(self.clusters) <= 4 if search.mixed_stages is None else search.mixed_stages
         )
         self._costs: dict[tuple[int, int, int, str], Layers] = {}
+        self._state_bytes: dict[tuple[int, bool], float] = {}
 
     def _calibration(self, cluster: Cluster) -> Calibration:
         if cluster.calibration is not None or self.model is None:
@@ -155,20 +159,22 @@ class View:
                 )
             else:
                 ring = self.network.tensor_ring(at, tensor)
-                found = predicted(
-                    self.model, self.training, cluster.gpu, self.constants[at], ring, *key[1:]
+                layout = Layout.of(
+                    self.training, tensor=tensor, micro_batch=micro_batch, recompute=recompute
                 )
+                device = Device.of(cluster.gpu, self.constants[at])
+                found = predicted(self.model, layout, device, ring)
             self._costs[key] = found.at_speed(cluster.speed)
         return self._costs[key]
 
     def state_bytes(self, data: int, sharded: bool) -> float:
         """Return the bytes of weight, gradient and optimizer state per parameter of a GPU."""
-        own = self.training
-        return (
-            own.parameter_bytes
-            + own.gradient_bytes
-            + own.optimizer_bytes / (data if sharded else 1)
-        )
+        key = data, sharded
+        if key not in self._state_bytes:
+            sharding = "optimizer" if sharded else "none"
+            layout = Layout.of(self.training, data=data, sharding=sharding)
+            self._state_bytes[key] = state_bytes(layout)
+        return self._state_bytes[key]
 
     def room(self, at: int, tensor: int) -> float:
         """Return the bytes that a GPU of a cluster has for a stage; a rounding error more fits."""

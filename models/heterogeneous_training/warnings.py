@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import RATE
 from planner.models.base.readable import readable
+from planner.models.costs.compute import layer_flop
+from planner.models.costs.tensors import shape_of
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import INSIDE
@@ -60,8 +62,8 @@ def _executed_share(view: View) -> float:
     model = view.model
     if model is None or not view.training.flash_attention:
         return 1.0
-    masked = 6 * model.layers * model.sequence**2 * model.hidden
-    return 1 - masked / model_flops(model)
+    masked = 3 * model.layers * model.sequence * layer_flop(shape_of(model), model.sequence).core
+    return float(1 - masked / model_flops(model))
 
 
 def _tied_embedding(played: Iteration) -> Iterator[PlanWarning]:

@@ -1,8 +1,4 @@
-"""Seconds and bytes of each layer for one micro-batch on one GPU.
-
-FLOP follow Narayanan et al. 2021 (arXiv 2104.04473, appendix), activations Korthikanti et al. 2022
-(arXiv 2205.05198, table 2), both written for any feed-forward width and grouped keys.
-"""
+"""Seconds and bytes of each layer for one micro-batch on one GPU, from `models/costs`."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -10,8 +6,17 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.heterogeneous_training.fields import Model, Profile, Recompute, Training
-from planner.models.heterogeneous_training.machines import Calibration, Gpu
+from planner.models.costs.compute import (
+    Device,
+    layer_flop,
+    layer_seconds,
+    loss_seconds,
+    update_seconds,
+)
+from planner.models.costs.layout import Layout
+from planner.models.costs.memory import activation_bytes, logit_bytes, output_bytes, workspace_bytes
+from planner.models.costs.tensors import shape_of
+from planner.models.heterogeneous_training.fields import Model, Profile, Recompute
 
 
 class Layers(NamedTuple):
@@ -48,68 +53,27 @@ def largest(members: Sequence[Layers]) -> Layers:
     return Layers._make(np.max(figures, axis=0) for figures in zip(*members, strict=True))
 
 
-def _widths(model: Model) -> tuple[float, int]:
-    """Return the width of the keys, and the summed widths of the feed-forward matrices."""
-    keys = model.hidden * (model.key_value_heads or model.heads) / model.heads
-    return keys, (3 if model.gated else 2) * (model.feed_forward or 4 * model.hidden)
-
-
-def layer_parameters(model: Model) -> float:
-    """Return the parameters in the matrices of a layer: 12 h^2 for GPT."""
-    keys, inner = _widths(model)
-    return model.hidden * (2 * model.hidden + 2 * keys + inner)
-
-
 def model_flops(model: Model) -> float:
     """Return the FLOP of a sample without recomputation, as MFU counts them."""
-    layer = layer_parameters(model) + 2 * model.sequence * model.hidden
-    return 6 * model.sequence * (model.layers * layer + model.hidden * model.vocabulary)
+    shape = shape_of(model)
+    flop = layer_flop(shape, model.sequence)
+    layer = flop.products + 2 * flop.core  # MFU also counts the masked half of the scores.
+    output_layer = 2 * shape.embedding_parameters
+    return float(3 * model.sequence * (model.layers * layer + output_layer))
 
 
-def activation_bytes(
-    model: Model, training: Training, tensor: int, micro_batch: int, recompute: Recompute
-) -> float:
-    """Return what a layer keeps of a micro-batch: s b h (10 + 24/t + 5 a s/(h t)) for plain GPT."""
-    tokens, split = model.sequence * micro_batch, tensor if training.sequence_parallel else 1
-    if recompute == "full":
-        return 2 * tokens * model.hidden / split
-    keys, inner = _widths(model)
-    has_scores = recompute == "none" and not training.flash_attention
-    inside = 4 * model.hidden + 4 * keys + 2 * inner + has_scores * 5 * model.heads * model.sequence
-    return tokens * (10 * model.hidden / split + inside / tensor)
-
-
-def predicted(
-    model: Model,
-    training: Training,
-    gpu: Gpu,
-    fit: Calibration,
-    ring: tuple[float, float],
-    tensor: int,
-    micro_batch: int,
-    recompute: Recompute,
-) -> Layers:
+def predicted(model: Model, layout: Layout, device: Device, ring: tuple[float, float]) -> Layers:
     """Return the costs of a shape; `ring` is s and s/B of one pass round the tensor group."""
-    assert gpu.peak
-    assert gpu.memory_bandwidth
-    tokens, hidden, traffic = model.sequence * micro_batch, model.hidden, gpu.memory_bandwidth
-    flops = tensor * gpu.peak * fit.matrix_efficiency / (1 + fit.matrix_width * tensor / hidden)
-    output, logits = 2.0 * tokens * hidden, tokens * model.vocabulary / tensor
-    split = tensor if training.sequence_parallel else 1
-    reduce = fit.collective_time + 2 * (ring[0] + ring[1] * output) if tensor > 1 else 0.0
-    attention = 2 * tokens * model.sequence * hidden / flops
-    if not training.flash_attention:
-        scores = model.heads * tokens * model.sequence / tensor
-        attention = 2 * attention + fit.score_bytes * scores / traffic
-    compute = 2 * tokens * layer_parameters(model) / flops + attention + fit.kernel_time
-    compute += fit.token_bytes * tokens * hidden / split / traffic
-    launch = fit.launch_time + (tensor > 1) * fit.collective_launch
-    forward, backward = max(compute + 2 * reduce, launch), max(2 * compute + 2 * reduce, 2 * launch)
-    again = {"none": 0.0, "selective": attention, "full": forward}[recompute]
-    loss = 2 * logits * tensor * hidden / flops + fit.logit_bytes * logits / traffic
-    embedding = model.vocabulary * hidden / tensor
-    kept = activation_bytes(model, training, tensor, micro_batch, recompute)
-    whole = activation_bytes(model, training, tensor, micro_batch, "none")
+    shape = shape_of(model)
+    sequence = model.sequence
+    output = output_bytes(shape, layout, sequence)
+    latency, per_byte = ring
+    reduce = 0.0
+    if layout.tensor > 1:
+        reduce = device.fit.collective_time + 2 * (latency + per_byte * output)
+    layer = layer_seconds(shape, layout, sequence, device, reduce)
+    loss = loss_seconds(shape, layout, sequence, device)
+    embedding = shape.embedding_parameters / layout.tensor
 
     def row(each: float, first: float = 0.0, last: float = 0.0) -> FloatArray:
         values = np.full(model.layers, each)
@@ -117,18 +81,18 @@ def predicted(
         values[-1] += last
         return values
 
-    parameters = row(layer_parameters(model) / tensor, embedding, embedding)
+    parameters = row(shape.layer_parameters / layout.tensor, embedding, embedding)
     return Layers(
-        forward=row(forward, reduce, loss + fit.batch_time),
-        backward=row(backward + again, last=2 * loss + reduce),
-        window=row(backward, last=2 * loss + reduce),
-        collectives=row((6 if recompute == "full" else 4) * reduce, reduce, reduce),
-        update=parameters * fit.update_bytes / traffic,
+        forward=row(layer.forward, reduce, loss.forward),
+        backward=row(layer.backward + layer.recomputation, last=loss.backward + reduce),
+        window=row(layer.backward, last=loss.backward + reduce),
+        collectives=row((6 if layout.recompute == "full" else 4) * reduce, reduce, reduce),
+        update=update_seconds(parameters, device),
         parameters=parameters,
-        kept=row(kept),
-        logits=row(0.0, last=4 * logits),
+        kept=row(activation_bytes(shape, layout, sequence)),
+        logits=row(0.0, last=logit_bytes(shape, layout, sequence)),
         output=row(output),
-        workspace=2 * output / split + whole - kept,
+        workspace=workspace_bytes(shape, layout, sequence),
         tied=embedding if model.tied else 0.0,
     )
 

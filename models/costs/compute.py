@@ -1,0 +1,177 @@
+"""FLOP and seconds of the layers, the loss and the optimizer.
+
+FLOP follow Narayanan et al. 2021 (arXiv 2104.04473, appendix), written for any feed-forward width,
+head size and grouped keys. The constants of a `Calibration` were fitted to runs of dense models.
+"""
+
+from typing import NamedTuple, Protocol
+
+import numpy as np
+
+from planner.models.costs.layout import Layout, Values
+from planner.models.costs.tensors import Shape, shape_of
+from planner.models.descriptions.cluster import Pool
+from planner.models.descriptions.hardware import Calibration
+from planner.models.descriptions.transformer import Transformer
+
+
+class DataSheet(Protocol):
+    """A GPU with FLOP/s of 16-bit products and bytes per second of its memory."""
+
+    @property
+    def peak(self) -> float | None: ...  # noqa: D102
+    @property
+    def memory_bandwidth(self) -> float | None: ...  # noqa: D102
+
+
+class Device(NamedTuple):
+    """A GPU's data-sheet rates, and how far software stays below them."""
+
+    peak: float
+    memory_bandwidth: float
+    fit: Calibration
+
+    @classmethod
+    def of(cls, gpu: DataSheet, fit: Calibration) -> "Device":
+        """Return the device of a GPU that has both rates."""
+        if gpu.peak is None or gpu.memory_bandwidth is None:
+            raise ValueError("pricing layers needs `peak` and `memory_bandwidth` of the GPU")
+        return cls(gpu.peak, gpu.memory_bandwidth, fit)
+
+    def matrix_rate(self, hidden: Values, tensor: Values = 1) -> Values:
+        """Return the FLOP/s of a whole tensor group; narrow matrices are less efficient."""
+        narrowness = 1 + self.fit.matrix_width * tensor / hidden
+        return tensor * self.peak * self.fit.matrix_efficiency / narrowness
+
+
+class LayerFlop(NamedTuple):
+    """FLOP per token of the forward pass of one layer; the backward pass has twice as many."""
+
+    products: Values
+    """With the weights."""
+    core: Values
+    """Of scores and weighted values, without those that the causal mask hides."""
+
+
+class Seconds(NamedTuple):
+    """Seconds of one micro-batch on one GPU."""
+
+    forward: Values
+    backward: Values
+    """Without recomputation."""
+    recomputation: Values = 0.0
+
+    @property
+    def total(self) -> Values:
+        """All three."""
+        return self.forward + self.backward + self.recomputation
+
+
+def layer_flop(shape: Shape, sequence: Values) -> LayerFlop:
+    """Return the FLOP per token of a dense layer with full attention."""
+    return LayerFlop(products=2 * shape.layer_parameters, core=2 * sequence * shape.queries)
+
+
+def mean_layer_flop(model: Transformer, sequence: Values) -> LayerFlop:
+    """Return the FLOP per token of the mean layer of any model, with the experts that it passes.
+
+    Of linear attention and Mamba only the matrices count. Sparse attention counts as full
+    attention, and prediction layers are left out.
+    """
+    routed_share = (model.experts_per_token or 1) / (model.experts or 1)
+    passed = sum(
+        tensor.parameters * (routed_share if tensor.kind == "experts" else 1)
+        for tensor in model.tensors()
+        if tensor.is_matrix and tensor.layers
+    )
+    # The mean number of keys that a query sees.
+    seen_in_full = sequence / 2
+    window = np.minimum(model.window or sequence, sequence)
+    seen_in_window = window / 2 if model.chunked else window - window**2 / (2 * sequence)
+    window_layers = len(model.window_layers)
+    full_layers = len(model.attention_layers) - window_layers
+    seen = full_layers * seen_in_full + window_layers * seen_in_window
+    key_and_value = model.effective_head_size + (model.rope_size or 0) + model.effective_value_size
+    core = 2 * model.heads * key_and_value * seen
+    return LayerFlop(products=2 * passed / model.layers, core=core / model.layers)
+
+
+def layer_seconds(
+    shape: Shape,
+    layout: Layout,
+    sequence: Values,
+    device: Device,
+    all_reduce: Values = 0.0,
+    flop: LayerFlop | None = None,
+) -> Seconds:
+    """Return the seconds of one layer.
+
+    Parameters
+    ----------
+    sequence
+        Tokens of a sample.
+    all_reduce
+        Seconds of one all-reduce of the layer's output in the tensor group; a pass has two.
+    flop
+        Replaces `layer_flop` for a layer that is not dense.
+    """
+    fit = device.fit
+    flop = flop or layer_flop(shape, sequence)
+    tokens = sequence * layout.micro_batch
+    rate = device.matrix_rate(shape.hidden, layout.tensor)
+    products = tokens * flop.products / rate
+    core = tokens * flop.core / rate
+    if not layout.flash_attention:
+        # The masked half is computed too, and every score passes through memory.
+        scores = shape.heads * tokens * sequence / layout.tensor
+        core = 2 * core + fit.score_bytes * scores / device.memory_bandwidth
+    norm_traffic = fit.token_bytes * tokens * shape.hidden / layout.sequence_split
+    compute = products + core + fit.kernel_time + norm_traffic / device.memory_bandwidth
+    launch = fit.launch_time + (layout.tensor > 1) * fit.collective_launch
+    forward = np.maximum(compute + 2 * all_reduce, launch)
+    backward = np.maximum(2 * compute + 2 * all_reduce, 2 * launch)
+    recomputation = {"none": 0.0, "selective": core, "full": forward}[layout.recompute]
+    return Seconds(forward, backward, recomputation)
+
+
+def loss_seconds(shape: Shape, layout: Layout, sequence: Values, device: Device) -> Seconds:
+    """Return the seconds of the output layer and the loss, without communication."""
+    logits = sequence * layout.micro_batch * shape.vocabulary / layout.tensor
+    rate = device.matrix_rate(shape.hidden, layout.tensor)
+    product = 2 * logits * layout.tensor * shape.hidden / rate
+    softmax = device.fit.logit_bytes * logits / device.memory_bandwidth
+    loss = product + softmax
+    return Seconds(forward=loss + device.fit.batch_time, backward=2 * loss)
+
+
+def update_seconds(parameters: Values, device: Device) -> Values:
+    """Return the seconds in which one GPU's optimizer updates so many parameters."""
+    return parameters * device.fit.update_bytes / device.memory_bandwidth
+
+
+def step_seconds(
+    model: Transformer, pool: Pool, layout: Layout, sequence: Values, samples: Values
+) -> Values:
+    """Return the seconds that a pool computes in one iteration, without any communication.
+
+    The samples and the optimizer's update are spread evenly over all GPUs of the pool, so there is
+    no pipeline bubble. The pool's GPU needs `peak` and `memory_bandwidth`.
+
+    Parameters
+    ----------
+    layout
+        Gives `tensor`, `micro_batch`, `recompute` and the kernels: `Layout.of(job)` is enough.
+    sequence
+        Tokens of a sample.
+    samples
+        Samples that the pool processes in the iteration.
+    """
+    shape = shape_of(model)
+    device = Device.of(pool.gpu, pool.fit)
+    layer = layer_seconds(shape, layout, sequence, device, flop=mean_layer_flop(model, sequence))
+    loss = loss_seconds(shape, layout, sequence, device)
+    replicas = pool.gpus / layout.tensor
+    micro_batches = samples / (replicas * layout.micro_batch)
+    passes = micro_batches * (model.layers * layer.total + loss.total)
+    update = update_seconds(model.parameters / pool.gpus, device)
+    return (passes + update) / pool.speed

@@ -1,0 +1,87 @@
+"""Bytes that a GPU holds: training state, activations and the KV cache.
+
+Activations follow Korthikanti et al. 2022 (arXiv 2205.05198, table 2), written for any
+feed-forward width, head size and grouped keys.
+"""
+
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.costs.layout import Layout, Values
+from planner.models.costs.tensors import ACTIVATION_BYTES, Shape
+from planner.models.descriptions.transformer import Transformer
+
+
+def state_bytes(layout: Layout) -> Values:
+    """Return the bytes of weight, gradient and optimizer state per parameter of a replica.
+
+    As in Rajbhandari et al. 2020 (arXiv 1910.02054, figure 1); gathered layers are not counted.
+    """
+    stage = layout.zero_stage
+    weights = layout.parameter_bytes / (layout.data if stage >= 3 else 1)
+    gradients = layout.gradient_bytes / (layout.data if stage >= 2 else 1)
+    optimizer = layout.optimizer_bytes / (layout.data if stage >= 1 else 1)
+    return weights + gradients + optimizer
+
+
+def output_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
+    """Return the bytes that a layer hands on for a micro-batch, over its whole tensor group."""
+    return float(ACTIVATION_BYTES) * sequence * layout.micro_batch * shape.hidden
+
+
+def activation_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
+    """Return the bytes that one GPU keeps of a micro-batch in one layer for the backward pass.
+
+    For plain GPT this is s b h (10 + 24/t + 5 a s/(h t)).
+    """
+    if layout.recompute == "full":
+        return output_bytes(shape, layout, sequence) / layout.sequence_split
+    # Per token. The inputs and outputs of two norms have 2 bytes, two dropout masks have 1.
+    norms_and_masks = 10 * shape.hidden
+    queries_and_core_output = 2 * ACTIVATION_BYTES * shape.queries
+    keys_and_values = 2 * ACTIVATION_BYTES * shape.keys
+    feed_forward = ACTIVATION_BYTES * shape.inner
+    # The softmax's output, its dropout mask and the dropout's output.
+    has_scores = layout.recompute == "none" and not layout.flash_attention
+    scores = 5 * shape.heads * sequence if has_scores else 0
+    inside = queries_and_core_output + keys_and_values + feed_forward + scores
+    tokens = sequence * layout.micro_batch
+    return tokens * (norms_and_masks / layout.sequence_split + inside / layout.tensor)
+
+
+def logit_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
+    """Return the bytes of the 32-bit logits of a micro-batch on one GPU of the last stage."""
+    return 4 * (sequence * layout.micro_batch * shape.vocabulary / layout.tensor)
+
+
+def workspace_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
+    """Return the bytes that a GPU holds once: buffers, and the layer that is being recomputed."""
+    input_and_gradient = 2 * output_bytes(shape, layout, sequence) / layout.sequence_split
+    whole_layer = activation_bytes(shape, replace(layout, recompute="none"), sequence)
+    already_kept = activation_bytes(shape, layout, sequence)
+    return input_and_gradient + whole_layer - already_kept
+
+
+def kv_bytes(model: Transformer, tokens: Values = 1, element_bytes: Values = 2) -> Values:
+    """Return the bytes of the KV cache of one request, over all layers and GPUs.
+
+    Latent attention caches the latent and the rotary key, sparse attention also the key of its
+    indexer, and a layer with a window at most that many tokens. The state of linear attention and
+    Mamba does not grow with the tokens and is not counted.
+
+    Parameters
+    ----------
+    tokens
+        Tokens of the request so far.
+    element_bytes
+        Bytes of one cached element.
+    """
+    if model.key_value_rank:
+        width = model.key_value_rank + (model.rope_size or 0) + (model.index_head_size or 0)
+    else:
+        width = 2 * model.effective_key_value_heads * model.effective_head_size
+    window_layers = len(model.window_layers)
+    full_layers = len(model.attention_layers) - window_layers
+    cached = full_layers * tokens + window_layers * np.minimum(tokens, model.window or 0)
+    return cached * width * element_bytes
