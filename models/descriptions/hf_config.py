@@ -4,7 +4,10 @@ Only model types whose parameter count was compared with `transformers` are read
 give BERT 39 % too many parameters, without any sign.
 """
 
-from collections.abc import Mapping
+import functools
+import tomllib
+from collections.abc import Callable, Mapping
+from importlib import resources
 from typing import Any
 
 from pydantic_core import PydanticCustomError
@@ -22,38 +25,27 @@ FAULTS = {
 
 Fields = dict[str, Any]
 
-MODEL_TYPES: Mapping[str, Mapping[str, Any]] = {
-    "deepseek_v3": {},
-    "deepseek_v32": {},
-    "gemma2": {"tie_word_embeddings": True, "sliding_window_pattern": 2},
-    "gemma3": {"tie_word_embeddings": True, "sliding_window_pattern": 6, "vocab_size": 262_208},
-    "glm_moe_dsa": {},
-    "gpt2": {"tie_word_embeddings": True},
-    "gpt_oss": {"sliding_window_pattern": 2},
-    "kimi_k2": {},
-    "llama": {},
-    "llama4": {"sliding_window_pattern": 4, "n_shared_experts": 1},
-    "minimax_m2": {},
-    "mixtral": {},
-    "nemotron_h": {},
-    "phi3": {},
-    "phimoe": {},
-    "qwen2": {},
-    "qwen3": {},
-    "qwen3_5": {},
-    "qwen3_5_moe": {},
-    "qwen3_moe": {},
-    "qwen3_next": {},
-    "qwen3_vl_moe": {},
+_LETTERS = {
+    "attention": "*",
+    "full_attention": "*",
+    "mlp": "-",
+    "moe": "E",
+    "mamba": "M",
+    "linear_attention": "M",
 }
-"""The types that are read, each with the values of the keys that its files may leave out."""
-
-_NOT_GATED = ("gpt2", "nemotron_h")
+"""The letter in `blocks` for each word of `layers_block_type`."""
 _BY_HAND = (
     "Describe the model by hand: `model: {kind: transformer, layers: ..., hidden: ..., heads: ..., "
     "key_value_heads: ..., feed_forward: ..., vocabulary: ..., gated: ..., tied: ...}`, with "
     "`experts`, `experts_per_token` and `expert_feed_forward` if it has experts."
 )
+
+
+@functools.cache
+def model_types() -> Mapping[str, Mapping[str, Any]]:
+    """Return the types that are read, as `hf_types.toml` describes them."""
+    file = resources.files("planner.models.descriptions") / "hf_types.toml"
+    return tomllib.loads(file.read_text(encoding="utf-8"))
 
 
 def is_hf_config(data: object) -> bool:
@@ -69,9 +61,10 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
     """
     config = _Config(data)
     fields = _dense(config)
-    for part in (_experts, _latent_attention, _linear_attention, _blocks, _window):
-        fields |= part(config, fields)
-    return {field: value for field, value in fields.items() if value is not None}, _notes(config)
+    for part in config.traits.get("parts", ()):
+        fields |= _PARTS[part](config, fields)
+    _note_omissions(config)
+    return {field: value for field, value in fields.items() if value is not None}, config.notes
 
 
 def _unsupported(what: str) -> PydanticCustomError:
@@ -84,7 +77,7 @@ def _invalid(key: str, value: object, expected: str) -> PydanticCustomError:
 
 
 class _Config:
-    """The keys of the language model, checked as they are read; null counts as absent."""
+    """The keys of the language model, checked as they are read."""
 
     def __init__(self, outer: Mapping[str, Any]) -> None:
         inner = outer.get("text_config") or outer
@@ -94,13 +87,16 @@ class _Config:
         if written is None:
             raise _unsupported("config.json has no `model_type`")
         self.type = str(written).removesuffix("_text")
-        if self.type not in MODEL_TYPES:
+        if self.type not in model_types():
             raise _unsupported(f"the model type `{str(written)[:60]}` is not known")
+        self.traits = model_types()[self.type]
         self.outer = outer
-        self.values = dict(MODEL_TYPES[self.type])
-        tied = {"tie_word_embeddings": outer.get("tie_word_embeddings")}
-        for source in (tied, inner):
-            self.values |= {key: value for key, value in source.items() if value is not None}
+        self.values = {**self.traits.get("defaults", {})}
+        self.values |= inner
+        ties = [each.get("tie_word_embeddings") for each in (inner, outer)]
+        default = self.traits.get("defaults", {}).get("tie_word_embeddings", False)
+        self.values["tie_word_embeddings"] = next((x for x in ties if x is not None), default)
+        self.notes: list[str] = []
 
     def optional(self, *keys: str, least: int = 0) -> int | None:
         """Return the whole number under the first of the keys that is present."""
@@ -121,7 +117,9 @@ class _Config:
 
     def flag(self, key: str, *, default: bool = False) -> bool:
         """Return true or false."""
-        value = self.values.get(key, default)
+        value = self.values.get(key)
+        if value is None:
+            return default
         if not isinstance(value, bool):
             raise _invalid(key, value, "true or false")
         return value
@@ -137,77 +135,120 @@ class _Config:
 
 
 def _dense(config: _Config) -> Fields:
-    is_gpt2 = config.type == "gpt2"
-    layers = config.required("num_hidden_layers", "n_layer")
+    if config.flag("add_cross_attention") or config.flag("is_encoder_decoder"):
+        raise _unsupported("the model has cross-attention")
+    blocks = config.listed("layers_block_type", str)
+    layers = len(blocks) if blocks else config.required("num_hidden_layers", "n_layer")
     if layers > MAX_LAYERS:
         raise _invalid("num_hidden_layers", layers, f"at most {MAX_LAYERS}")
     hidden = config.required("hidden_size", "n_embd")
     heads = config.required("num_attention_heads", "n_head")
     head_size = config.optional("qk_nope_head_dim", "head_dim", "attention_head_dim", least=1)
-    width = config.optional("intermediate_size_mlp", "intermediate_size", "n_inner", least=1)
+    if config.type == "gpt2":
+        width = config.optional("n_inner", least=1) or 4 * hidden
+    elif config.type == "qwen3_5_moe":  # It has no dense block, and no key for one.
+        width = None
+    else:
+        width = config.optional("intermediate_size_mlp", least=1)
+        width = width or config.required("intermediate_size")
     return {
         "layers": layers,
         "hidden": hidden,
         "heads": heads,
         "key_value_heads": config.optional("num_key_value_heads", least=1) or heads,
-        "head_size": head_size or (None if hidden % heads else hidden // heads),
-        "feed_forward": width or (4 * hidden if is_gpt2 else None),
+        "head_size": head_size or hidden // heads or None,
+        "feed_forward": width,
         "vocabulary": config.required("vocab_size"),
-        "gated": config.type not in _NOT_GATED,
+        "gated": not config.traits.get("plain"),
         "tied": config.flag("tie_word_embeddings"),
-        "biases": is_gpt2 or None,
-        "positions": config.required("n_positions") if is_gpt2 else None,
+        "biases": config.traits.get("biases"),
     }
 
 
+def _positions(config: _Config, _: Fields) -> Fields:
+    return {"positions": config.required("n_positions")}
+
+
 def _experts(config: _Config, fields: Fields) -> Fields:
-    experts = config.optional("n_routed_experts", "num_local_experts", "num_experts")
-    if not experts:
-        return {}
-    width = config.required("moe_intermediate_size", "intermediate_size")
+    if config.optional("moe_latent_size"):
+        raise _unsupported("the experts work on compressed tokens (`moe_latent_size`)")
+    if config.values.get("moe_layer_freq") not in (None, 1):
+        raise _unsupported("`moe_layer_freq` is not 1")
+    own_width = ("moe_intermediate_size",)
+    if config.type in ("gpt_oss", "llama4", "minimax_m2", "mixtral", "olmoe", "phimoe"):
+        own_width = ("intermediate_size",)
+    width = config.required(*own_width)
     shared = config.optional(
         "shared_expert_intermediate_size", "moe_shared_expert_intermediate_size"
     )
     if shared is None:
         shared = (config.optional("n_shared_experts") or 0) * width
-    leading = config.optional("first_k_dense_replace") or 0
-    listed = set(config.listed("mlp_only_layers", int) or ())
-    step = config.optional("interleave_moe_layer_step", "decoder_sparse_step", least=1) or 1
-    dense = [
-        layer
-        for layer in range(fields["layers"])
-        if layer < leading or layer in listed or (layer + 1) % step
-    ]
     groups = config.optional("n_group") or 1
     return {
-        "experts": experts,
+        "experts": config.required("n_routed_experts", "num_local_experts", "num_experts"),
         "experts_per_token": config.required("num_experts_per_tok"),
         "expert_feed_forward": width,
         "shared_feed_forward": shared or None,
         "expert_groups": groups if groups > 1 else None,
-        "dense_layers": dense or None,
+        "dense_layers": _dense_layers(config, fields["layers"]) or None,
     }
 
 
-def _latent_attention(config: _Config, fields: Fields) -> Fields:
-    if not config.optional("kv_lora_rank"):
-        return {}
+def _dense_layers(config: _Config, layers: int) -> list[int]:
+    if kinds := _per_layer(config, "mlp_layer_types", layers):
+        return [layer for layer, kind in enumerate(kinds) if kind == "dense"]
+    if (with_experts := config.listed("moe_layers", int)) is not None:
+        return sorted(set(range(layers)).difference(with_experts))
+    leading = config.optional("first_k_dense_replace") or 0
+    listed = set(config.listed("mlp_only_layers", int) or ())
+    step = config.optional("interleave_moe_layer_step", "decoder_sparse_step", least=1) or 1
+    return [
+        layer for layer in range(layers) if layer < leading or layer in listed or (layer + 1) % step
+    ]
+
+
+def _per_layer(config: _Config, key: str, layers: int) -> list[str] | None:
+    """Return a word for each layer; a longer list is that of a model that was shortened."""
+    words = config.listed(key, str)
+    if words is not None and len(words) < layers:
+        raise _invalid(key, f"{len(words)} entries", f"one for each of the {layers} layers")
+    return words and words[:layers]
+
+
+def _latent_attention(config: _Config, _: Fields) -> Fields:
     return {
+        "head_size": config.required("qk_nope_head_dim"),
         "query_rank": config.optional("q_lora_rank") or None,
         "key_value_rank": config.required("kv_lora_rank"),
         "rope_size": config.required("qk_rope_head_dim"),
         "value_size": config.required("v_head_dim"),
-        "index_heads": config.optional("index_n_heads"),
-        "index_head_size": config.optional("index_head_dim"),
-        "index_tokens": config.optional("index_topk"),
     }
 
 
-def _linear_attention(config: _Config, fields: Fields) -> Fields:
-    if config.type not in ("qwen3_next", "qwen3_5", "qwen3_5_moe"):
-        return {}
+def _sparse_attention(config: _Config, fields: Fields) -> Fields:
+    if sharing := (_per_layer(config, "indexer_types", fields["layers"]) or []).count("shared"):
+        config.notes.append(f"{sharing} layers share an indexer; each is counted with its own.")
     return {
-        "full_attention_every": config.required("full_attention_interval"),
+        "index_heads": config.required("index_n_heads"),
+        "index_head_size": config.required("index_head_dim"),
+        "index_tokens": config.optional("index_topk", least=1),
+    }
+
+
+def _full_attention_every(kinds: list[str]) -> int | None:
+    """Return n if exactly every n-th layer has full attention; beyond the layers if none has."""
+    full = [layer for layer, kind in enumerate(kinds) if kind == "full_attention"]
+    every = full[0] + 1 if full else len(kinds) + 1
+    return every if full == list(range(every - 1, len(kinds), every)) else None
+
+
+def _linear_attention(config: _Config, fields: Fields) -> Fields:
+    kinds = _per_layer(config, "layer_types", fields["layers"])
+    every = _full_attention_every(kinds) if kinds else config.required("full_attention_interval")
+    if every is None:
+        raise _unsupported("full attention does not recur at a fixed interval in `layer_types`")
+    return {
+        "full_attention_every": every,
         "attention_gate": True,
         "linear_key_heads": config.required("linear_num_key_heads"),
         "linear_key_size": config.required("linear_key_head_dim"),
@@ -217,10 +258,17 @@ def _linear_attention(config: _Config, fields: Fields) -> Fields:
 
 
 def _blocks(config: _Config, fields: Fields) -> Fields:
-    if config.type != "nemotron_h":
-        return {}
+    key = "layers_block_type"
+    if words := config.listed(key, str):
+        blocks = "".join(_LETTERS.get(word, "?") for word in words)
+    else:
+        key = "hybrid_override_pattern"
+        blocks = str(config.values.get(key))
+    if len(blocks) < fields["layers"] or not set(blocks) <= set(_LETTERS.values()):
+        raise _invalid(key, config.values.get(key), "a known kind of block for each layer")
     return {
-        "blocks": config.values.get("hybrid_override_pattern"),
+        **(_experts(config, fields) if "E" in blocks else {}),
+        "blocks": blocks,
         "mamba_heads": config.required("mamba_num_heads"),
         "mamba_head_size": config.required("mamba_head_dim"),
         "mamba_groups": config.required("n_groups"),
@@ -229,20 +277,62 @@ def _blocks(config: _Config, fields: Fields) -> Fields:
 
 
 def _window(config: _Config, fields: Fields) -> Fields:
-    window = config.optional("attention_chunk_size", "sliding_window")
+    layers = fields["layers"]
+    chunk = config.optional("attention_chunk_size")
+    window = chunk or config.optional("sliding_window")
     if not window or not config.flag("use_sliding_window", default=True):
         return {}
     if window >= (config.optional("max_position_embeddings") or window + 1):
+        return {}  # No sequence is longer than the window.
+    kinds = _per_layer(config, "layer_types", layers)
+    if kinds is None and config.type in ("qwen2", "qwen2_moe", "qwen3"):
+        leading = config.optional("max_window_layers") or 0
+        kinds = ["full_attention" if layer < leading else "window" for layer in range(layers)]
+    if kinds is None:
+        every = config.optional("sliding_window_pattern", least=1)
+    elif (every := _full_attention_every(kinds)) is None:
+        config.notes.append(
+            f"The window of {window:,} tokens is left out, because full attention does not recur "
+            "at a fixed interval; all layers count as full attention."
+        )
+        return {}
+    if every == 1:
         return {}
     return {
         "window": window,
-        "chunked": config.type == "llama4" or None,
-        "full_attention_every": config.optional("sliding_window_pattern"),
+        "chunked": True if chunk else None,
+        "full_attention_every": every if every and every <= layers else None,
     }
 
 
-def _notes(config: _Config) -> list[str]:
-    notes = []
-    if config.outer.get("vision_config"):
-        notes.append("Only the language model is read; the vision part is left out.")
-    return notes
+_PARTS: Mapping[str, Callable[[_Config, Fields], Fields]] = {
+    "positions": _positions,
+    "experts": _experts,
+    "latent_attention": _latent_attention,
+    "sparse_attention": _sparse_attention,
+    "linear_attention": _linear_attention,
+    "blocks": _blocks,
+    "window": _window,
+}
+
+
+def _note_omissions(config: _Config) -> None:
+    for part in ("vision", "audio"):
+        if config.outer.get(f"{part}_config"):
+            config.notes.append(f"Only the language model is read; the {part} part is left out.")
+    extra = config.optional("num_nextn_predict_layers", "mtp_num_hidden_layers", "num_mtp_modules")
+    if extra:
+        config.notes.append(
+            f"Multi-token prediction is left out; to train with it, set `prediction_layers: {extra}`."
+        )
+    if config.outer.get("quantization_config") or config.values.get("quantization_config"):
+        config.notes.append(
+            "`quantization_config` describes the checkpoint; it sets neither precision nor bytes."
+        )
+    classes = config.outer.get("architectures")
+    if isinstance(classes, list) and classes:
+        generating = ("CausalLM", "LMHeadModel", "ConditionalGeneration")
+        if not str(classes[0]).endswith(generating):
+            config.notes.append(
+                f"`{str(classes[0])[:60]}` is counted as a language model, with an output layer."
+            )

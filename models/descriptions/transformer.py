@@ -111,7 +111,7 @@ class Transformer(Variants, _Dense):
         """Indices of the layers with experts."""
         if self.blocks or not self.experts:
             return self._lettered("E")
-        return self._all_but(self.dense_layers)
+        return self._all_but(self.dense_layers or ())
 
     @property
     def feed_forward_layers(self) -> tuple[int, ...]:

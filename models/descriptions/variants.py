@@ -74,7 +74,7 @@ class Variants(Record):
     """Summed inner width of the experts that every token passes."""
     expert_groups: Count | None = None
     """Groups of consecutive experts in group-limited routing."""
-    dense_layers: Annotated[tuple[LayerIndex, ...], Field(max_length=MAX_LAYERS)] = ()
+    dense_layers: Annotated[tuple[LayerIndex, ...], Field(max_length=MAX_LAYERS)] | None = None
     """Layers without experts, counted from 0. Indices from `layers` on have no effect, so that a
     model can be shortened."""
     query_rank: Count | None = None
@@ -87,14 +87,14 @@ class Variants(Record):
     """Latent attention: width of a value; `head_size` if not given."""
     window: Count | None = None
     """Tokens that a query sees in a layer without full attention."""
-    chunked: bool = False
+    chunked: bool | None = None
     """Whether the `window` is a fixed chunk of the sequence (Llama 4) instead of sliding."""
     full_attention_every: LayerCount | None = None
     """With a `window` or linear attention: every n-th layer has full attention, the first being
     layer n - 1. No layer has if not given."""
-    prediction_layers: LayerIndex = 0
+    prediction_layers: LayerIndex | None = None
     """Multi-token prediction layers beyond `layers`; not part of the parameter count."""
-    attention_gate: bool = False
+    attention_gate: bool | None = None
     """Whether a further matrix gates the output of attention (Qwen3-Next)."""
     index_heads: Count | None = None
     """Sparse attention (DeepSeek-V3.2): heads of the indexer that selects tokens."""
