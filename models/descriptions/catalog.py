@@ -1,17 +1,57 @@
-"""The catalog of published models."""
+"""The catalog of published models, in the current edition and in that of old results."""
 
 import copy
 from typing import Any
 
+from planner.models.base.faults import fault
 from planner.models.descriptions import names
-from planner.models.descriptions.tables import table
+from planner.models.descriptions.tables import Edition, active, table
+
+FAULTS = {
+    "architecture-unknown": (
+        "No model of that name is known, or a `config.json` is of an unknown type.",
+        "`model: llama`",
+        "Take a name from the message, or give the shape.",
+    ),
+    "model-unsupported": (
+        "The model has a part that this problem cannot price.",
+        "`deepseek-v3` in `operator_sharding`",
+        "Take one of the problems that the message names.",
+    ),
+}
+
+_NOT_FIELDS = ("aliases", "any_suffix", "base", "moe")
+_FROZEN_ALIASES = {"mixtral-8x7b": ["mixtral"], "olmoe-1b-7b": ["olmoe", "olmoe-1b"]}
 
 
-def model_fields_of(name: object) -> dict[str, Any]:
+def model_catalog(edition: Edition | None = None) -> names.Catalog:
+    """Return the entries of `models.toml` by name, by default in the edition that is being read."""
+    return _frozen_catalog() if (edition or active()) == "frozen" else table("models", edition)
+
+
+def _frozen_catalog() -> names.Catalog:
+    """Return the two frozen tables of models in the form of `models.toml`."""
+    catalog = {name: dict(shape) for name, shape in table("architectures", "frozen").items()}
+    for row in table("known_models", "frozen")["models"]:
+        sizes = {field: size for field, size in row.items() if field != "names"}
+        for name in row["names"]:
+            entry = catalog.setdefault(name, {})
+            entry |= {"moe": sizes, "any_suffix": True, "aliases": _FROZEN_ALIASES.get(name, [])}
+            if "experts" in entry:
+                entry["experts_per_token"] = sizes["experts_per_token"]
+    return catalog
+
+
+def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, Any]:
     """Return the fields of `Transformer` for a name; an unknown name is a validation error."""
-    catalog = table("models")
+    catalog = model_catalog(edition)
     key = names.find(
         name, catalog, code="architecture-unknown", what="model", otherwise="give the shape"
     )
-    fields = {field: value for field, value in catalog[key].items() if field != "aliases"}
+    entry = {**catalog.get(catalog[key].get("base", ""), {}), **catalog[key]}
+    if "layers" not in entry:
+        message = f"only the experts of `{key}` are known; its other layers cannot be described"
+        fix = "Use the name in `expert_placement`, or give a shape that approximates the model."
+        raise fault("architecture-unknown", message, fix)
+    fields = {field: value for field, value in entry.items() if field not in _NOT_FIELDS}
     return {"name": key, **copy.deepcopy(fields)}

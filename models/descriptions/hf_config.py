@@ -323,7 +323,7 @@ def _note_omissions(config: _Config) -> None:
     extra = config.optional("num_nextn_predict_layers", "mtp_num_hidden_layers", "num_mtp_modules")
     if extra:
         config.notes.append(
-            f"Multi-token prediction is left out; to train with it, set `prediction_layers: {extra}`."
+            f"Multi-token prediction is left out; to train it, set `prediction_layers: {extra}`."
         )
     if config.outer.get("quantization_config") or config.values.get("quantization_config"):
         config.notes.append(

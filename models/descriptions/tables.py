@@ -20,11 +20,9 @@ Edition = Literal["current", "frozen", "none"]
 """`none` has no entries: it is for data that holds every figure itself."""
 
 PACKAGES = {
-    "architectures": "planner.models.hierarchical_sharding",
     "calibrations": "planner.models.descriptions",
     "clusters": "planner.models.descriptions",
     "hardware": "planner.models.descriptions",
-    "known_models": "planner.models.expert_placement",
     "models": "planner.models.descriptions",
     "profiles": "planner.models.entanglement_scheduling",
 }
@@ -42,6 +40,11 @@ def reading(edition: Edition) -> Iterator[None]:
         yield
     finally:
         _ACTIVE.reset(token)
+
+
+def active() -> Edition:
+    """Return the edition of the enclosing `reading`."""
+    return _ACTIVE.get()
 
 
 def table(name: str, edition: Edition | None = None) -> Mapping[str, Any]:

@@ -47,9 +47,9 @@ class Feature(NamedTuple):
 
 FEATURES: dict[FeatureName, Feature] = {
     "experts": Feature("experts", "mixture-of-experts layers"),
-    "latent_attention": Feature("key_value_rank", "latent attention (MLA)"),
+    "latent_attention": Feature("key_value_rank", "latent attention"),
     "sparse_attention": Feature("index_heads", "sparse attention"),
-    "linear_attention": Feature("linear_value_heads", "linear attention (Gated DeltaNet)"),
+    "linear_attention": Feature("linear_value_heads", "Gated DeltaNet layers"),
     "mamba": Feature("mamba_heads", "Mamba-2 layers"),
     "single_blocks": Feature("blocks", "layers of a single block"),
     "attention_gate": Feature("attention_gate", "gated attention"),

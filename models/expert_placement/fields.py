@@ -1,7 +1,5 @@
 """What a user writes: the model, the GPUs, the recorded routing, and the rules of a placement."""
 
-import re
-from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, field_validator, model_validator
@@ -11,7 +9,10 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Compute, LinkRate, Rate, Size
 from planner.models.base.record import Count, Index, Record, Text
-from planner.models.descriptions.tables import Edition, NamedRecord, table
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.tables import Edition, NamedRecord
+from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.numbers import Numbers
 
 FAULTS = {
@@ -66,38 +67,65 @@ class Model(NamedRecord):
 
     @field_validator("name")
     @classmethod
-    def _known(cls, name: str | None) -> str | None:
+    def _in_catalog(cls, name: str | None) -> str | None:
         # Stored results are read without tables; there the name is only a label for exports.
-        return known_name(name) if name is not None and known_models() else name
+        if name is None or not (catalog := model_catalog()):
+            return name
+        with_experts = {
+            key: entry
+            for key, entry in catalog.items()
+            if {"moe", "experts"} & set(catalog.get(entry.get("base"), entry))
+        }
+        key = names.find(
+            name,
+            catalog if names.matches(name, catalog) else with_experts,
+            code="moe-model-unknown",
+            what="mixture-of-experts model",
+            otherwise="give the sizes and no name",
+        )
+        named_sizes(key)  # Refuses a model whose experts cannot be described.
+        return key
 
     def completed(self) -> "Model":
         """Return the model with the sizes of its name wherever none is given."""
-        sizes = known_models(self.edition).get(self.name or "", {})
+        sizes = named_sizes(self.name, self.edition)
         missing = {key: size for key, size in sizes.items() if getattr(self, key) is None}
         return self.model_copy(update=missing)
 
 
-def known_models(edition: Edition | None = None) -> Mapping[str, Mapping[str, Any]]:
-    """Return the fields of each known model by its name."""
-    found = {}
-    for row in table("known_models", edition).get("models", ()):
-        sizes = {key: tuple(size) if isinstance(size, list) else size for key, size in row.items()}
-        found.update(dict.fromkeys(sizes.pop("names"), sizes))
-    return found
+def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, Any]:
+    """Return the fields of `Model` for a key of the catalog; none for any other name."""
+    entry = model_catalog(edition).get(name or "")
+    if entry is None:
+        return {}
+    if "moe" not in entry:
+        return moe_sizes(Transformer.model_validate(model_fields_of(name, edition)))
+    return {key: tuple(x) if isinstance(x, list) else x for key, x in entry["moe"].items()}
 
 
-def known_name(written: str) -> str:
-    """Return the model that a name such as `Qwen/Qwen3-235B-A22B` or `mixtral` stands for.
-
-    Raises the fault `moe-model-unknown`.
-    """
-    text = re.sub(r"[\s_]+", "-", written.strip().lower().rpartition("/")[2])
-    found = [name for name in known_models() if f"{text}-".startswith(f"{name}-")]
-    found = found or [name for name in known_models() if name.startswith(f"{text}-")]
-    if len(found) != 1:
-        fix = f"Write one of {', '.join(found or known_models())}; or give the sizes and no name."
-        raise fault("moe-model-unknown", f"`{written[:60]}` names no single known model", fix)
-    return found[0]
+def moe_sizes(model: Transformer) -> dict[str, Any]:
+    """Return the fields of `Model` for a shared description, or raise a validation error."""
+    label = f"`{model.name}`" if model.name else "the model"
+    if not model.moe_layers:
+        fix = "Take a mixture-of-experts model, such as `deepseek-v3`."
+        raise fault("moe-model-unknown", f"{label} has no experts", fix)
+    width = model.effective_expert_feed_forward
+    shared, remainder = divmod(model.shared_feed_forward or 0, width)
+    if remainder or not model.gated:
+        what = "shared experts of another width" if remainder else "experts of two matrices"
+        fix = "Give `layers`, `experts`, `experts_per_token`, `hidden` and `intermediate` instead."
+        raise fault("model-unsupported", f"{label} has {what}, which are not priced here", fix)
+    sizes = {
+        "layers": len(model.moe_layers),
+        "experts": model.experts,
+        "experts_per_token": model.experts_per_token,
+        "shared_experts": shared,
+        "groups": model.expert_groups,
+        "dense_layers": tuple(sorted(set(range(model.layers)).difference(model.moe_layers))),
+        "hidden": model.hidden,
+        "intermediate": width,
+    }
+    return {field: size for field, size in sizes.items() if size}
 
 
 class Topology(Record):

@@ -2,8 +2,11 @@
 
 from collections.abc import Hashable, Iterable, Iterator
 
+from pydantic import ValidationError
+
 from planner.models.base.errors import Issue
-from planner.models.heterogeneous_training.fields import Fields
+from planner.models.descriptions.variants import FeatureName, Variants
+from planner.models.heterogeneous_training.fields import Fields, Model
 from planner.models.heterogeneous_training.graph_fields import MAX_CUTS, LayerGraph
 from planner.models.heterogeneous_training.layer_graph import (
     graph_bound,
@@ -34,6 +37,8 @@ FAULTS = {
 }
 
 MAX_LAYERS, MAX_GPUS, MAX_BATCH, MAX_DEVICES = 512, 1_000_000, 65_536, 1_024
+PRICED_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
+"""A window counts as full attention, with a warning."""
 Place = tuple[str | int, ...]
 
 
@@ -81,6 +86,7 @@ def _job(given: Fields) -> Iterator[Issue]:
     if given.model is not None:
         yield from _at_most(("model", "layers"), given.model.layers, MAX_LAYERS, "layers")
         yield from _unused(given, ("sailor_network",), "model")
+        yield from unpriced_parts(given.model)
     if given.training is not None:
         yield from _at_most(
             ("training", "global_batch"),
@@ -94,6 +100,28 @@ def _job(given: Fields) -> Iterator[Issue]:
         yield from _profiles(given)
     if given.sailor_network:
         yield from _sailor(given)
+
+
+def unpriced_parts(model: Model) -> Iterator[Issue]:
+    """Yield an error if the model has parts whose time and memory are not predicted."""
+    if not any(getattr(model, field) for field in Variants.model_fields):
+        return
+    try:
+        features = model.transformer().features
+    except ValidationError as invalid:
+        for error in invalid.errors():
+            fix = error.get("ctx", {}).get("fix", "Correct the value.")
+            yield issue("model-shape", ("model", *error["loc"]), error["msg"], fix)
+        return
+    if unpriced := [each for name, each in features.items() if name not in PRICED_FEATURES]:
+        parts = ", ".join(f"{each.phrase} (`{each.field}`)" for each in unpriced)
+        yield issue(
+            "model-unsupported",
+            ("model", unpriced[0].field),
+            f"`heterogeneous_training` cannot predict the time and memory of {parts}",
+            "Give measured layers as `profiles` in place of `model`, or plan the sharding with "
+            "`hierarchical_sharding`.",
+        )
 
 
 def _unused(given: Fields, names: Iterable[str], beside: str) -> Iterator[Issue]:

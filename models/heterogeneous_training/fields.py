@@ -5,12 +5,13 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, ConfigDict, Field
 
-from planner.models.base.faults import fault
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions.job import Recipe
+from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.variants import Variants
 from planner.models.heterogeneous_training.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.machines import (
     Amount,
@@ -21,7 +22,6 @@ from planner.models.heterogeneous_training.machines import (
     Preset,
     Scattered,
 )
-from planner.models.hierarchical_sharding.model import architectures
 
 Recompute = Literal["none", "selective", "full"]
 RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
@@ -31,14 +31,12 @@ _LISTED = BeforeValidator(lambda value: [value] if isinstance(value, int | str) 
 Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), _LISTED]
 
 
-class Model(Preset):
-    """The shape of a decoder-only transformer."""
+class _DenseModel(Preset):
+    """The fields of a plain dense transformer; a class of its own so that they are listed first."""
 
-    model_config = ConfigDict(json_schema_extra={"required": ["sequence"]})
-
-    architecture: Name | None = None
-    """Gives the fields that are left out, but `sequence`: `llama-3-8b`, `llama-3-70b`, `gpt3-175b`
-    and the other dense models that `hierarchical_sharding` names."""
+    architecture: Text | None = None
+    """A model of the catalog, such as `llama-3-8b`; gives the fields that are left out, but
+    `sequence`."""
     layers: Degree
     """Transformer layers."""
     hidden: Degree
@@ -57,18 +55,36 @@ class Model(Preset):
     """Whether the feed-forward block has three matrices instead of two."""
     tied: bool | None = None
     """Whether one matrix serves as embedding and as output layer."""
+    positions: Count | None = None
+    """Rows of a learned position embedding; too small to count in time and memory."""
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the shape of the `architecture`."""
         if values.get("architecture") is None:
             return {}
-        dense = [name for name, shape in architectures().items() if shape.experts == 1]
-        name = str(values["architecture"]).lower()
-        if name not in dense:
-            fix = f"Write one of {', '.join(dense)}, or give the shape or `profiles`."
-            raise fault("architecture-unknown", f"no dense model is called `{name}`", fix)
-        return architectures()[name].model_dump(include=set(cls.model_fields))
+        # Names have never given `positions`, and the digests of stored instances depend on that.
+        fields = set(cls.model_fields) - {"positions"}
+        return Transformer.named(values["architecture"]).model_dump(include=fields)
+
+
+class Model(Variants, _DenseModel):
+    """The shape of a decoder-only transformer.
+
+    Experts, latent attention and hybrid layers can be described, but are refused: their time and
+    memory are not predicted. A `window` is priced as full attention.
+    """
+
+    model_config = ConfigDict(json_schema_extra={"required": ["sequence"]})
+
+    def transformer(self) -> Transformer:
+        """Return the shared description; raises `ValidationError` if the fields do not fit."""
+        fields = {
+            field: value
+            for field, value in self
+            if field in Transformer.model_fields and value is not None
+        }
+        return Transformer.model_validate(fields)
 
 
 class ProfiledLayer(Record):

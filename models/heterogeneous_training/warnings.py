@@ -25,6 +25,11 @@ WARNINGS = {
         "the first and the last stage in different clusters",
         "Untie the embedding, or add the stated time.",
     ),
+    "window-as-full-attention": (
+        "Windowed attention is priced as full attention, which overstates its time.",
+        "`gemma-3-27b` with a sequence above 1,024 tokens",
+        "Take the time as an upper estimate, or give measured `profiles`.",
+    ),
     "gpu-link-assumed": (
         "GPUs of a node communicate at an assumed rate: an A100's NVLink, or a line rate.",
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
@@ -53,6 +58,7 @@ def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
             "published runs. Fit the calibration to your runs with `planner import training-runs`.",
         )
     yield from _tied_embedding(played)
+    yield from _window(played.view)
     yield from _assumed_links(played)
     yield from _missing_sizes(played)
 
@@ -84,6 +90,20 @@ def _tied_embedding(played: Iteration) -> Iterator[PlanWarning]:
         message=f"The first and last stage exchange the gradient of the tied embedding, {cost}. "
         "`model.tied: false` or `search.pipeline: 1` avoids this.",
     )
+
+
+def _window(view: View) -> Iterator[PlanWarning]:
+    model = view.model
+    if model is None or model.window is None or model.window >= model.sequence:
+        return
+    if layers := len(model.transformer().window_layers):
+        yield PlanWarning(
+            code="window-as-full-attention",
+            field="model.window",
+            message=f"{layers} of {model.layers} layers see {model.window:,} of "
+            f"{model.sequence:,} tokens, but are priced with full attention, so their time is "
+            "overstated.",
+        )
 
 
 def _assumed_links(played: Iteration) -> Iterator[PlanWarning]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.machine import compile_machine
-from planner.models.hierarchical_sharding.model import Model, architectures
+from planner.models.hierarchical_sharding.model import Model
 from planner.models.hierarchical_sharding.training import Training
 from planner.models.hierarchical_sharding.view import expert_split
 
@@ -25,11 +25,6 @@ FAULTS = {
         "`unit_parameters` or `buckets` stand beside classes.",
         "with `architecture`",
         "Give them in each class.",
-    ),
-    "architecture-unknown": (
-        "No model of that name is known.",
-        "`architecture: llama`",
-        "Take one that is listed, or describe `classes`.",
     ),
     "class-repeated": (
         "Two classes of layers have one name.",
@@ -82,7 +77,7 @@ def find_faults(instance: Fields) -> Iterator[Issue]:
 
 
 def _model(model: Model) -> Iterator[Issue]:
-    """Yield faults: none or several descriptions, unknown names, classes twice."""
+    """Yield faults: none or several descriptions, classes twice."""
     given = [model.parameters is not None, bool(model.classes), model.architecture is not None]
     if sum(given) != 1:
         message = f"{sum(given) or 'none'} of `parameters`, `classes` and `architecture` given"
@@ -95,10 +90,6 @@ def _model(model: Model) -> Iterator[Issue]:
         message = "`unit_parameters` and `buckets` stand beside classes"
         fix = "Give them in each class, or describe the model by `parameters`."
         yield _of_model("unit-twice", (), message, fix)
-    if model.architecture is not None and model.architecture not in architectures(model.edition):
-        message = f"there is no architecture called `{model.architecture}`"
-        fix = f"Known: {', '.join(sorted(architectures(model.edition)))}; or list `classes`."
-        yield _of_model("architecture-unknown", ("architecture",), message, fix)
     names: set[str] = set()
     for place, layer in enumerate(model.classes):
         if layer.name in names:

@@ -1,17 +1,21 @@
 """What is trained: parameters by count, by layer class, or by the name of an architecture."""
 
+from collections import Counter, defaultdict
 from typing import Annotated
 
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.record import Count, Name, Record, Text
-from planner.models.descriptions.tables import Edition, NamedRecord, table
+from planner.models.descriptions.tables import NamedRecord
+from planner.models.descriptions.transformer import Transformer, model_fields_of
 
 Parameters = Annotated[float, Field(gt=0, le=1e18), COUNT]
 """A number of parameters."""
 Bytes = Annotated[float, Field(gt=0, le=64), NUMBER]
 """Bytes per parameter."""
+
+_BLOCK_NAMES = {"router": "moe", "shared_experts": "moe"}
 
 
 class LayerClass(Record):
@@ -44,10 +48,9 @@ class Model(NamedRecord):
     """With `parameters`: collectives per pass; only latency depends on it, 0 for none."""
     classes: tuple[LayerClass, ...] = Field(default=(), max_length=64)
     """Layers by size."""
-    architecture: Name | None = None
-    """`llama-7b`, `llama-13b`, `llama-30b`, `llama-65b`, `llama-3-8b`, `llama-3-70b`,
-    `llama-3-405b`, `mixtral-8x7b`, `gpt2-xl`, `gpt-neox-20b` or `gpt3-175b`; the classes are its
-    layers and its embedding."""
+    architecture: Text | None = None
+    """A model of the catalog, such as `llama-3-8b`, `mixtral-8x7b` or `gpt3-175b`; the classes are
+    its layers, their experts and its embedding."""
     parameter_bytes: Bytes = 2.0
     """Bytes of a parameter as it is gathered."""
     gradient_bytes: Bytes = 2.0
@@ -55,12 +58,18 @@ class Model(NamedRecord):
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
 
+    @field_validator("architecture")
+    @classmethod
+    def _in_catalog(cls, name: str | None) -> str | None:
+        return None if name is None else str(model_fields_of(name)["name"])
+
     def layers(self) -> tuple[LayerClass, ...]:
         """Return the model as classes, whichever way it was described."""
         if self.classes:
             return self.classes
         if self.architecture is not None:
-            return architecture_classes(architectures(self.edition)[self.architecture])
+            fields = model_fields_of(self.architecture, self.edition)
+            return layer_classes(Transformer.model_validate(fields))
         assert self.parameters is not None
         return (
             LayerClass(
@@ -72,59 +81,30 @@ class Model(NamedRecord):
         )
 
 
-class Architecture(Record):
-    """The shape of a decoder-only transformer."""
+def layer_classes(model: Transformer) -> tuple[LayerClass, ...]:
+    """Return the classes of a model: its layers by size, their routed experts, its embeddings.
 
-    source: Text
-    layers: Count
-    hidden: Count
-    feed_forward: Count
-    heads: Count
-    key_value_heads: Count | None = None
-    """As many as heads if not given."""
-    vocabulary: Count
-    positions: Count | None = None
-    gated: bool = False
-    biases: bool = False
-    tied: bool = False
-    experts: Count = 1
-
-    def attention(self) -> int:
-        """Return the parameters of the attention block and the two norms of a layer."""
-        width = self.hidden // self.heads * (self.key_value_heads or self.heads)
-        matrices = 2 * self.hidden * (self.hidden + width)
-        vectors = 2 * self.hidden  # the norms
-        if self.biases:
-            vectors += 2 * self.hidden + 2 * (self.hidden + width)
-        return matrices + vectors
-
-    def expert(self) -> int:
-        """Return the parameters of one feed-forward block."""
-        matrices = (3 if self.gated else 2) * self.hidden * self.feed_forward
-        return matrices + (self.feed_forward + self.hidden if self.biases else 0)
-
-    def router(self) -> int:
-        """Return the parameters that choose among experts."""
-        return self.hidden * self.experts if self.experts > 1 else 0
-
-    def ends(self) -> int:
-        """Return the parameters of both embeddings, the positions and the last norm."""
-        tokens = (1 if self.tied else 2) * self.vocabulary * self.hidden
-        norm = (2 if self.biases else 1) * self.hidden
-        return tokens + (self.positions or 0) * self.hidden + norm
-
-
-def architectures(edition: Edition | None = None) -> dict[str, Architecture]:
-    """Return every known architecture by name."""
-    entries = table("architectures", edition).items()
-    return {name: Architecture.model_validate(entry) for name, entry in entries}
-
-
-def architecture_classes(shape: Architecture) -> tuple[LayerClass, ...]:
-    """Return the classes of an architecture: its layers (experts apart) and its embeddings."""
-    dense = shape.attention() + shape.router() + (shape.expert() if shape.experts == 1 else 0)
-    classes = [LayerClass(name="layer", count=shape.layers, parameters=dense)]
-    if shape.experts > 1:
-        experts = shape.expert() * shape.experts
-        classes.append(LayerClass(name="experts", count=shape.layers, parameters=experts))
-    return (*classes, LayerClass(name="embedding", parameters=shape.ends()))
+    Layers that are all alike are `layer`. Others are named after the blocks in which they differ,
+    such as `feed_forward_layer` and `moe_layer`.
+    """
+    tensors = model.tensors()
+    sizes: Counter[int] = Counter()
+    blocks: dict[int, set[str]] = defaultdict(set)
+    for tensor in tensors:
+        if tensor.kind != "experts":
+            for layer in tensor.layers:
+                sizes[layer] += tensor.size
+                blocks[layer].add(_BLOCK_NAMES.get(tensor.kind, tensor.kind))
+    common = set.intersection(*blocks.values())
+    alike = Counter(
+        ("_".join([*sorted(blocks[layer] - common), "layer"]), sizes[layer])
+        for layer in range(model.layers)
+    )
+    classes = [
+        LayerClass(name=name, count=count, parameters=size) for (name, size), count in alike.items()
+    ]
+    if model.moe_layers:
+        experts = sum(tensor.size for tensor in tensors if tensor.kind == "experts")
+        classes.append(LayerClass(name="experts", count=len(model.moe_layers), parameters=experts))
+    ends = sum(tensor.size for tensor in tensors if not tensor.layers)
+    return (*classes, LayerClass(name="embedding", parameters=ends))

@@ -88,7 +88,8 @@ def test_broken_plans(shipped, broken, change, code):
         ("links[0].b=rocky", "unknown-node"),
         ("clusters[0].hosts=[a]", "missing-key"),
         ("training.global_batch=4194304", "training-too-large"),
-        ("model.architecture=mixtral-8x7b", "architecture-unknown"),
+        ("model.architecture=llama", "architecture-unknown"),
+        ("model.architecture=mixtral-8x7b", "model-unsupported"),
     ],
 )
 def test_faults(shipped, change, code):

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field, StringConstraints
 
@@ -11,7 +11,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import Compute, Duration, Rate, Size
 from planner.models.base.record import Count, Name, Record, Share
-from planner.models.hierarchical_sharding.model import architectures
+from planner.models.descriptions import transformer as shared
 
 Kind = Literal[
     "matmul", "attention", "embedding", "elementwise", "add", "norm", "cross_entropy", "loss",
@@ -133,18 +133,36 @@ class Transformer(Record):
     """Experts per token, where there are several."""
 
 
-def _published(value: object) -> object:
-    """Return the shape that a name stands for, so that results do not depend on the table."""
-    if not isinstance(value, str):
-        return value
-    plain = {re.sub(r"[\W_]", "", name): name for name in architectures()}
-    name = plain.get(re.sub(r"[\W_]", "", value.lower()))
-    if name is None:
-        fix = f"Take one of {', '.join(architectures())}, or give the shape."
-        raise fault("architecture-unknown", f"no model `{value[:60]}` is known", fix)
-    known = architectures()[name]
-    same = known.model_dump(include={"layers", "hidden", "heads", "vocabulary", "gated", "experts"})
-    return {**same, "kv_heads": known.key_value_heads, "ffn": known.feed_forward}
+def transformer_fields(model: shared.Transformer) -> dict[str, Any]:
+    """Return the fields of `Transformer` for a shared description, or raise a validation error.
+
+    A window becomes full attention, and a tied embedding two matrices.
+    """
+    priced = ("experts", "window", "head_size")
+    lacking = [each.phrase for name, each in model.features.items() if name not in priced]
+    if model.moe_layers and model.shared_feed_forward:
+        lacking.append("shared experts")
+    if model.moe_layers and model.feed_forward_layers:
+        lacking.append("dense layers among MoE layers")
+    if lacking:
+        label = f"`{model.name}`" if model.name else "the model"
+        message = f"{label} has {', '.join(lacking)}, which `operator_sharding` cannot price"
+        fix = "Take `hierarchical_sharding`, or list the model's `operators`."
+        raise fault("model-unsupported", message, fix)
+    fields = model.model_dump(include={"layers", "hidden", "heads", "vocabulary", "gated"})
+    fields |= {"kv_heads": model.key_value_heads, "ffn": model.effective_feed_forward}
+    if "head_size" in model.features:
+        fields["head"] = model.head_size
+    if model.moe_layers:
+        fields["experts"] = model.experts
+        fields["top"] = model.experts_per_token
+        fields["ffn"] = model.effective_expert_feed_forward
+    return fields
+
+
+def _by_name(value: object) -> object:
+    """Return the shape that a name stands for, so that results do not depend on the catalog."""
+    return transformer_fields(shared.Transformer.named(value)) if isinstance(value, str) else value
 
 
 class Moe(Record):
@@ -210,9 +228,10 @@ class Model(Record):
     """The graph, in an order in which it can run."""
     transformer: Annotated[
         Transformer | None,
-        BeforeValidator(_published, json_schema_input_type=Transformer | str | None),
+        BeforeValidator(_by_name, json_schema_input_type=Transformer | str | None),
     ] = None
-    """A shape, or a name such as `llama-3-8b`, `llama-3-70b`, `llama-3-405b`, `mixtral-8x7b`."""
+    """A shape, or a model of the catalog such as `llama-3-8b` or `mixtral-8x7b`. Of a named model,
+    a tied embedding counts twice and windowed attention as full attention."""
     batch: Count | None = None
     """With `transformer`: sequences of one step, on all devices together."""
     sequence: Count | None = None

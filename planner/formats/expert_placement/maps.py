@@ -18,7 +18,7 @@ from planner.models.base.errors import AuditError, CapabilityError
 from planner.models.base.rounding import agrees
 from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.evaluate import malformations
-from planner.models.expert_placement.fields import MOST, known_models
+from planner.models.expert_placement.fields import MOST, named_sizes
 from planner.models.expert_placement.numbers import ids_of
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
@@ -53,8 +53,8 @@ def placement_of(
 
 def need_whole_model(view: View, *, may_have_more: bool = False) -> None:
     """Refuse a plan with other sizes than its model has: loaders do not notice."""
-    known = known_models().get(view.model.name or "")
-    if known is None:
+    known = named_sizes(view.model.name)
+    if not known:
         return
     layers = min(view.layers, known["layers"]) if may_have_more else view.layers
     if (layers, view.experts) != (known["layers"], known["experts"]):

@@ -6,12 +6,12 @@ from typing import Any, get_args
 
 import numpy as np
 from numpy.typing import NDArray
-from pydantic_core import PydanticCustomError
+from pydantic import ValidationError
 
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.fields import MOST, Model, Split, known_name
+from planner.models.expert_placement.fields import MOST, Model, Split
 from planner.models.expert_placement.numbers import amounts_of, ids_of
 
 OPTIONS = {
@@ -34,10 +34,11 @@ INLINE = 500
 def named_model(options: Options) -> Model:
     """Return the model of the option `model` with its sizes, or one without any."""
     try:
-        name = known_name(options.text("model", "")) if "model" in options else None
-    except PydanticCustomError as error:
-        raise options.refuse("model", error.message(), (error.context or {})["fix"]) from None
-    return Model(name=name).completed()
+        return Model(name=options.text("model", "") if "model" in options else None).completed()
+    except ValidationError as error:
+        first = error.errors()[0]
+        fix = first.get("ctx", {}).get("fix", "Write the name of a model.")
+        raise options.refuse("model", first["msg"], fix) from None
 
 
 def instance_of(
