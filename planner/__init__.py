@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from planner.api.catalogue import methods, new, problems
     from planner.api.check import check
     from planner.api.compare import Comparison, compare
+    from planner.api.descriptions import Cluster, Job, Transformer, instance
     from planner.api.evaluate import evaluate
     from planner.api.exchange import convert, export, import_
     from planner.api.explain import Explanation, explain
@@ -49,11 +50,13 @@ __all__ = [
     "Budget",
     "CapabilityError",
     "Certificate",
+    "Cluster",
     "Comparison",
     "Explanation",
     "Finding",
     "InputError",
     "Instance",
+    "Job",
     "Method",
     "Objective",
     "Plan",
@@ -66,6 +69,7 @@ __all__ = [
     "Result",
     "Study",
     "StudyRun",
+    "Transformer",
     "Verification",
     "Violation",
     "__version__",
@@ -76,6 +80,7 @@ __all__ = [
     "explain",
     "export",
     "import_",
+    "instance",
     "load",
     "methods",
     "new",
@@ -96,6 +101,7 @@ _WHERE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
     "planner.api.compare": ("Comparison", "compare"),
+    "planner.api.descriptions": ("Cluster", "Job", "Transformer", "instance"),
     "planner.api.evaluate": ("evaluate",),
     "planner.api.exchange": ("convert", "export", "import_"),
     "planner.api.explain": ("Explanation", "explain"),

@@ -1,6 +1,5 @@
 """A cluster: pools of identical nodes, the fabrics between them, and the part that a job has."""
 
-import functools
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal, Self
 
@@ -9,6 +8,7 @@ from pydantic import ConfigDict, Field, model_validator
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.faults import fault
 from planner.models.base.quantities import LinkRate, Rate
+from planner.models.base.readable import counted
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions import names
 from planner.models.descriptions.curves import Curve
@@ -137,14 +137,14 @@ class Fabric(Record):
     @property
     def uplink_bandwidth(self) -> float | None:
         """Bytes per second from all leaves to the spines; `None` unless it is a plain fabric."""
-        is_plain = self.kind == "leaf_spine" and set(self.model_extra or ()) <= _HARMLESS
+        is_plain = self.kind == "leaf_spine" and set(self.model_extra or ()) <= PLAIN_FABRIC
         if not is_plain or self.leaves is None or self.spines is None or self.link_rate is None:
             return None
         links = _count(self.leaves) * _count(self.spines) * self.parallel_links
         return links * self.link_rate
 
 
-_HARMLESS = {"rails", "latency", "hosts_per_leaf"}
+PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
 """Fields of a leaf-spine fabric that leave the bandwidth of its uplinks as it is."""
 
 
@@ -185,7 +185,7 @@ class Cluster(Record):
     hosts: Hosts = ()
     """The job has these hosts, in this rank order within each pool."""
 
-    @functools.cached_property
+    @property
     def selected(self) -> tuple[Pool, ...]:
         """The pools as the job has them; those that it has no part of are left out."""
         pools = [each for each in self.pools if self.pool in (None, each.name)]
@@ -204,6 +204,14 @@ class Cluster(Record):
     def gpus(self) -> int:
         """Number of GPUs that the job has."""
         return sum(pool.gpus for pool in self.selected)
+
+    def summary(self) -> str:
+        """Return one line: the nodes and GPUs that the job has."""
+        pools = (
+            f"{counted(pool.nodes, 'node')} of {pool.gpus_per_node} {pool.gpu.name} ({pool.name})"
+            for pool in self.selected
+        )
+        return f"{counted(self.gpus, 'GPU')}: {', '.join(pools)}"
 
     def uplink_share(self, fabric: str) -> float | None:
         """Return the share of the NICs' rate that a fabric's uplinks carry when all nodes send.

@@ -149,6 +149,11 @@ class Transformer(Variants, _Dense):
         every = self.full_attention_every
         return tuple(layer for layer in layers if every is None or (layer + 1) % every)
 
+    def summary(self) -> str:
+        """Return one line: layers and parameters."""
+        active = f", {self.active_parameters:,} of them active" if self.moe_layers else ""
+        return f"transformer of {self.layers} layers with {self.parameters:,} parameters{active}"
+
     def tensors(self) -> tuple[Tensor, ...]:
         """Return every weight with its shape, its cut and the layers that have it."""
         return tuple(tensors_of(self))

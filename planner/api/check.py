@@ -1,17 +1,40 @@
 """`check`: what is wrong with an instance, as a list instead of an exception."""
 
+from pathlib import Path
+from typing import TYPE_CHECKING
+
 from planner.api.sources import InstanceSource, instance_of
+from planner.loading import load_document
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import Finding, InputError
+from planner.models.base.instance import Instance
+
+if TYPE_CHECKING:
+    from planner.models.descriptions.cluster import Cluster
+    from planner.models.descriptions.transformer import Transformer
 
 
 def check(source: InstanceSource, *, overrides: Overrides = ()) -> tuple[Finding, ...]:
-    """Return every fault of an instance at once; empty if there is none.
+    """Return every error of an instance, a cluster file or a model file; empty if there is none.
 
     Each finding has a code, the file, line and path, what is wrong and how to mend it.
     """
     try:
-        instance_of(source, overrides)
+        checked(source, overrides)
     except InputError as error:
         return error.findings
     return ()
+
+
+def checked(source: InstanceSource, overrides: Overrides) -> "Instance | Cluster | Transformer":
+    """Return the instance or the description that `source` holds; raises `InputError`."""
+    try:
+        return instance_of(source, overrides)
+    except InputError as error:
+        refusal = next((each for each in error.findings if each.code == "description-kind"), None)
+        # A file that the instance names can be of the wrong kind too; its errors name that file.
+        if not isinstance(source, str | Path) or refusal is None or refusal.file != str(source):
+            raise
+    from planner.loading.shared.sources import read_any_description
+
+    return read_any_description(load_document(source), overrides)

@@ -18,12 +18,13 @@ FAULTS = {
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
 RESULT = "result"
+DESCRIPTIONS = ("cluster", "transformer")
 
 
 def schema_kinds() -> tuple[str, ...]:
     """Return every kind that `schema` takes."""
     parts = [(name, f"{name}/plan", f"{name}/certificate") for name in names()]
-    return (RESULT, *(kind for group in parts for kind in group))
+    return (RESULT, *DESCRIPTIONS, *(kind for group in parts for kind in group))
 
 
 def schema(kind: str) -> dict[str, Any]:
@@ -32,7 +33,8 @@ def schema(kind: str) -> dict[str, Any]:
     Parameters
     ----------
     kind
-        `result`, `<problem>` (its instances), `<problem>/plan` or `<problem>/certificate`.
+        `result`, `cluster`, `transformer`, `<problem>` (its instances),
+        `<problem>/plan` or `<problem>/certificate`.
 
     Raises
     ------
@@ -44,12 +46,22 @@ def schema(kind: str) -> dict[str, Any]:
         from planner.results.result import Result
 
         return _headed(kind, Result.model_json_schema(mode="serialization"))
+    if kind in DESCRIPTIONS:
+        from planner.models.descriptions.cluster import Cluster
+        from planner.models.descriptions.transformer import Transformer
+
+        return _headed(kind, (Cluster if kind == "cluster" else Transformer).model_json_schema())
     problem, _, part = kind.partition("/")
     if problem not in names() or part not in ("", "plan", "certificate"):
         raise _unknown(kind)
     entry = get(problem)
     if not part:
-        return _headed(kind, entry.model_room().Instance.model_json_schema(by_alias=True))
+        found = entry.model_room().Instance.model_json_schema(by_alias=True)
+        if entry.expand is not None:
+            from planner.loading.shared.schemas import with_descriptions
+
+            found = with_descriptions(found)
+        return _headed(kind, found)
     return _headed(kind, _artefacts(entry, part))
 
 

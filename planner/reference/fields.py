@@ -18,9 +18,9 @@ HEAD = {"problem": "the problem", "schema_version": "version of this input forma
 """Fields that every instance narrows to its own name and version."""
 
 
-def sections(model: type[BaseModel]) -> Iterator[str]:
+def sections(model: type[BaseModel], head: str = "Head") -> Iterator[str]:
     """Yield the Markdown section of an instance's head, then one for each record inside it."""
-    titles = _titles(model)
+    titles = _titles(model, head)
     for record, title in titles.items():
         yield "\n".join(_section(record, title, titles))
 
@@ -30,13 +30,13 @@ def anchor(title: str) -> str:
     return re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-")
 
 
-def _titles(model: type[BaseModel]) -> dict[type[BaseModel], str]:
+def _titles(model: type[BaseModel], head: str) -> dict[type[BaseModel], str]:
     """Return the heading of each record's section, from the head downwards.
 
     It is the path of the record; where several kinds may stand there, with the kind.
     """
     found: dict[type[BaseModel], str] = {}
-    waiting: list[tuple[type[BaseModel], str]] = [(model, "Head")]
+    waiting: list[tuple[type[BaseModel], str]] = [(model, head)]
     while waiting:
         record, title = waiting.pop(0)
         if record in found:

@@ -13,6 +13,7 @@ from planner.formats.registry import formats
 from planner.loading import load_document
 from planner.models.base.measures import Measure, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE
+from planner.reference.clusters import clusters_and_jobs
 from planner.reference.codes import Code, declared, tables
 from planner.reference.fields import sections
 from planner.solvers.contract import Method
@@ -38,8 +39,9 @@ def pages(root: Path) -> Iterator[tuple[Path, str]]:
     shared = [code for code in codes if not any(_is_of(code, problem) for problem in own)]
     yield _page(root / "docs" / "errors.md", tables(shared))
     yield _page(root / "docs" / "formats.md", _formats(kinds))
+    yield _page(root / "docs" / "clusters.md", clusters_and_jobs())
     yield _page(root / "docs" / "studies.md", _studies(root))
-    names = {problem.name for problem in own} | {"result"}
+    names = {problem.name for problem in own} | {"result", "cluster", "transformer"}
     for kind in schema_kinds():
         if kind.partition("/")[0] in names:
             name = f"{kind.replace('/', '.')}.json"

@@ -1,6 +1,7 @@
 """`planner check`: whether an instance is usable."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -8,21 +9,70 @@ from planner.cli import show
 from planner.cli.kinds import noticed
 from planner.cli.options import FILE, set_option, verb
 
+if TYPE_CHECKING:
+    from planner.models.base.instance import Instance
+    from planner.models.descriptions.cluster import Cluster
+    from planner.models.descriptions.transformer import Transformer
+
 
 @verb("check", "fabric.yaml")
 @click.argument("file", type=FILE)
 @set_option
-def command(*, file: Path, overrides: tuple[str, ...], as_json: bool) -> None:
+@click.option(
+    "--expanded",
+    is_flag=True,
+    help="Print the instance in the problem's own fields, with the figures behind every name.",
+)
+def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: bool) -> None:
     """Check an instance file and count what is in it.
 
-    Every fault is listed at once, with its code, file, line and the way out; quantities are shown
-    as they were understood. Nothing is solved.
+    FILE may also describe a cluster or a model, or be a Hugging Face config.json. Every error is
+    listed at once, with its code, file, line and a fix; quantities are shown as they were
+    understood. Nothing is solved.
     """
-    import planner as pl
-    from planner.loading.validation.figures import figures
+    from planner.api.check import checked
+    from planner.models.base.instance import Instance
 
     with noticed(instances=[file]):
-        instance = pl.load(file, overrides=overrides)
+        found = checked(file, overrides)
+    if expanded:
+        _print_expanded(found, as_json=as_json)
+    elif isinstance(found, Instance):
+        _print_instance(found, as_json=as_json)
+    else:
+        _print_description(found, as_json=as_json)
+
+
+def _print_expanded(found: "Instance | Cluster | Transformer", *, as_json: bool) -> None:
+    from planner.formats.yaml_writer import instance_text
+    from planner.models.base.instance import Instance
+
+    if isinstance(found, Instance):
+        data = found.expanded_data()
+    else:
+        data = {"kind": found.kind} | found.model_dump(mode="json", exclude_defaults=True)
+    if as_json:
+        show.document(data)
+    else:
+        show.line(instance_text(data).rstrip())
+
+
+def _print_description(found: "Cluster | Transformer", *, as_json: bool) -> None:
+    from planner.loading.validation.figures import figures
+
+    if as_json:
+        head = {"ok": True, "kind": found.kind, "name": found.name, "summary": found.summary()}
+        counts = ("gpus",) if found.kind == "cluster" else ("parameters", "active_parameters")
+        sizes = {name: getattr(found, name) for name in counts}
+        show.document(head | sizes | {"quantities": figures(found)})
+    else:
+        show.line(f"ok: {show.plain(found.summary())}")
+        show.facts(figures(found).items())
+
+
+def _print_instance(instance: "Instance", *, as_json: bool) -> None:
+    from planner.loading.validation.figures import figures
+
     summarise = getattr(instance, "summary", None)
     summary = summarise() if callable(summarise) else f"{instance.problem} `{instance.name}`"
     if as_json:

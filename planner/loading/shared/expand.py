@@ -79,7 +79,9 @@ def _only(document: Document, keys: set[str]) -> Document:
 
 
 def _validated(document: Document, keys: set[str]) -> Descriptions:
-    _, described = validate_record(_only(document, keys), Descriptions)
+    # The spellings are reported once, with those of the whole instance.
+    part = dataclasses.replace(_only(document, keys), spellings=())
+    _, described = validate_record(part, Descriptions)
     if described.cluster is None:
         return described
     check_cluster(described.cluster, document, ("cluster",))

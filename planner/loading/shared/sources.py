@@ -1,23 +1,27 @@
 """How a description is given: inline, by name, as `{base: NAME}` or as `{file: PATH}`."""
 
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pydantic import ConfigDict, model_validator
 from pydantic_core import PydanticCustomError
 
+from planner.catalog import get
+from planner.loading.changes.overrides import Overrides, apply_overrides, parse_overrides
 from planner.loading.documents.document import Document, from_text
 from planner.loading.documents.paths import Path
 from planner.loading.documents.text import TextError, decode
 from planner.loading.documents.tree import at, put
-from planner.loading.validation.records import validate_record
-from planner.loading.words import quote, show
-from planner.models.base.errors import InputError
+from planner.loading.validation.records import log, validate_record
+from planner.loading.validation.schema import field_names, kinds_at
+from planner.loading.validation.versions import description_kind
+from planner.loading.words import quote, suggest
+from planner.models.base.errors import InputError, Issue
 from planner.models.base.faults import fault
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import SidecarReader, is_document
-from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.cluster import PLAIN_FABRIC, Cluster, cluster_fields_of
 from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -30,7 +34,7 @@ FAULTS = {
     ),
 }
 
-Description = TypeVar("Description", Cluster, Transformer)
+Description = TypeVar("Description", bound=Cluster | Transformer)
 
 
 def _with_base(value: Any, fields_of: Callable[[object], dict[str, Any]]) -> Any:
@@ -101,6 +105,7 @@ def read_description(document: Document, record: type[Description]) -> tuple[Doc
     The document comes back as a description, with notes, also where it was a `config.json`.
     """
     kind = record.model_fields["kind"].default
+    other = "transformer" if kind == "cluster" else "cluster"
     data = document.data
     if kind == "transformer" and is_hf_config(data):
         try:
@@ -108,26 +113,60 @@ def read_description(document: Document, record: type[Description]) -> tuple[Doc
         except PydanticCustomError as error:
             raise _placed(error, document, ()) from None
         # Findings such as `Infinity` are in keys that were not read.
-        document = Document(data=fields, file=document.file, notes=tuple(notes))
-    elif not isinstance(data, dict) or "problem" in data or data.get("kind", kind) != kind:
-        other = data.get("kind", "instance") if isinstance(data, dict) else None
-        holds = f"is of the kind {quote(other)}" if other else f"holds {show(data)}"
+        document = Document(data={"kind": kind, **fields}, file=document.file, notes=tuple(notes))
+    elif not isinstance(data, dict) or "problem" in data or description_kind(data) == other:
+        holds = f"describes a {other}" if description_kind(data) else "is no description"
         fix = f"Name a file with `kind: {kind}`."
         raise document.error("description-kind", (), f"the file {holds}", fix)
+    if "kind" not in document.data:
+        document = document.changed({"kind": kind, **document.data})
     document, description = validate_record(document, record)
     if isinstance(description, Cluster):
         check_cluster(description, document, ())
     return document, description
 
 
+def read_any_description(document: Document, overrides: Overrides) -> Cluster | Transformer:
+    """Return the cluster or model that a file holds, changed, and log the notes on it."""
+    record = Cluster if description_kind(document.data) == "cluster" else Transformer
+    document, description = read_description(document, record)
+    if overrides:
+        document = apply_overrides(document, parse_overrides(overrides), record, "--set")
+        document, description = read_description(document, record)
+    for note in document.notes:
+        log.warning("%s", note)
+    return description
+
+
 def check_cluster(cluster: Cluster, document: Document, path: Path) -> None:
     """Raise `InputError` with the errors between the fields of the cluster at `path`."""
     findings = [
         document.finding(each.code, (*path, *each.loc), each.message, each.fix)
-        for each in cluster.cross_check()
+        for each in (*cluster.cross_check(), *_unknown_fabric_fields(cluster))
     ]
     if findings:
         raise InputError(document.report(findings))
+
+
+def _unknown_fabric_fields(cluster: Cluster) -> Iterator[Issue]:
+    """Yield misspelt fields of fabrics, which only `flow_splitting` would notice otherwise."""
+    for name, fabric in cluster.fabrics.items():
+        if not (others := set(fabric.model_extra or ()) - PLAIN_FABRIC):
+            continue  # This spares importing that problem.
+        flows = get("flow_splitting").model_room().Instance
+        known = field_names(kinds_at(flows, ("topology",), {"topology": {"kind": fabric.kind}}))
+        for key in sorted(others.difference(known)):
+            message = f"a `{fabric.kind}` has no field {quote(key)}"
+            fix = suggest(key, known, "fields")
+            yield Issue(code="unknown-key", loc=("fabrics", name, key), message=message, fix=fix)
+
+
+def catalog_entry(fields_of: Callable[[object], dict[str, Any]], name: str) -> dict[str, Any]:
+    """Return the fields behind a name; raises `InputError`."""
+    try:
+        return fields_of(name)
+    except PydanticCustomError as error:
+        raise _placed(error, Document(data=None), ()) from None
 
 
 def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | None) -> Document:
@@ -143,13 +182,10 @@ def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | 
         raise _placed(error, document, (*path, "file")) from None
     if path == ("cluster",):
         file, _ = read_description(file, Cluster)
-        kind = "cluster"
     else:
         file, _ = read_description(file, Transformer)
-        kind = "transformer"
     beside = {key: value for key, value in own.items() if key != "file"}
-    inlined = {"kind": kind, **file.data, **beside}
-    return document.changed(put(document.data, path, inlined), notes=file.notes)
+    return document.changed(put(document.data, path, file.data | beside), notes=file.notes)
 
 
 def with_base_inlined(document: Document, path: Path) -> Document:

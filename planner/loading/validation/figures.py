@@ -12,14 +12,15 @@ from planner.models.base.quantities import Dimension, Quantity
 from planner.models.base.readable import readable
 
 
-def figures(instance: Instance) -> dict[str, str]:
-    """Return the quantities that an instance gives, by their field, as they were understood.
+def figures(instance: BaseModel) -> dict[str, str]:
+    """Return the quantities of an instance or description, by their field, as they were understood.
 
     Those of a list are one entry: `{"workload.flows.size": "1 MB to 64 MB"}`.
     """
     shown: dict[str, str] = {}
+    is_normalised = isinstance(instance, Instance) and instance.is_normalised
     for path, dimension, values in _quantities((instance,), ""):
-        if not (instance.is_normalised and dimension.normalisable):
+        if not (is_normalised and dimension.normalisable):
             ends = dict.fromkeys(readable(end, dimension, 6) for end in (min(values), max(values)))
             shown[path] = " to ".join(ends)
     return shown

@@ -1,7 +1,7 @@
 """Finds the problem of a document and brings old documents to the present schema version."""
 
 import copy
-from typing import Any
+from typing import Any, Literal
 
 from planner.catalog import get, names
 from planner.catalog.problem import Problem, resolve
@@ -35,6 +35,16 @@ FAULTS = {
 }
 
 
+def description_kind(data: Any) -> Literal["cluster", "transformer"] | None:
+    """Return which description a file holds in place of an instance, if any."""
+    if not isinstance(data, dict) or "problem" in data:
+        return None
+    if data.get("kind") == "cluster" or "pools" in data:
+        return "cluster"
+    is_config = not data.keys().isdisjoint(("model_type", "architectures"))
+    return "transformer" if data.get("kind") == "transformer" or is_config else None
+
+
 def problem_of(document: Document) -> Problem:
     """Return the catalog entry that the document names with `problem:`.
 
@@ -51,6 +61,14 @@ def problem_of(document: Document) -> Problem:
                 "Write `key: value` lines, as `planner new` does. `planner import` turns files of "
                 "other programs into instances."
             ),
+        )
+    elif (kind := description_kind(data)) is not None:
+        key = "cluster" if kind == "cluster" else "model"
+        issue = Issue(
+            code="description-kind",
+            loc=(),
+            message=f"this describes a {key}, and is no instance of a problem",
+            fix=f"Name it in an instance: `{key}: {{file: ...}}`. `planner new` writes one.",
         )
     elif "problem" not in data:
         issue = missing_key(("problem",), data, f"one of {choices(names())}.")

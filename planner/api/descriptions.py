@@ -1,0 +1,158 @@
+"""`Cluster`, `Transformer`, `Job` and `instance`: describe once, then ask any problem."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
+
+from planner.loading import load_document, load_instance
+from planner.loading.documents.document import from_data
+from planner.loading.shared.sources import catalog_entry, read_description
+from planner.loading.validation.records import log, validate_record
+from planner.models.base.instance import Instance
+from planner.models.base.record import Record
+from planner.models.descriptions import cluster, job, transformer
+
+
+class _Checked(Record):
+    """Reads its fields as a file's are read, and raises `InputError` with every error."""
+
+    if not TYPE_CHECKING:
+
+        def __init__(self, /, **fields: Any) -> None:
+            self.__setstate__(self._read(fields).__getstate__())
+
+        # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
+        __init__.__pydantic_base_init__ = True
+
+    @classmethod
+    def _read(cls, fields: Mapping[str, Any]) -> Self:
+        return validate_record(from_data(fields), cls)[1]
+
+
+class Cluster(cluster.Cluster, _Checked):
+    """The machines of a site: pools of identical nodes, their fabrics and the links between them.
+
+    Examples
+    --------
+    >>> pool = {"name": "hopper", "hosts": "gpu[01-08]", "gpu": "H100-80G"}
+    >>> Cluster(pools=[pool | {"nics": [{"fabric": "ib", "profile": "NDR", "count": 8}]}]).gpus
+    64
+    """
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            *,
+            pools: Sequence[Mapping[str, Any] | cluster.Pool],
+            name: str | None = ...,
+            source: str | None = ...,
+            fabrics: Mapping[str, Mapping[str, Any] | cluster.Fabric] = ...,
+            links: Sequence[Mapping[str, Any] | Record] = ...,
+            storage: Mapping[str, Any] | cluster.Storage | None = ...,
+            pool: str | None = ...,
+            nodes: int | None = ...,
+            hosts: str | Sequence[str] = ...,
+        ) -> None: ...
+
+    @classmethod
+    def _read(cls, fields: Mapping[str, Any]) -> Self:
+        return read_description(from_data(fields), cls)[1]
+
+    @classmethod
+    def load(cls, path: str | Path) -> Self:
+        """Read a file with `kind: cluster`; raises `InputError`."""
+        return read_description(load_document(path), cls)[1]
+
+    @classmethod
+    def named(cls, name: str) -> Self:
+        """Return a cluster of the catalog, such as `dgx_h100`; raises `InputError`."""
+        return cls._read(catalog_entry(cluster.cluster_fields_of, name))
+
+    def select(
+        self,
+        *,
+        pool: str | None = None,
+        nodes: int | None = None,
+        hosts: str | Sequence[str] = (),
+    ) -> Self:
+        """Return the cluster with the part that a job has, in place of an earlier selection."""
+        whole = self.model_dump(mode="json", exclude_unset=True, exclude=set(cluster.SELECTORS))
+        part = {"pool": pool, "nodes": nodes, "hosts": hosts or None}
+        return self._read(whole | {key: each for key, each in part.items() if each is not None})
+
+
+class Transformer(transformer.Transformer, _Checked):
+    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid.
+
+    Examples
+    --------
+    >>> Transformer.named("meta-llama/Meta-Llama-3-8B").parameters
+    8030261248
+    """
+
+    if TYPE_CHECKING:
+        dense_layers: Sequence[int] = ()  # type: ignore[assignment]
+
+    @classmethod
+    def _read(cls, fields: Mapping[str, Any]) -> Self:
+        return read_description(from_data({"kind": "transformer", **fields}), cls)[1]
+
+    @classmethod
+    def load(cls, path: str | Path) -> Self:
+        """Read a Hugging Face `config.json`, or a file with `kind: transformer`.
+
+        Raises `InputError`, also for an architecture whose parameters cannot be counted.
+        """
+        document, model = read_description(load_document(path), cls)
+        for note in document.notes:
+            log.warning("%s", note)
+        return model
+
+    @classmethod
+    def named(cls, name: str) -> Self:
+        """Return a model of the catalog, such as `llama-3-70b`; raises `InputError`."""
+        return cls._read(catalog_entry(transformer.model_fields_of, name))
+
+
+class Job(job.Job, _Checked):
+    """What is done with a model: the batch and precision of training, or the requests of serving.
+
+    Examples
+    --------
+    >>> Job(sequence=4096, global_batch=64).gradient_bytes
+    4.0
+    """
+
+    if TYPE_CHECKING:
+        step_time: Any = None
+
+
+def instance(
+    problem: str,
+    *,
+    cluster: Cluster | str | Mapping[str, Any] | None = None,
+    model: Transformer | str | Mapping[str, Any] | None = None,
+    job: Job | Mapping[str, Any] | None = None,
+    **fields: Any,
+) -> Instance:
+    """Return the instance of a problem for a cluster, a model and a job.
+
+    Parameters
+    ----------
+    problem
+        Its name, as `problems` lists it.
+    cluster, model, job
+        The descriptions: as objects, by name, or as the mappings that a file would hold.
+    **fields
+        The problem's own fields, which win over those that are derived from the descriptions.
+        Files are looked for in the working directory.
+
+    Raises
+    ------
+    InputError
+        With every error, also where the problem cannot express a description.
+    """
+    described = {"cluster": cluster, "model": model, "job": job}
+    given = {key: value for key, value in described.items() if value is not None}
+    return load_instance({"problem": problem, **given, **fields}, folder=Path())

@@ -1,0 +1,42 @@
+"""The JSON Schemas of description files, and what the descriptions add to that of an instance."""
+
+import json
+from typing import Any
+
+from planner.loading.shared.sources import Descriptions
+
+_PREFIX = "Shared"
+"""Keeps the definitions apart from a problem's own `Gpu` or `Link`."""
+
+
+def with_descriptions(schema: dict[str, Any]) -> dict[str, Any]:
+    """Return the schema of a problem's instances with `cluster`, `model` and `job`."""
+    text = json.dumps(Descriptions.model_json_schema())
+    shared = json.loads(text.replace("#/$defs/", f"#/$defs/{_PREFIX}"))
+    definitions = {_PREFIX + name: each for name, each in shared["$defs"].items()}
+    del definitions[f"{_PREFIX}_ListedModel"]
+    properties = dict(schema["properties"])
+    for key in ("cluster", "model"):
+        # A file or a catalog entry supplies the fields that are otherwise required.
+        source = definitions[f"{_PREFIX}{key.title()}Source"]
+        source["anyOf"] = [
+            {"required": each} for each in (source.pop("required"), ["file"], ["base"])
+        ]
+        shared["properties"][key]["anyOf"].append({"type": "string"})
+    for key in ("cluster", "model", "job"):
+        own = properties.get(key)
+        described = shared["properties"][key]
+        properties[key] = described if own is None else {"anyOf": [own, described]}
+    head = [key for key in schema["required"] if key in ("problem", "schema_version", "name")]
+    any_shared = [{"required": [key]} for key in ("cluster", "job")]
+    return schema | {
+        "properties": properties,
+        "required": head,
+        "anyOf": [{"required": schema["required"]}, *any_shared, _has_shared_model()],
+        "$defs": schema.get("$defs", {}) | definitions,
+    }
+
+
+def _has_shared_model() -> dict[str, Any]:
+    marked = [{"required": [key]} for key in ("kind", "file", "base")]
+    return {"required": ["model"], "properties": {"model": {"anyOf": marked}}}

@@ -1,0 +1,125 @@
+"""Clusters: host lists, selections, the catalog, and errors at their place."""
+
+import pytest
+
+import planner as pl
+from planner.models.base.quantities import RATE, parse
+from planner.models.descriptions.hardware import catalog
+from planner.models.descriptions.tables import table
+
+NDR = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+MIB = 2**20
+
+
+def pool(**fields):
+    return {"name": "a", "nodes": 4, "gpu": "H100", "nics": NDR} | fields
+
+
+def refusal(**fields):
+    with pytest.raises(pl.InputError) as caught:
+        pl.Cluster(**fields)
+    (finding,) = caught.value.findings
+    return finding
+
+
+@pytest.mark.parametrize(
+    ("written", "hosts"),
+    [
+        ("gpu[08-11]", "gpu08 gpu09 gpu10 gpu11"),
+        ("n[9-10,3],login", "n9 n10 n3 login"),
+        ("r[1-2]n[01-02]-ib", "r1n01-ib r1n02-ib r2n01-ib r2n02-ib"),
+        ("a, b  c", "a b c"),
+        (["x[1-2]", 7], "x1 x2 7"),
+    ],
+)
+def test_host_ranges_keep_their_order_and_width(written, hosts):
+    (found,) = pl.Cluster(pools=[{"name": "a", "gpu": "H100", "hosts": written}]).pools
+    assert found.hosts == tuple(hosts.split())
+    assert found.nodes == len(hosts.split())
+
+
+@pytest.mark.parametrize("written", ["g[3-1]", "g[1-", "g1]", "g[]", "g[a-c]", "g[0-9999][0-9999]"])
+def test_malformed_or_huge_ranges_are_refused(written):
+    assert refusal(pools=[pool(hosts=written)]).code == "hostlist-invalid"
+
+
+def test_a_job_selects_by_pool_count_or_host():
+    site = pl.Cluster(pools=[pool(hosts="h[1-4]"), pool(name="b", nodes=2, gpus_per_node=4)])
+    assert site.gpus == 40
+    assert site.select(pool="b").gpus == 8
+    assert site.select(pool="a", nodes=3).selected[0].hosts == ("h1", "h2", "h3")
+    mixed = site.select(hosts="h[4,2],b-1")
+    assert [each.hosts for each in mixed.selected] == [("h4", "h2"), ("b-1",)]
+    assert mixed.select().gpus == 40
+    assert site.select(pool="b", nodes=5).gpus == 20  # Nothing else limits this pool.
+
+
+@pytest.mark.parametrize(
+    ("fields", "code", "path"),
+    [
+        ({"pools": [pool(), pool(name="b")], "nodes": 2}, "selection-invalid", "nodes"),
+        ({"pools": [pool(hosts="h[1-4]")], "nodes": 5}, "selection-invalid", "nodes"),
+        ({"pools": [pool(hosts="h[1-4]")], "hosts": "h9"}, "selection-invalid", "hosts"),
+        ({"pools": [pool()], "pool": "b"}, "unknown-node", "pool"),
+        ({"pools": [pool()], "links": [{"a": "a", "b": "c"}]}, "unknown-node", "links[0].b"),
+        ({"pools": [pool(hosts="h[1-3]")]}, "missing-key", "pools[0].hosts"),
+        ({"pools": [pool(hosts="h[1-3],h1")]}, "name-repeated", "pools[0].hosts"),
+        ({"pools": [pool(gpu={"memory": "24 GB"})]}, "missing-key", "pools[0].gpu"),
+        ({"pools": [pool(gpu="A100")]}, "profile-unknown", "pools[0].gpu"),
+        (
+            {"pools": [pool()], "fabrics": {"ib": {"kind": "leaf_spine", "lnik_rate": "1 GB/s"}}},
+            "unknown-key",
+            "fabrics.ib.lnik_rate",
+        ),
+    ],
+)
+def test_errors_name_their_field(fields, code, path):
+    finding = refusal(**fields)
+    assert (finding.code, finding.path) == (code, path)
+
+
+@pytest.mark.parametrize(
+    ("name", "mebibytes"),
+    # As nvidia-smi reports them: github.com/modal-labs/modal-client/pull/2797.
+    [("H100", 81_559), ("a100 80gb", 81_920), ("A100-SXM4-40GB", 40_960), ("l40s", 46_068)],
+)
+def test_gpus_have_the_memory_that_the_driver_reports(name, mebibytes):
+    assert pl.Cluster(pools=[pool(gpu=name)]).pools[0].gpu.memory == mebibytes * MIB
+
+
+def test_every_gpu_is_found_by_its_own_name_and_has_a_source():
+    for name, entry in catalog("gpus").items():
+        gpu = pl.Cluster(pools=[pool(gpu=name.lower())]).pools[0].gpu
+        assert gpu.link_bandwidth == parse(entry["link_bandwidth"], RATE)
+        assert entry["source"]
+
+
+def test_a_measured_rate_replaces_the_line_rate_of_pcie():
+    nominal, measured = (
+        pl.Cluster(pools=[pool(gpu=gpu)]).pools[0].gpu
+        for gpu in ("RTX 4090", {"base": "RTX 4090", "link_bandwidth": "12 GB/s"})
+    )
+    assert (nominal.link, nominal.link_bandwidth) == ("pcie", 31.5e9)
+    assert (measured.link, measured.link_bandwidth, measured.peak) == ("switch", 12e9, 165.2e12)
+
+
+def test_named_clusters_are_the_machines_that_their_levels_describe():
+    for name, entry in table("clusters").items():
+        if "pool" not in entry:
+            with pytest.raises(pl.InputError, match="topology"):
+                pl.Cluster.named(name)
+            continue
+        (found,) = pl.Cluster.named(name).pools
+        domain, outside, *_ = entry["levels"]
+        assert found.gpus_per_domain == domain["fanout"]
+        offered = found.nodes_per_domain * found.nics[0].node_bandwidth
+        assert offered == parse(outside["unit_bandwidth"], RATE)
+
+
+def test_oversubscription_is_uplinks_over_nics():
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 4, "link_rate": "400 Gbit/s"}
+    site = pl.Cluster(pools=[pool()], fabrics={"ib": fabric})
+    assert site.uplink_share("ib") == 8 / 32
+    assert site.select(nodes=1).uplink_share("ib") == 8 / 32  # The other nodes send too.
+    failed = fabric | {"failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}
+    assert pl.Cluster(pools=[pool()], fabrics={"ib": failed}).uplink_share("ib") is None
