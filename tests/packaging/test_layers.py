@@ -74,6 +74,8 @@ def test_planted_layer_violations_are_found(checkout: Path) -> None:
         "solvers/into_catalog.py": "from planner.catalog import names",
         "planner/loading/into_cli.py": "from planner.cli import main",
         "models/into_highs.py": "import highspy",
+        "models/costs/into_problem.py": "from planner.models.rcpsp import plan",
+        "models/rcpsp/into_other.py": "from planner.models.gossip_rates import plan",
         "planner/unlisted.py": "",
     }
     for file, line in planted.items():
