@@ -13,6 +13,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from planner import types
     from planner.api.catalogue import methods, new, problems
     from planner.api.check import check
     from planner.api.compare import Comparison, compare
@@ -92,6 +93,7 @@ __all__ = [
     "schema",
     "solve",
     "study",
+    "types",
     "verify",
 ]
 
@@ -138,6 +140,8 @@ def __getattr__(name: str) -> Any:
         from importlib.metadata import version
 
         value: Any = version("topoplan")
+    elif name == "types":
+        value = importlib.import_module("planner.types")
     elif name in _MODULE:
         value = getattr(importlib.import_module(_MODULE[name]), name)
     else:

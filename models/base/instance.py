@@ -3,8 +3,9 @@
 import functools
 import hashlib
 import json
+import pkgutil
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal, Self, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin
 
 import numpy as np
 from pydantic import BaseModel, Field, PrivateAttr
@@ -47,6 +48,22 @@ class Instance(Record):
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)
     # What the user wrote, overrides applied; see `planner.loading.changes.written`.
+
+    if not TYPE_CHECKING:
+
+        def __init__(self, /, **fields: Any) -> None:
+            """Validate the fields as `planner.load` does; raises `InputError`."""
+            # The loader is a layer above this one. Only users call a constructor, so it is looked
+            # up by name, and no evaluator or check ever imports it.
+            construct = pkgutil.resolve_name("planner.loading.construct:construct_instance")
+            loaded = construct(type(self), fields)
+            if loaded is None:
+                super().__init__(**fields)
+            else:
+                self.__setstate__(loaded.__getstate__())
+
+        # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
+        __init__.__pydantic_base_init__ = True
 
     @property
     def origin(self) -> Origin:

@@ -16,6 +16,7 @@ from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SI
 from planner.reference.clusters import clusters_and_jobs
 from planner.reference.codes import Code, declared, tables
 from planner.reference.fields import sections
+from planner.reference.signatures import module_source, package_source
 from planner.solvers.contract import Method
 from planner.studies.fields import Fields
 
@@ -41,6 +42,9 @@ def pages(root: Path) -> Iterator[tuple[Path, str]]:
     yield _page(root / "docs" / "formats.md", _formats(kinds))
     yield _page(root / "docs" / "clusters.md", clusters_and_jobs())
     yield _page(root / "docs" / "studies.md", _studies(root))
+    yield root / "planner" / "types" / "__init__.py", package_source(own)
+    for problem in own:
+        yield root / "planner" / "types" / f"{problem.name}.py", module_source(problem)
     names = {problem.name for problem in own} | {"result", "cluster", "transformer"}
     for kind in schema_kinds():
         if kind.partition("/")[0] in names:

@@ -62,7 +62,7 @@ def test_names_for_type_checkers_are_the_names_at_run_time() -> None:
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
     }
-    assert imported == planner._MODULE
+    assert imported == {**planner._MODULE, "types": "planner"}
     assert sorted([*imported, "__version__"]) == sorted(planner.__all__) == dir(planner)
 
 

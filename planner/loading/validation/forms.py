@@ -46,6 +46,7 @@ class Form:
         self._inner: dict[str | int, Form] = {}
         self._fitted: dict[tuple[int, ...], Form] = {}
         self.field_for = functools.lru_cache(maxsize=256)(self._field_for)
+        self.models = [kind.model for kind in kinds if kind.model is not None]
         self.dimension = next((kind.dimension for kind in kinds if kind.dimension), None)
         self.fields = dict.fromkeys(field_names(kinds))
         self.is_free = any(kind.is_mapping or kind.is_open for kind in kinds)
@@ -88,6 +89,11 @@ class Form:
         """The two fields that are the ends of an edge or a flow; empty where there are none."""
         first, second = same_end("from", self.fields), same_end("to", self.fields)
         return (first, second) if first and second else ()
+
+    @property
+    def is_demands(self) -> bool:
+        """Whether it is traffic between nodes, listed as `pairs` or given as a `matrix`."""
+        return "pairs" in self.fields and "matrix" in self.fields
 
     @functools.cached_property
     def graph(self) -> "Form | None":

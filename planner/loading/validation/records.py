@@ -19,11 +19,17 @@ log = logging.getLogger("planner.loading.validate")
 Model = TypeVar("Model", bound=BaseModel)
 
 
-def validate_record(document: Document, model: type[Model]) -> tuple[Document, Model]:
+def validate_record(
+    document: Document,
+    model: type[Model],
+    sidecars: SidecarReader | None = None,
+    *,
+    is_normalised: bool = False,
+) -> tuple[Document, Model]:
     """Return a document that is no instance in our spelling, and typed; raises `InputError`."""
     if document.findings:
         raise InputError(document.report([]))
-    document, record, findings = build_record(document, model, None)
+    document, record, findings = build_record(document, model, sidecars, is_normalised)
     if record is None or findings or document.findings:
         raise InputError(document.report(findings))
     for note in spelling_note(document):
@@ -32,31 +38,35 @@ def validate_record(document: Document, model: type[Model]) -> tuple[Document, M
 
 
 def build_record(
-    document: Document, model: type[Model], sidecars: SidecarReader | None
+    document: Document,
+    model: type[Model],
+    sidecars: SidecarReader | None,
+    is_normalised: bool = False,
 ) -> tuple[Document, Model | None, list[Finding]]:
     """Return the instance, without its unknown keys, and the findings of its fields.
 
     The document comes back in our spelling, which only one with faults needs.
     """
-    instance, found = _attempt(document.data, model, sidecars)
+    instance, found = _attempt(document.data, model, sidecars, is_normalised)
     if found and (spelled := respelled(document, model)) is not document:
         document = spelled
-        instance, found = _attempt(document.data, model, sidecars)
+        instance, found = _attempt(document.data, model, sidecars, is_normalised)
     findings = _findings(found, document, model)
     unknown = [fault.path for fault in found if fault.type == "extra_forbidden"]
     if unknown and len(unknown) == len(found) <= FINDINGS:
         data = document.data
         for path in unknown:
             data = remove(data, path)
-        instance, found = _attempt(data, model, sidecars)
+        instance, found = _attempt(data, model, sidecars, is_normalised)
         findings += _findings(found, document.changed(data), model)
     return document, instance, findings
 
 
 def _attempt(
-    data: Any, model: type[Model], sidecars: SidecarReader | None
+    data: Any, model: type[Model], sidecars: SidecarReader | None, is_normalised: bool
 ) -> tuple[Model | None, list[faults.Fault]]:
-    context = {"normalised": data.get("units") == "normalised", "sidecars": sidecars}
+    is_normalised = is_normalised or data.get("units") == "normalised"
+    context = {"normalised": is_normalised, "sidecars": sidecars}
     try:
         return model.model_validate(data, context=context), []
     except ValidationError as error:

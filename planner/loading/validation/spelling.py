@@ -43,7 +43,7 @@ def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
     for step in path:
         form = form.fitted(data)
         is_entry = isinstance(step, int | Selector)
-        if is_entry and _is_demands(form):
+        if is_entry and form.is_demands:
             found.append("pairs")
             form, data = form.at("pairs"), inside(data, "pairs")
         key = None if is_entry else form.field_for(str(step))
@@ -52,10 +52,6 @@ def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
         form = form.entry if isinstance(data, list) else form.at(found[-1])
         data = inside(data, found[-1])
     return tuple(found)
-
-
-def _is_demands(form: Form) -> bool:
-    return "pairs" in form.fields and "matrix" in form.fields
 
 
 def respelled_head(document: Document) -> Document:
@@ -117,7 +113,7 @@ class _Speller:
 
     def _reshaped(self, data: Any, form: Form) -> Any:
         """Return a table, an array, a graph or a pair as the list or mapping that `form` has."""
-        if _is_demands(form):
+        if form.is_demands:
             data = tables.read_demands(data)
         if isinstance(data, list):
             return graphs.read_pair(data, form) if form.ends else data

@@ -1,0 +1,65 @@
+"""Builds instances, plans and their parts from keyword arguments, with the checks of `load`."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Literal, TypeVar, get_args, get_origin
+
+from pydantic import BaseModel
+
+from planner.catalog import get, names
+from planner.loading.documents.document import from_data
+from planner.loading.documents.objects import IS_NORMALISED
+from planner.loading.load import load_instance
+from planner.loading.validation.records import validate_record
+from planner.loading.validation.validate import folder_reader
+from planner.models.base.errors import InputError
+from planner.models.base.instance import Instance
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+def construct_instance(model: type[Instance], fields: Mapping[str, Any]) -> Instance | None:
+    """Return the instance with these fields; `None` where `model` is that of no problem.
+
+    Data files are looked for in the working directory. Raises `InputError`.
+    """
+    problem = fixed_fields(model).get("problem")
+    if problem not in names() or get(problem).model_room().Instance is not model:
+        return None
+    data = {"problem": problem, **fields}
+    if data["problem"] != problem:
+        message = f"this class is for `{problem}`, not `{data['problem']}`"
+        raise from_data(data).error("not-one-of", ("problem",), message, "Leave `problem` out.")
+    return load_instance(data, folder=Path())
+
+
+def construct_record(model: type[Model], fields: Mapping[str, Any]) -> Model:
+    """Return a plan or a part of an instance with these fields; raises `InputError`.
+
+    A part does not know whether its instance has `units: normalised`. So one with bare sizes and
+    rates is accepted and marked, and an instance in physical units refuses it.
+    """
+    aliases = {name: info.alias or name for name, info in model.model_fields.items()}
+    data = {**fixed_fields(model), **{aliases.get(key, key): fields[key] for key in fields}}
+    document = from_data(data)
+    try:
+        return validate_record(document, model, folder_reader(Path()))[1]
+    except InputError as error:
+        # The class's name tells which of several nested calls was refused.
+        refusal = InputError(replace(each, file=model.__name__) for each in error.findings)
+    try:
+        record = validate_record(document, model, folder_reader(Path()), is_normalised=True)[1]
+    except InputError:
+        raise refusal from None
+    vars(record)[IS_NORMALISED] = True
+    return record
+
+
+def fixed_fields(model: type[BaseModel]) -> dict[str, Any]:
+    """Return the fields that can have one value only, such as `kind`, with that value."""
+    return {
+        name: get_args(info.annotation)[0]
+        for name, info in model.model_fields.items()
+        if get_origin(info.annotation) is Literal and len(get_args(info.annotation)) == 1
+    }
