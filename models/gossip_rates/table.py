@@ -27,6 +27,8 @@ def table(instance: GossipRates, plan: GossipPlan) -> Table:
             calls = plan.calls[at]
             columns.append(Column("worker calls", calls, view.unit))
             columns.append(Column("peer calls", rate - calls, view.unit))
+        if len(plan.dropped):
+            columns.append(Column("dropped", np.isin(at, plan.dropped)))
         return columns
 
     return Table("edges", view.edges, make)

@@ -53,6 +53,8 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
         if is_short:
             bits = np.array([_bits(sharding) for sharding in shardings])
             columns += [Column(f"{name} bits", bits[:, k]) for k, name in enumerate(COLLECTIVES)]
+        if len(view.schedules) > 1:
+            columns.append(Column("schedule", np.full(len(mine), plan.schedule)))
         return columns
 
     return Table("states", len(entries), make)

@@ -58,6 +58,7 @@ def table(instance: ModelPlacement, plan: Placement) -> Table:
             Column("kept", pick(("on demand", "resident"), plan.resident[at])),
             Column("share", plan.share[at]),
             Column("load_time", plan.load_times(view)[at], DURATION),
+            *([Column("policy", np.full(len(at), "lru", object))] if plan.policy == "lru" else []),
         ]
 
     return Table("copies", len(order), make)

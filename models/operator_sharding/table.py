@@ -31,9 +31,18 @@ def table(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Table:
             *(work.compute, work.inside + sum(move.exposed for move in moves)),
         )
 
+    has_own_states = any(state != sharding.home(each) for each, state in sharding.states.items())
+
+    def optimizer_state(node: Node) -> str | None:
+        parameters = [each for each in node.operands if each.role == "parameter"]
+        return ", ".join(text(sharding.states[each]) for each in parameters) or None
+
     def make(places: IntArray) -> list[Column]:
         cells = np.array([row(nodes[at]) for at in places], object).reshape(-1, len(heads)).T
         texts = [Column(head, cells[at]) for at, head in enumerate(heads[:5])]
+        if has_own_states:
+            states = np.array([optimizer_state(nodes[at]) for at in places], object)
+            texts.insert(heads.index("output"), Column("optimizer state", states))
         return texts + [Column(heads[at], cells[at].astype(float), DURATION) for at in (5, 6)]
 
     return Table("operators", 0 if faults else len(nodes), make)

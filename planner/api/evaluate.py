@@ -7,7 +7,6 @@ from planner.api.sources import (
     PlanSource,
     instance_of,
     plan_of,
-    problem_of,
 )
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.instance import Instance
@@ -28,7 +27,8 @@ def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides
     instance
         An instance, the path of its file, or its data.
     plan
-        A plan, its data, a result, or the path of a file with one of these.
+        A plan, its data, a result, or the path of a file with one of these. Or its table from
+        `Result.to_frame`, edited or not; columns that follow from the plan are ignored.
     overrides
         Changes to the instance: values by path, or `path=value` texts; see `load`.
 
@@ -46,6 +46,6 @@ def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides
     start = time.perf_counter()
     loaded = instance_of(instance, overrides)
     load = None if isinstance(instance, Instance) else time.perf_counter() - start
-    answer = Answer(plan=plan_of(plan, problem_of(loaded)))
+    answer = Answer(plan=plan_of(plan, loaded))
     about = Circumstances(method=GIVEN, may_break_limits=True, timing=Timing(load=load))
     return judge(loaded, answer, about)

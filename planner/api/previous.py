@@ -51,7 +51,7 @@ class Revision:
 
 def revisit(source: PlanSource, problem: Problem, instance: Instance) -> Previous:
     """Evaluate an earlier plan on `instance`; raises `InputError` for what is no plan of it."""
-    plan = plan_of(source, problem)
+    plan = plan_of(source, instance)
     return Previous(
         plan=plan, instance=instance, evaluation=problem.model_room().evaluate(instance, plan)
     )

@@ -1,18 +1,24 @@
 """What a user may hand to a verb: objects already loaded, or the paths of their files."""
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Union
 
 from planner.catalog import Problem, get
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
-from planner.loading.words import quote
+from planner.loading.documents.objects import as_data
+from planner.loading.validation.tables import is_table
+from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.results.document import Stored, artefact, read
 from planner.results.result import Result
+
+if TYPE_CHECKING:
+    from planner.api.classes import Array
 
 FAULTS = {
     "plan-malformed": (
@@ -25,7 +31,7 @@ FAULTS = {
 
 InstanceSource = Instance | str | Path | Mapping[str, Any]
 ResultSource = Result | str | Path
-PlanSource = Plan | Result | str | Path | Mapping[str, Any]
+PlanSource = Union[Plan, Result, str, Path, Mapping[str, Any], "Array"]
 
 _TABLES = (".csv", ".tsv")
 _RESULT_KEYS = {"format", "instance", "provenance"}
@@ -60,18 +66,21 @@ def stored_result(path: Path) -> Stored | None:
     return stored if stored.values.keys() >= _RESULT_KEYS else None
 
 
-def plan_of(source: PlanSource, problem: Problem) -> Plan:
+def plan_of(source: PlanSource, instance: Instance) -> Plan:
     """Return the plan that `source` is, names or holds.
 
-    Files hold a plan as JSON, YAML or TOML, or a whole result. Raises `InputError`
-    (`plan-malformed`) for what is no plan of the problem.
+    Files hold a plan as JSON, YAML or TOML, or a whole result; a DataFrame is a plan table. Raises
+    `InputError` (`plan-malformed`, `plan-table`) for what is no plan of the instance's problem.
     """
+    problem = problem_of(instance)
     if isinstance(source, Plan):
         return _of_problem(source, problem)
     if isinstance(source, Result):
         return _plan_in(source, problem)
     if isinstance(source, Mapping):
         return _plan_from(source, problem)
+    if not isinstance(source, str | os.PathLike):
+        return _plan_in_table(source, instance)
     path = Path(source)
     stored = stored_result(path)
     if stored is not None:
@@ -97,6 +106,21 @@ def _plan_from(values: Any, problem: Problem, npz: Path | None = None) -> Plan:
     if plan is None:
         raise refuse("plan-malformed", "there is no plan", "Give a plan with its `kind`.")
     return plan
+
+
+def _plan_in_table(source: object, instance: Instance) -> Plan:
+    from planner.models.base.edited_table import EditedTable
+    from planner.results.plan_table import read_plan_table
+
+    frame = as_data(source)
+    if not is_table(frame):
+        fix = "Give a result, a plan, its data, its table as a DataFrame, or the path of a file."
+        raise refuse("plan-malformed", f"{show(source)} is no plan", fix)
+    headings, rows = list(map(str, frame["columns"])), frame["data"]
+    if len(frame["index_names"]) == 1 and frame["index_names"] != [None]:  # After set_index.
+        headings = [str(frame["index_names"][0]), *headings]
+        rows = [[label, *row] for label, row in zip(frame["index"], rows, strict=True)]
+    return read_plan_table(instance, EditedTable(headings, rows))
 
 
 def _plan_in(result: Result, problem: Problem) -> Plan:

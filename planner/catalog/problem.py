@@ -54,6 +54,9 @@ class Problem:
     timeline: str | None = None
     """`module:function` `(instance, plan) -> Timeline`: the plan as bars in lanes, which brings
     the exports `gantt-csv`, `gantt-svg` and `chrome-trace`."""
+    from_table: str | None = None
+    """`module:function` `(instance, EditedTable) -> Plan`: reads an edited plan table back. `None`
+    where the table only summarises the plan."""
     pictures: str | None = None
     """Module with `pictures(result)`, if that is not `planner.pictures.<name>`."""
     instances: str | None = None

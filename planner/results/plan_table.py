@@ -6,10 +6,14 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+from pydantic import ValidationError
 
 from planner.catalog import get
+from planner.catalog.problem import resolve
+from planner.loading.documents.paths import format_path
 from planner.models.base.artefacts import Plan
-from planner.models.base.errors import AuditError, CapabilityError
+from planner.models.base.edited_table import EditedTable, only_a_summary
+from planner.models.base.errors import AuditError, CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.models.base.measures import unit_name
 from planner.models.base.table import Column, Table
@@ -66,6 +70,25 @@ def own_table(plan: Plan) -> Table:
         len(names),
         lambda rows: [Column("field", names[rows]), Column("value", texts[rows])],
     )
+
+
+def read_plan_table(instance: Instance, table: EditedTable) -> Plan:
+    """Return the plan that an edited table holds; columns that follow from the plan are ignored.
+
+    Raises `InputError`: `plan-table`, or `plan-table-summary` where the table is only a summary.
+    """
+    reader = get(instance.problem).from_table
+    if reader is None:
+        raise only_a_summary(f"that of `{instance.problem}` is a summary")
+    try:
+        plan: Plan = resolve(reader)(instance, table)
+    except ValidationError as error:
+        first = error.errors()[0]
+        message = f"`{first['input']}` is not valid: {first['msg'].lower()}"
+        raise refuse(
+            "plan-table", message, "Correct the cell.", format_path(first["loc"])
+        ) from None
+    return plan
 
 
 def check_length(table: Table) -> None:

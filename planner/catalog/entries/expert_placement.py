@@ -12,6 +12,7 @@ PROBLEM = Problem(
     solvers="planner.solvers.expert_placement",
     samples="planner.models.expert_placement.samples:draw",
     enumerate_optimum="planner.models.expert_placement.enumeration:optimum",
+    from_table="planner.models.expert_placement.from_table:from_table",
     instances="instances/expert_placement",
     scenarios={name: f"planner.models.expert_placement.scenarios:{name}" for name in _SCENARIOS},
 )

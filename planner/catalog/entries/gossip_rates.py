@@ -14,5 +14,6 @@ PROBLEM = Problem(
         "link_losses": "planner.models.gossip_rates.scenarios:link_losses",
         "node_losses": "planner.models.gossip_rates.scenarios:node_losses",
     },
+    from_table="planner.models.gossip_rates.from_table:from_table",
     instances="instances/gossip_rates",
 )

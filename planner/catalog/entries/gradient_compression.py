@@ -10,5 +10,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.gradient_compression",
     samples="planner.models.gradient_compression.samples:draw",
     enumerate_optimum="planner.models.gradient_compression.samples:optimum",
+    from_table="planner.models.gradient_compression.from_table:from_table",
     instances="instances/gradient_compression",
 )

@@ -12,5 +12,6 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.hierarchical_sharding.enumeration:optimum",
     report="planner.solvers.hierarchical_sharding.report.report:report",
     scenarios={"node_counts": "planner.models.hierarchical_sharding.scenarios:node_counts"},
+    from_table="planner.models.hierarchical_sharding.from_table:from_table",
     instances="instances/hierarchical_sharding",
 )

@@ -10,5 +10,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.model_placement",
     samples="planner.models.model_placement.samples:draw",
     enumerate_optimum="planner.models.model_placement.certificate:optimum",
+    from_table="planner.models.model_placement.from_table:from_table",
     instances="instances/model_placement",
 )

@@ -10,5 +10,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.network_split",
     samples="planner.models.network_split.samples:draw",
     enumerate_optimum="planner.models.network_split.enumeration:optimum",
+    from_table="planner.models.network_split.from_table:from_table",
     instances="instances/network_split",
 )

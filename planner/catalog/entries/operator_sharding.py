@@ -11,6 +11,7 @@ PROBLEM = Problem(
     samples="planner.models.operator_sharding.samples:draw",
     enumerate_optimum="planner.models.operator_sharding.enumeration:optimum",
     report="planner.solvers.operator_sharding.report:report",
+    from_table="planner.models.operator_sharding.from_table:from_table",
     instances="instances/operator_sharding",
     scenarios={"mesh_shapes": "planner.models.operator_sharding.scenarios:mesh_shapes"},
 )

@@ -12,5 +12,6 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.passing_order.samples:optimum",
     scenarios={"late_robot": "planner.models.passing_order.scenarios:late_robot"},
     timeline="planner.models.passing_order.table:timeline",
+    from_table="planner.models.passing_order.from_table:from_table",
     instances="instances/passing_order",
 )

@@ -12,5 +12,6 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.rcpsp.enumeration:optimum",
     scenarios={"delays": "planner.models.rcpsp.scenarios:delays"},
     timeline="planner.models.rcpsp.table:timeline",
+    from_table="planner.models.rcpsp.from_table:from_table",
     instances="instances/rcpsp",
 )

@@ -1,0 +1,135 @@
+"""A plan table that a user edited, as a problem's `from_table` reads it back."""
+
+import math
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import InputError, refuse
+from planner.models.base.measures import Unit, unit_name
+
+FAULTS = {
+    "plan-table": (
+        "A plan table lacks a column or a row, or a cell is not valid in its column.",
+        "a `start` of 1.5",
+        "Start from `result.to_frame()`, and keep the names of its columns.",
+    ),
+    "plan-table-summary": (
+        "The table only summarises its plan, so it cannot be evaluated.",
+        "the table of a `job_scheduling` result",
+        "Edit `result.plan.model_dump()` and evaluate that.",
+    ),
+}
+
+_HEADING = re.compile(r"(.+) \[([^\[\]]+)\]")
+_LARGEST_INTEGER = 2**53
+
+
+def only_a_summary(missing: str) -> InputError:
+    """Return the error for a table that does not determine its plan; `missing` says why."""
+    fix = "Edit `result.plan.model_dump()` and evaluate that mapping instead."
+    return refuse("plan-table-summary", f"the table does not determine the plan: {missing}", fix)
+
+
+class EditedTable:
+    """Columns by name, without their units. Every reader raises `InputError` (`plan-table`)."""
+
+    def __init__(self, headings: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+        self._rows = rows
+        self._position: dict[str, int] = {}
+        self._unit: dict[str, str | None] = {}
+        for position, heading in enumerate(headings):
+            match = _HEADING.fullmatch(heading)
+            name = match[1] if match else heading
+            # A user's name, such as a resource `start`, may repeat one of ours further right.
+            self._position.setdefault(name, position)
+            self._unit.setdefault(name, match[2] if match else None)
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._position
+
+    def error(self, row: int, name: str, message: str, fix: str) -> InputError:
+        """Return the error of one cell; rows count from 0."""
+        return refuse("plan-table", message, fix, path=f"row {row}, column `{name}`")
+
+    def texts(self, name: str) -> list[str]:
+        """Return a column as text, empty where a cell is; 3.0 is `3`, as pandas widens integers."""
+        if name not in self._position:
+            fix = "Start from `result.to_frame()`, and keep the names of its columns."
+            raise refuse("plan-table", f"the table has no column `{name}`", fix)
+        cells = (row[self._position[name]] for row in self._rows)
+        return [_text(cell) for cell in cells]
+
+    def numbers(self, name: str, unit: Unit = "1", *, empty: float | None = None) -> FloatArray:
+        """Return a column of numbers in `unit`; an empty cell is `empty`, if that is given."""
+        texts = self.texts(name)
+        if self._unit[name] not in (None, unit_name(unit)):
+            message = f"the column `{name}` is in `{self._unit[name]}`"
+            raise refuse("plan-table", message, f"Give it in `{unit_name(unit)}`.")
+        values = np.empty(len(texts))
+        for row, text in enumerate(texts):
+            number = _number(text) if text else empty
+            if number is None:
+                message = f"`{text[:60]}` is not a number" if text else "the cell is empty"
+                raise self.error(row, name, message, "Write a number without a unit.")
+            values[row] = number
+        return values
+
+    def integers(self, name: str, unit: Unit = "1") -> IntArray:
+        """Return a column of integers."""
+        values = self.numbers(name, unit)
+        for row in np.flatnonzero((values % 1 != 0) | (np.abs(values) > _LARGEST_INTEGER)):
+            raise self.error(row, name, f"{values[row]:g} is not an integer", "Write an integer.")
+        return values.astype(np.int64)
+
+    def flags(self, name: str) -> list[bool]:
+        """Return a column of truth values; an empty cell, or no such column, is false."""
+        if name not in self:
+            return [False] * len(self)
+        words = ("", "False", "false", "0", "True", "true", "1")
+        return [position >= words.index("True") for position in self.positions(name, words)]
+
+    def positions(self, name: str, known: Iterable[object]) -> IntArray:
+        """Return the position of each cell of a column among the `known` names."""
+        position = {str(each): at for at, each in enumerate(known)}
+        texts = self.texts(name)
+        for row, text in enumerate(texts):
+            if text not in position:
+                raise self.unknown(row, name, text, position)
+        return np.array([position[text] for text in texts], dtype=np.int64)
+
+    def row_of_each(self, name: str, known: Sequence[str]) -> IntArray:
+        """Return the row of each of the `known` names, which must all stand there once."""
+        positions = self.positions(name, known)
+        counts = np.bincount(positions, minlength=len(known))
+        for at in np.flatnonzero(counts != 1):
+            message = f"the table has {counts[at] or 'no'} rows for the {name} `{known[at]}`"
+            raise refuse("plan-table", message, f"Give one row per {name}.")
+        return np.argsort(positions)
+
+    def unknown(self, row: int, name: str, text: str, known: Iterable[str]) -> InputError:
+        """Return the error of a cell that is none of the `known` names."""
+        options = [f"`{each}`" for each in known if each]
+        listed = ", ".join(options[:8]) + (", ..." if options[8:] else "")
+        message = f"`{text[:60]}` is not known here" if text else "the cell is empty"
+        return self.error(row, name, message, f"Write one of {listed}.")
+
+
+def _text(cell: Any) -> str:
+    if isinstance(cell, float) and cell.is_integer():
+        return str(int(cell))
+    return "" if cell is None else str(cell).strip()
+
+
+def _number(text: str) -> float | None:
+    try:
+        number = float(text)
+    except ValueError:
+        return None
+    return number if math.isfinite(number) else None

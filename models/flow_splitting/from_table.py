@@ -1,0 +1,139 @@
+"""Reads a plan back from its table; the table of a rule gives the explicit plan of that rule."""
+
+import re
+from collections import defaultdict
+from itertools import pairwise
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.edited_table import EditedTable, only_a_summary
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.fabric import ArcNetwork
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.metrics import size_unit
+from planner.models.flow_splitting.plan import (
+    NO_LANES,
+    AggregatedArcsPlan,
+    AggregatedPlan,
+    ExplicitPathsPlan,
+    ExplicitPlan,
+    FlowPlan,
+    TieredPlan,
+)
+from planner.models.flow_splitting.table import table as table_of
+from planner.models.flow_splitting.traffic import Flows
+
+_PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")
+_CORE = re.compile(r"/core(\d{1,9})$")
+
+
+def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
+    """Return the plan whose kind the columns tell; `from` and `to` follow from `flow`."""
+    view, labels = instance.view, Labels(instance)
+    size = table.numbers("size", size_unit(instance))
+    step = np.zeros(len(table), dtype=np.int64)
+    if len(view.steps) > 1:
+        step = table.positions("step", [each.label for each in view.steps])
+    if view.network is not None:
+        return _on_graph(instance, view.network, table, labels)
+    if "from leaf" in table:
+        return AggregatedPlan(
+            step=step,
+            source=table.positions("from leaf", labels.ends),
+            target=table.positions("to leaf", labels.ends),
+            spine=table.positions("spine", labels.spines),
+            size=size,
+        )
+    parts = {
+        "step": step,
+        "flow": _flows(instance, table, step),
+        "size": size,
+        "up_lane": table.integers("uplink") if "uplink" in table else NO_LANES,
+        "down_lane": table.integers("downlink") if "downlink" in table else NO_LANES,
+    }
+    if "path" not in table:
+        spine = table.positions("spine", labels.spines)
+        return ExplicitPlan.model_validate({**parts, "spine": spine})
+    spine, core = _switches(table, labels)
+    plan = TieredPlan.model_validate({**parts, "spine": spine, "core": core})
+    _check_paths(instance, table, plan)
+    return plan
+
+
+def _flows(instance: FlowSplitting, table: EditedTable, step: IntArray) -> IntArray:
+    """Return the number of each row's flow within its step."""
+    steps = instance.view.steps
+    traffic = steps[0].traffic
+    if isinstance(traffic, Flows) and traffic.names is not None:
+        return table.positions("flow", traffic.names)
+    flow = table.integers("flow")
+    count = np.array([len(each.traffic) for each in steps])[step]
+    for row in np.flatnonzero((flow < 0) | (flow >= count)):
+        fix = f"Write a number from 0 to {count[row] - 1}."
+        raise table.error(row, "flow", f"there is no flow {flow[row]}", fix)
+    return flow
+
+
+def _hops(table: EditedTable) -> list[list[str]]:
+    return [[hop.strip() for hop in path.split(" > ")] for path in table.texts("path")]
+
+
+def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
+    """Return the spine and the core of each path; 0 for a tier that it does not reach."""
+    spine = np.zeros(len(table), dtype=np.int64)
+    core = np.zeros(len(table), dtype=np.int64)
+    for row, hops in enumerate(_hops(table)):
+        if len(hops) > 1:
+            spine[row] = labels.spines.find(_PLANE_AND_POD.sub("", hops[1])) or 0
+        if match := _CORE.search(hops[len(hops) // 2]):
+            core[row] = int(match[1])
+    return spine, core
+
+
+def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) -> None:
+    """Refuse a path that is not the one through its spine, its core and its lanes."""
+    fix = "Name the same spine on the way up and down; `uplink` and `downlink` choose the plane."
+    try:
+        paths = next(each for each in table_of(instance, plan).columns if each.name == "path")
+    except (IndexError, ValueError):
+        raise table.error(0, "path", "a path names a core or a lane too high", fix) from None
+    for row, (hops, path) in enumerate(zip(_hops(table), paths.values, strict=True)):
+        if " > ".join(hops) != path:
+            raise table.error(row, "path", f"this is no path of the flow, unlike `{path}`", fix)
+
+
+def _on_graph(
+    instance: FlowSplitting, network: ArcNetwork, table: EditedTable, labels: Labels
+) -> ExplicitPathsPlan | AggregatedArcsPlan:
+    arcs_between = defaultdict(list)
+    for arc, (tail, head) in enumerate(zip(network.tail, network.head, strict=True)):
+        arcs_between[labels.ends[int(tail)], labels.ends[int(head)]].append(arc)
+
+    def arc_of(row: int, column: str, ends: tuple[str, str]) -> int:
+        arcs = arcs_between.get(ends, [])
+        if len(arcs) > 1:
+            raise only_a_summary(f"parallel links join `{ends[0]}` and `{ends[1]}`")
+        if not arcs:
+            message = f"no link leads from `{ends[0]}` to `{ends[1]}`"
+            raise table.error(row, column, message, "Follow links of the topology that are up.")
+        return arcs[0]
+
+    size = table.numbers("size", size_unit(instance))
+    if "path" not in table:
+        links = zip(table.texts("link from"), table.texts("link to"), strict=True)
+        return AggregatedArcsPlan(
+            source=table.positions("source", labels.ends),
+            arc=np.array([arc_of(row, "link to", ends) for row, ends in enumerate(links)]),
+            size=size,
+        )
+    paths = [
+        [arc_of(row, "path", ends) for ends in pairwise(hops)]
+        for row, hops in enumerate(_hops(table))
+    ]
+    return ExplicitPathsPlan(
+        flow=_flows(instance, table, np.zeros(len(table), dtype=np.int64)),
+        size=size,
+        path_start=np.cumsum([0, *map(len, paths)]),
+        arcs=np.array([arc for path in paths for arc in path]),
+    )
