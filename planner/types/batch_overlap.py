@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.batch_overlap.fields import Choices as _Choices
     from planner.models.batch_overlap.fields import Operation as _Operation
     from planner.models.batch_overlap.instance import BatchOverlap as _BatchOverlap

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.checkpoint_resharding.fields import Devices as _Devices
     from planner.models.checkpoint_resharding.fields import FlatLayout as _FlatLayout
@@ -29,6 +30,7 @@ else:
     from planner.models.checkpoint_resharding.fields import Tensor as _Tensor
     from planner.models.checkpoint_resharding.instance import CheckpointResharding as _CheckpointResharding
     from planner.models.checkpoint_resharding.plan import StoragePlan as _StoragePlan
+    from planner.models.checkpoint_resharding.plan import StridedPlan as _StridedPlan
     from planner.models.checkpoint_resharding.plan import TransfersPlan as _TransfersPlan
 
     class CheckpointResharding(_CheckpointResharding):
@@ -187,4 +189,20 @@ else:
             *,
             kind: _typing.Literal["storage"] = ...,
             device: _abc.Sequence[_typing.Any] | _input.Array,
+        ) -> None: ...
+
+    class StridedPlan(_StridedPlan):
+        """Direct transfers in which one entry stands for the same columns of many rows of a tensor."""
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["strided_transfers"] = ...,
+            device: _abc.Sequence[_typing.Any] | _input.Array,
+            sender: _abc.Sequence[_typing.Any] | _input.Array,
+            receiver: _abc.Sequence[_typing.Any] | _input.Array,
+            start: _abc.Sequence[_typing.Any] | _input.Array,
+            length: _abc.Sequence[_typing.Any] | _input.Array,
+            repeats: _abc.Sequence[_typing.Any] | _input.Array,
+            stride: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...

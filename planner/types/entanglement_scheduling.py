@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.entanglement_scheduling.input.fields import Limits as _Limits
     from planner.models.entanglement_scheduling.input.hardware import Hardware as _Hardware
     from planner.models.entanglement_scheduling.input.hardware import LinkProfile as _LinkProfile

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.expert_placement.fields import Limits as _Limits
     from planner.models.expert_placement.fields import Migration as _Migration
     from planner.models.expert_placement.fields import Model as _Model

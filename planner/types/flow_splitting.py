@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.flow_splitting.input.graph import Arc as _Arc
     from planner.models.flow_splitting.input.graph import FailedEdge as _FailedEdge

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.gossip_rates.fields import Budget as _Budget
     from planner.models.gossip_rates.fields import Edge as _Edge

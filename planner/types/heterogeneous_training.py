@@ -17,6 +17,10 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
+    from planner.models.descriptions.hardware import Calibration as _Calibration
+    from planner.models.descriptions.hardware import Link as _Link
+    from planner.models.descriptions.hardware import Nic as _Nic
     from planner.models.heterogeneous_training.fields import BandwidthFit as _BandwidthFit
     from planner.models.heterogeneous_training.fields import Limits as _Limits
     from planner.models.heterogeneous_training.fields import Model as _Model
@@ -28,11 +32,8 @@ else:
     from planner.models.heterogeneous_training.graph_fields import LayerGraph as _LayerGraph
     from planner.models.heterogeneous_training.graph_fields import Variant as _Variant
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining as _HeterogeneousTraining
-    from planner.models.heterogeneous_training.machines import Calibration as _Calibration
     from planner.models.heterogeneous_training.machines import Cluster as _Cluster
     from planner.models.heterogeneous_training.machines import Gpu as _Gpu
-    from planner.models.heterogeneous_training.machines import Link as _Link
-    from planner.models.heterogeneous_training.machines import Nic as _Nic
     from planner.models.heterogeneous_training.machines import Region as _Region
     from planner.models.heterogeneous_training.machines import Scattered as _Scattered
     from planner.models.heterogeneous_training.plan import GraphPlan as _GraphPlan
@@ -48,6 +49,9 @@ else:
         def __init__(
             self,
             *,
+            cluster: _shared.Cluster | str | _input.Fields = ...,
+            model: _shared.Transformer | str | _input.Fields | _Model | None = ...,
+            job: _shared.Job | _input.Fields = ...,
             problem: _typing.Literal["heterogeneous_training"] = ...,
             schema_version: _typing.Literal[1] = ...,
             name: str = ...,
@@ -56,7 +60,6 @@ else:
             units: _typing.Literal["physical", "normalised"] = ...,
             clusters: _abc.Sequence[_Cluster | _input.Fields] | _input.Array = ...,
             links: _abc.Sequence[_Link | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
-            model: _Model | _input.Fields | None = ...,
             profiles: _abc.Sequence[_Profile | _input.Fields] | _input.Array = ...,
             training: _Training | _input.Fields | None = ...,
             search: _Search | _input.Fields = ...,
@@ -93,10 +96,11 @@ else:
             peak: _input.Quantity | None = ...,
             memory_bandwidth: _input.Quantity | None = ...,
             link_bandwidth: _input.Quantity = ...,
+            link: _typing.Literal["switch", "mesh", "pcie"] = ...,
         ) -> None: ...
 
     class Nic(_Nic):
-        """The network cards that each node of a cluster has on one fabric."""
+        """The NICs that each node of a cluster has on one fabric."""
 
         def __init__(
             self,
@@ -134,7 +138,7 @@ else:
         ) -> None: ...
 
     class Link(_Link):
-        """What lies between two clusters on a fabric; without a link only their cards limit them."""
+        """What lies between two clusters on a fabric; without a link only their NICs limit them."""
 
         def __init__(
             self,
@@ -153,7 +157,7 @@ else:
         def __init__(
             self,
             *,
-            architecture: str | int | None = ...,
+            architecture: str | None = ...,
             layers: int = ...,
             hidden: int = ...,
             heads: int = ...,
@@ -163,6 +167,35 @@ else:
             feed_forward: int | None = ...,
             gated: bool | None = ...,
             tied: bool | None = ...,
+            positions: int | None = ...,
+            head_size: int | None = ...,
+            experts: int | None = ...,
+            experts_per_token: int | None = ...,
+            expert_feed_forward: int | None = ...,
+            shared_feed_forward: int | None = ...,
+            expert_groups: int | None = ...,
+            dense_layers: _abc.Sequence[int] | _input.Array | None = ...,
+            query_rank: int | None = ...,
+            key_value_rank: int | None = ...,
+            rope_size: int | None = ...,
+            value_size: int | None = ...,
+            window: int | None = ...,
+            chunked: bool | None = ...,
+            full_attention_every: int | None = ...,
+            prediction_layers: int | None = ...,
+            attention_gate: bool | None = ...,
+            index_heads: int | None = ...,
+            index_head_size: int | None = ...,
+            index_tokens: int | None = ...,
+            linear_key_heads: int | None = ...,
+            linear_key_size: int | None = ...,
+            linear_value_heads: int | None = ...,
+            linear_value_size: int | None = ...,
+            blocks: str | None = ...,
+            mamba_heads: int | None = ...,
+            mamba_head_size: int | None = ...,
+            mamba_groups: int | None = ...,
+            mamba_state_size: int | None = ...,
         ) -> None: ...
 
     class Profile(_Profile):
@@ -198,7 +231,6 @@ else:
         def __init__(
             self,
             *,
-            global_batch: int,
             pad: bool = ...,
             parameter_bytes: float = ...,
             gradient_bytes: float = ...,
@@ -207,6 +239,7 @@ else:
             flash_attention: bool = ...,
             overlap_gradients: bool = ...,
             collectives: _typing.Literal["flat", "best"] = ...,
+            global_batch: int,
         ) -> None: ...
 
     class Search(_Search):

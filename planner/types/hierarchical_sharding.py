@@ -17,6 +17,9 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
+    from planner.models.descriptions.curves import Curve as _Curve
+    from planner.models.descriptions.curves import CurvePoint as _CurvePoint
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding as _HierarchicalSharding
     from planner.models.hierarchical_sharding.model import LayerClass as _LayerClass
     from planner.models.hierarchical_sharding.model import Model as _Model
@@ -33,8 +36,6 @@ else:
     from planner.models.hierarchical_sharding.training import Recomputation as _Recomputation
     from planner.models.hierarchical_sharding.training import Schedule as _Schedule
     from planner.models.hierarchical_sharding.training import Training as _Training
-    from planner.models.topologies.hierarchy import Curve as _Curve
-    from planner.models.topologies.hierarchy import CurvePoint as _CurvePoint
     from planner.models.topologies.hierarchy import Hierarchy as _Hierarchy
     from planner.models.topologies.hierarchy import Level as _Level
     from planner.models.topologies.hierarchy import NamedCluster as _NamedCluster
@@ -140,7 +141,7 @@ else:
             unit_parameters: float | str | None = ...,
             buckets: int = ...,
             classes: _abc.Sequence[_LayerClass | _input.Fields] | _input.Array = ...,
-            architecture: str | int | None = ...,
+            architecture: str | None = ...,
             parameter_bytes: float = ...,
             gradient_bytes: float = ...,
             optimizer_bytes: float = ...,

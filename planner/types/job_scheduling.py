@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.job_scheduling.instance import Job as _Job
     from planner.models.job_scheduling.instance import JobScheduling as _JobScheduling
     from planner.models.job_scheduling.instance import Limits as _Limits

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.model_placement.instance import Limits as _Limits
     from planner.models.model_placement.instance import Model as _Model

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.network_split.evaluate import SplitPlan as _SplitPlan
     from planner.models.network_split.instance import Layer as _Layer

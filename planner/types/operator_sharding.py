@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.operator_sharding.input.fields import Device as _Device
     from planner.models.operator_sharding.input.fields import Gnn as _Gnn
     from planner.models.operator_sharding.input.fields import Limits as _Limits

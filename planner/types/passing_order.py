@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.passing_order.fields import Place as _Place
     from planner.models.passing_order.fields import Robot as _Robot
     from planner.models.passing_order.fields import Visit as _Visit

@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.rcpsp.calendar import Calendar as _Calendar
     from planner.models.rcpsp.fields import Activity as _Activity
     from planner.models.rcpsp.fields import Break as _Break

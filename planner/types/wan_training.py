@@ -17,6 +17,7 @@ else:
     import typing as _typing
 
     import planner.api.classes as _input
+    import planner.api.descriptions as _shared
     from planner.models.wan_training.fields import Choices as _Choices
     from planner.models.wan_training.fields import Limits as _Limits
     from planner.models.wan_training.fields import Link as _Link
