@@ -67,6 +67,13 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
     return {field: value for field, value in fields.items() if value is not None}, config.notes
 
 
+def longest_sequence(data: Mapping[str, Any]) -> int | None:
+    """Return the tokens that the model takes at most, if the file says so."""
+    inner = data.get("text_config")
+    longest = (inner if isinstance(inner, Mapping) else data).get("max_position_embeddings")
+    return longest if type(longest) is int and longest > 0 else None
+
+
 def _unsupported(what: str) -> PydanticCustomError:
     return fault("architecture-unknown", f"{what}, so its parameters cannot be counted", _BY_HAND)
 

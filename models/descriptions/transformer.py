@@ -181,5 +181,6 @@ class Transformer(Variants, _Dense):
         present = {name: bool(getattr(self, each.field)) for name, each in FEATURES.items()}
         present["experts"] = bool(self.moe_layers)
         present["window"] = bool(self.window_layers)
-        present["head_size"] = self.heads * self.effective_head_size != self.hidden
+        is_other = self.heads * self.effective_head_size != self.hidden
+        present["head_size"] = is_other and not self.key_value_rank  # Part of latent attention.
         return {name: feature for name, feature in FEATURES.items() if present[name]}
