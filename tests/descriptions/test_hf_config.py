@@ -89,7 +89,7 @@ def test_public_configurations():
         pytest.skip(f"public data model_configs is not in {data}; set PLANNER_DATA")
     for name, answer in json.loads((folder / "answers.json").read_text()).items():
         if answer["expect"] != "read":
-            with pytest.raises(pl.InputError, match="architecture-unknown.*by hand"):
+            with pytest.raises(pl.InputError, match=r"architecture-unknown.*by hand"):
                 pl.import_("hf-config", folder / name)
             continue
         model = read(json.loads((folder / name).read_text()))
@@ -218,7 +218,7 @@ def test_only_a_repository_id_is_fetched(write, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setitem(sys.modules, "huggingface_hub", SimpleNamespace(hf_hub_download=download))
     assert pl.import_("hf-config", "owner/model-1.5b")["name"] == "model-1.5b"
-    with pytest.raises(pl.InputError, match="hub-unavailable.*Access is restricted"):
+    with pytest.raises(pl.InputError, match=r"hub-unavailable.*Access is restricted"):
         pl.import_("hf-config", "owner/gated")
     for path in ("missing/config.json", "tiny/missing", "missing"):
         with pytest.raises(pl.InputError, match="file-missing"):

@@ -95,7 +95,7 @@ def read(source: Path, options: Options) -> InstanceData:
             "model": model,
             "training": {"global_batch": global_batch},
         },
-        header=[f"From {printable(source.as_posix())}: {size}.", *notes],
+        header=[f"From {printable(source.as_posix())}", f"{size}.", *notes],
         comments={key: comment for key, comment in comments.items() if comment},
     )
 
