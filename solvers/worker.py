@@ -6,6 +6,7 @@ standard output goes to standard error; the answers travel over a private pipe.
 
 import faulthandler
 import fcntl
+import gc
 import os
 import pickle
 import pkgutil
@@ -54,6 +55,8 @@ _Order = tuple[Setting, bytes, threading.Event]
 
 def main(lifeline: int) -> None:
     """Answer requests until the planner is gone, or this process is better replaced."""
+    # Importing a solver library creates many objects and hardly any garbage.
+    gc.set_threshold(50_000)
     commands, answers = _private_pipes()
     _end_with(lifeline)
     signal.signal(signal.SIGINT, signal.SIG_IGN)

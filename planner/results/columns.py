@@ -101,6 +101,8 @@ def take_out(value: Any, where: str, arrays: dict[str, NDArray[Any]]) -> Any:
     array = _long_array(value) if len(arrays) < ARRAYS else None
     if array is None:
         if isinstance(value, list | tuple):
+            if {int, float}.issuperset(map(type, value)):
+                return list(value)
             return [take_out(item, f"{where}.{n}", arrays) for n, item in enumerate(value)]
         return value.tolist() if isinstance(value, np.ndarray) else to_jsonable_python(value)
     arrays[where] = array

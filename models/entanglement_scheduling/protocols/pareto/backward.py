@@ -53,6 +53,38 @@ def place_backward(chain: Chain, tree: Tree, order: Order, *, store: bool) -> Pl
     return _Backward(chain, tasks, order, store=store).run()
 
 
+def distinct_orders(tree: Tree) -> list[Order]:
+    """Return `ORDERS` without those that arrange all inputs of a tree as an earlier one does."""
+    tasks = lay_out(tree)
+    pairs = [_inputs(tasks, task) for task in tasks if task.kind != "link"]
+    found: dict[tuple[bool, ...], Order] = {}
+    for order in ORDERS:
+        found.setdefault(tuple(_comes_last(tasks, order, *pair) for pair in pairs), order)
+    return list(found.values())
+
+
+def _inputs(tasks: list[Task], task: Task) -> tuple[int, int]:
+    """Return the two inputs of an operation, the left one first in a swap."""
+    first, second = task.inputs
+    if task.kind == "swap" and tasks[first].begin != task.begin:
+        return second, first
+    return first, second
+
+
+def _comes_last(tasks: list[Task], order: Order, first: int, second: int) -> bool:
+    """Return whether the first of two inputs is placed first."""
+    one, other = tasks[first], tasks[second]
+    match order:
+        case "short":
+            return one.path_time < other.path_time
+        case "long":
+            return one.path_time > other.path_time
+        case "left":
+            return (one.begin, first) < (other.begin, second)
+        case "right":
+            return (one.begin, first) > (other.begin, second)
+
+
 def _stacked(spans: list[tuple[int, int]], most: int) -> list[tuple[int, int]]:
     """Return the intervals in which at least so many of some half-open ones meet."""
     if len(spans) < most:
@@ -148,22 +180,19 @@ class _Backward:
         self, task: Task, duration: int, uses: tuple[Use, Use], flags: tuple[bool, bool]
     ) -> int | None:
         """Return the slot before the end at which a generation may end at the latest."""
-        nodes = (task.begin, task.end)
-        until = max(uses[0].ready, uses[1].ready)
+        left, right = uses
+        left_pool = 2 * task.begin
+        right_pool = 2 * task.end
+        until = max(left.ready, right.ready)
         # A held qubit must be free from the use on; so far back may the generation reach.
         reach = min(
-            self.full_from(2 * node + stored, use.free)
-            for node, use, stored in zip(nodes, uses, flags, strict=True)
+            self.full_from(left_pool + flags[0], left.free),
+            self.full_from(right_pool + flags[1], right.free),
         )
         while until + duration <= reach:
-            clash = (
-                max(
-                    self.clash(2 * node, until, until + duration)
-                    for node, stored in zip(nodes, flags, strict=True)
-                    if stored
-                )
-                if any(flags)
-                else -1
+            clash = max(
+                self.clash(left_pool, until, until + duration) if flags[0] else -1,
+                self.clash(right_pool, until, until + duration) if flags[1] else -1,
             )
             if clash < 0:
                 return until
@@ -173,9 +202,7 @@ class _Backward:
     def place_swap(self, number: int, left: Use, right: Use) -> bool:
         task = self.tasks[number]
         duration = self.chain.physics.swap_slots
-        first, second = task.inputs
-        if self.tasks[first].begin != task.begin:
-            first, second = second, first
+        first, second = _inputs(self.tasks, task)
         until = max(left.free, right.free)
         while self.trials > 0:
             inner = Use(until, until + duration)
@@ -202,25 +229,12 @@ class _Backward:
     def place_both(self, first: tuple[int, Use, Use], second: tuple[int, Use, Use]) -> bool:
         """Place two inputs, the one that is to come last in time before the other."""
         mark = len(self.taken)
-        if self.comes_last(first[0], second[0]):
+        if _comes_last(self.tasks, self.order, first[0], second[0]):
             first, second = second, first
         if self.place(*second) and self.place(*first):
             return True
         self.give_back(mark)
         return False
-
-    def comes_last(self, first: int, second: int) -> bool:
-        """Whether the first of two inputs is placed first."""
-        one, other = self.tasks[first], self.tasks[second]
-        match self.order:
-            case "short":
-                return one.path_time < other.path_time
-            case "long":
-                return one.path_time > other.path_time
-            case "left":
-                return (one.begin, first) < (other.begin, second)
-            case "right":
-                return (one.begin, first) > (other.begin, second)
 
     def full_from(self, pool: int, begin: int) -> int:
         """Return the first slot from `begin` back in which a pool is full; far back if none is."""

@@ -15,7 +15,10 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols.chain import Chain, network_of
-from planner.models.entanglement_scheduling.protocols.pareto.backward import ORDERS, place_backward
+from planner.models.entanglement_scheduling.protocols.pareto.backward import (
+    distinct_orders,
+    place_backward,
+)
 from planner.models.entanglement_scheduling.protocols.pareto.swap_chain import (
     place_swap_chain,
     swap_chain,
@@ -159,9 +162,10 @@ def _front(labels: Labels, order: IntArray) -> list[int]:
 def _mapped(chain: Chain, tree: Tree) -> Protocol | None:
     """Return the shortest protocol that the mappings make of a tree, `None` if none fits."""
     found: list[Protocol] = []
+    orders = distinct_orders(tree)
     for store in (True, False):
         check_patience()
-        placings = [place_backward(chain, tree, order, store=store) for order in ORDERS]
+        placings = [place_backward(chain, tree, order, store=store) for order in orders]
         found += [placing.protocol for placing in placings if placing is not None]
         if found:
             break
