@@ -4,13 +4,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from repeats import repeated
 
 import planner as pl
 
 INSTANCES = Path(__file__).parents[2] / "instances"
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("name", "method"),
     [
         # Their first plans meet the bound on the time, with many more parts than are needed.
@@ -19,6 +20,7 @@ INSTANCES = Path(__file__).parents[2] / "instances"
         ("flow_splitting/unequal_sizes", "exact"),
         ("gossip_rates/geant", "auto"),
     ],
+    quick=(1, 2, 3),
 )
 def test_limit_that_is_not_reached_changes_nothing(name: str, method: str) -> None:
     """Status, every objective and every bound are those of a run without a limit."""
@@ -29,7 +31,7 @@ def test_limit_that_is_not_reached_changes_nothing(name: str, method: str) -> No
     assert (limited.status, limited.objectives) == (free.status, free.objectives)
 
 
-@pytest.mark.parametrize(
+@repeated(
     "name",
     [
         "checkpoint_resharding/tensor_to_zero",
@@ -37,6 +39,7 @@ def test_limit_that_is_not_reached_changes_nothing(name: str, method: str) -> No
         "flow_splitting/whole_flows_58_racks",
         "hierarchical_sharding/w5_mixed",
     ],
+    quick=(0, 1, 3),
 )
 def test_no_baseline_is_better_when_the_worker_has_no_time(
     name: str, monkeypatch: pytest.MonkeyPatch

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from benchmarks.batch_overlap import cpsat, drawn
@@ -16,10 +17,7 @@ INSTANCES = Path(__file__).parents[2] / "instances/batch_overlap"
 NANOFLOW = INSTANCES / "nanoflow_layer.yaml"
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [*range(100, 106), *(pytest.param(at, marks=pytest.mark.slow) for at in range(106, 130))],
-)
+@repeated("seed", range(100, 130), quick=2)
 def test_plan_and_bound_meet_the_enumeration(seed):
     data = draw(np.random.default_rng(seed))
     if len(data["operations"]) == 3:

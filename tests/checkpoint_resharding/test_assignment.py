@@ -4,6 +4,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.checkpoint_resharding.certificate import check_certificate
@@ -67,7 +68,7 @@ def least_on_a_chain(parameters: int, old: int, new: int) -> int:
     return parameters - max(best.values())
 
 
-@pytest.mark.parametrize("seed", range(150))
+@repeated("seed", range(150), quick=40)
 def test_random_instances_against_sets(seed: int) -> None:
     """Plan, bound and enumeration agree with a count of single parameters."""
     instance = pl.load(draw(np.random.default_rng(seed)))

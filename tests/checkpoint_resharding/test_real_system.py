@@ -4,12 +4,12 @@ from collections import Counter
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 
 STATE = {"layers": 4, "tensors": [{"name": "w", "shape": [16, 4], "split": "column"}]}
 RATES = {"device_bandwidth": "100 B/s", "node_bandwidth": "150 B/s"}
-SEEDS = [*range(8), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(8, 100))]
 
 
 def layout(tensor, data):
@@ -22,7 +22,7 @@ def elements(tensor, data):
     return [set(np.split(x.ravel(), data)[replica]) for replica in range(data) for x in slices]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(100), quick=3)
 def test_replay(build, seed):
     old, new = np.random.default_rng(seed).choice([1, 2, 4], (2, 2)).tolist()
     before = elements(*old)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 import pytest
+from repeats import repeated
 
 from planner.cli.main import VERBS, main
 
@@ -107,9 +108,10 @@ def test_help_is_light() -> None:
     assert loaded_after("--help") & unwanted == set()
 
 
-@pytest.mark.parametrize(
+@repeated(
     "words",
     [["problems"], ["methods", "dummy"], ["check", "numbers.yaml"], ["new", "dummy"]],
+    quick=(2,),
     ids=lambda words: words[0],
 )
 def test_looking_is_light(instance: Path, words: list[str]) -> None:

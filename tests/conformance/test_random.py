@@ -5,6 +5,7 @@ import importlib
 
 import numpy as np
 import pytest
+from repeats import repeated
 from suite import PROBLEMS
 
 import planner as pl
@@ -13,12 +14,6 @@ from planner.catalog.problem import resolve
 SAMPLED = [problem for problem in PROBLEMS if problem.samples is not None]
 problems = pytest.mark.parametrize("problem", SAMPLED, ids=lambda problem: problem.name)
 EPS = 1e-9
-
-
-def seeds(quick: int, every: int) -> pytest.MarkDecorator:
-    """Run a test with so many seeds, those beyond the quick ones only with `-m slow`."""
-    more = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(quick, every)]
-    return pytest.mark.parametrize("seed", [*range(quick), *more])
 
 
 def draw(problem: pl.Problem, seed: int) -> pl.Instance:
@@ -71,7 +66,7 @@ def check_one(problem: pl.Problem, instance: pl.Instance, method: pl.Method | No
 
 
 @problems
-@seeds(9, 40)
+@repeated("seed", range(40), quick=3)
 def test_methods_in_process_keep_their_promises(problem: pl.Problem, seed: int) -> None:
     """Every method that runs in this process agrees with enumeration and verifies."""
     instance = draw(problem, seed)
@@ -79,7 +74,7 @@ def test_methods_in_process_keep_their_promises(problem: pl.Problem, seed: int) 
 
 
 @problems
-@seeds(4, 12)
+@repeated("seed", range(12), quick=2)
 def test_isolated_methods_and_auto_keep_their_promises(problem: pl.Problem, seed: int) -> None:
     """Every method that runs in the worker process does too, and so does `auto`."""
     instance = draw(problem, seed)
@@ -87,11 +82,12 @@ def test_isolated_methods_and_auto_keep_their_promises(problem: pl.Problem, seed
 
 
 @problems
-@pytest.mark.parametrize("seed", range(40))
-def test_canonical_form_loads_again(problem: pl.Problem, seed: int) -> None:
+@repeated("seeds", [range(10), range(10, 40)], quick=1)
+def test_canonical_form_loads_again(problem: pl.Problem, seeds: range) -> None:
     """The canonical JSON of an instance validates to an equal instance with the same digest."""
-    instance = draw(problem, seed)
-    again = pl.load(instance.data())
-    assert again == instance
-    assert again.data() == instance.data()
-    assert again.sha256() == instance.sha256()
+    for seed in seeds:
+        instance = draw(problem, seed)
+        again = pl.load(instance.data())
+        assert again == instance, seed
+        assert again.data() == instance.data(), seed
+        assert again.sha256() == instance.sha256(), seed

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from repeats import repeated
 from suite import KINDS, Run, result_of, run_with
 
 import planner as pl
@@ -64,8 +65,10 @@ def test_result_round_trips(run: Run, tmp_path: Path) -> None:
     assert document(again)[0] == document(result_of(run))[0]
 
 
-def test_any_edit_breaks_the_seal(run: Run, tmp_path: Path) -> None:
+@repeated(("problem", "kind"), KINDS, quick=2)
+def test_any_edit_breaks_the_seal(problem: str, kind: str, tmp_path: Path) -> None:
     """A change of any top-level key is refused, the digest itself included."""
+    run = run_with(problem, kind)
     path, values = stored(run, tmp_path)
     for key in values:
         edited = copy.deepcopy(values)

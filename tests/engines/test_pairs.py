@@ -4,15 +4,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
+from repeats import repeated
 
 SCRIPT = Path(__file__).parent / "support" / "engine_pair.py"
 BACKENDS = ("highs", "pulp_highs", "pulp_own", "cbc", "cpsat", "clarabel", "scs")
-LIBRARIES = ("highs", "pulp_highs", "cpsat", "clarabel")
-"""One backend each of highspy, PuLP, OR-Tools and CVXPY."""
+CLASHING = ("highs", "cpsat")
+"""highspy and OR-Tools each load a HiGHS library."""
 
 
-@pytest.mark.parametrize("backends", [LIBRARIES, pytest.param(BACKENDS, marks=pytest.mark.slow)])
+@repeated("backends", [CLASHING, BACKENDS], quick=1)
 def test_every_pair_in_both_orders(backends) -> None:
     """No crash and no wrong value, whichever library is loaded first.
 

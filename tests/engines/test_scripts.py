@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from repeats import repeated
 
 SUPPORT = str(Path(__file__).parent / "support")
 
@@ -79,7 +80,7 @@ def test_modules_beside_the_script_are_found(tmp_path: Path) -> None:
     assert (out, err) == ("started\n1 None\n", "")
 
 
-@pytest.mark.parametrize("whole_group", [False, True])
+@repeated("whole_group", [False, True], quick=(1,))
 def test_ctrl_c_in_native_code_keeps_the_incumbent(tmp_path: Path, whole_group: bool) -> None:
     """A presolve that never returns: one Ctrl-C, no traceback, the plan so far.
 

@@ -6,11 +6,10 @@ from collections import Counter
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.expert_placement.proofs.packings import is_least
-
-SEEDS = [*range(24), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(24, 300))]
 
 
 def hold_to(instance, optimum):
@@ -43,7 +42,7 @@ def peak(layer, weights, speeds, split):
     return worst
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(300), quick=7)
 def test_loads(make, seed):
     rng = np.random.default_rng(seed)
     shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
@@ -91,7 +90,7 @@ def test_loads(make, seed):
     hold_to(instance, min((fronts[0][a] + fronts[1][b] for a, b in pairs), default=math.inf))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(300), quick=12)
 def test_the_search_of_the_recheck_overlooks_no_packing(make, seed):
     """The methods hand it optima, on which a search that finds nothing would pass as well."""
     rng = np.random.default_rng(seed)
@@ -109,7 +108,7 @@ def test_the_search_of_the_recheck_overlooks_no_packing(make, seed):
     assert not is_least(view, 0, least * (1 + 1e-9))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(300), quick=8)
 def test_traffic(make, seed):
     rng = np.random.default_rng(seed)
     goal = ["affinity", "max_link", "fan_out", "distance"][seed % 4]

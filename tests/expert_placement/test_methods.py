@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.expert_placement import check_certificate, scenarios
@@ -36,7 +37,7 @@ def test_quick_is_behind_eplb_in_no_layer(shipped, change):
 
 
 @pytest.mark.parametrize("goal", ["affinity", "max_link", "fan_out"])
-@pytest.mark.parametrize("cap", [None, 1.6])
+@repeated("cap", [None, 1.6], quick=(1,))
 def test_local_search_is_near_the_optimum(make, goal, cap):
     workload = {"trace": trace_of((400, 4, 2), 9)}
     instance = make(3, workload, goal, model={"experts": 9}, limits={"peak_to_average": cap})
@@ -79,7 +80,7 @@ def mixed_steps(seed):
     return rng.poisson(8000 * np.tensordot(rng.dirichlet([0.4] * 4, 50), kinds, 1))
 
 
-@pytest.mark.parametrize("grouped", [False, True])
+@repeated("grouped", [False, True], quick=(1,))
 def test_steady_plans_win_on_steps_that_do_not_steer_them(make, grouped):
     def solved(steps, method="balance", **options):
         limits = {"redundant_experts": 8, "groups_on_nodes": grouped}

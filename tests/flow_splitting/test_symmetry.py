@@ -1,6 +1,7 @@
 """Failures that are equal up to names are solved once, and come out as if each had been."""
 
 import pytest
+from repeats import repeated
 
 import planner as pl
 
@@ -18,7 +19,7 @@ def collective(operation, algorithm, splitting):
     return fabric({"collective": own, "splitting": splitting}, hosts_per_leaf=2)
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("instance", "solved"),
     [
         (fabric({"demands": {"uniform": "1 MB"}}), 2),
@@ -33,6 +34,7 @@ def collective(operation, algorithm, splitting):
         (collective("all_to_all", "direct", "whole"), 2),
         (collective("all_reduce", "ring", "free"), 4),
     ],
+    quick=(2, 3),
 )
 def test_offers_give_what_solving_gives(instance, solved):
     study = pl.study(instance, axes={"topology.link_rate": ["100G", "300G"], "failure": FAILURES})

@@ -5,6 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.gossip_rates import Instance, check_certificate, evaluate
 from planner.solvers.contract import Run
@@ -65,7 +66,7 @@ def test_values_are_reached_and_proved(
     assert bound == pytest.approx(value, rel=1e-9)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@repeated("seed", range(3), quick=1)
 @pytest.mark.parametrize("objective", [MIXING, RESISTANCE])
 def test_random_trees_with_costs(seed: int, objective: str) -> None:
     """The balance of a tree with any costs gives rates whose points prove them."""

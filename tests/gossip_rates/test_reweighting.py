@@ -4,6 +4,7 @@ from fractions import Fraction
 
 import numpy as np
 import pytest
+from repeats import repeated
 from scipy.spatial import Delaunay
 
 import planner as pl
@@ -149,9 +150,7 @@ def test_a_changed_sparse_certificate_is_refuted():
 
 
 @pytest.mark.parametrize("objective", [*LIMITED, "fewest_messages"])
-@pytest.mark.parametrize(
-    ("name", "size"), [("wheel", [8]), ("torus", [3, 2]), ("binary_tree", [2])]
-)
+@repeated(("name", "size"), [("wheel", [8]), ("torus", [3, 2]), ("binary_tree", [2])], quick=(1,))
 def test_two_classes_against_cvxpy(name, size, objective, monkeypatch):
     """Optima at a kink, at the border and in between; eigenvectors that move with the rates."""
     monkeypatch.setattr(orbits, "MOST_NODES", 0)

@@ -5,6 +5,7 @@ from itertools import product
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.heterogeneous_training import evaluate
@@ -66,7 +67,7 @@ def every_time(file):
                 yield max(min(stage(x, *own[at], sum(data[at:]))) for at, x in enumerate(sets))
 
 
-@pytest.mark.parametrize("seed", range(30))
+@repeated("seed", range(30), quick=10)
 def test_against_every_plan(tmp_path, seed):
     (path := tmp_path / "graph.json").write_text(json.dumps(file := drawn(seed)))
     result, best = pl.solve(instance := pl.load(pl.import_("piper", path))), min(every_time(file))

@@ -4,6 +4,7 @@ from itertools import islice, product
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.heterogeneous_training import check_certificate, evaluate
@@ -71,10 +72,7 @@ def sample(seed):
     return values
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [*range(10), 22, 55, *(pytest.param(x, marks=pytest.mark.slow) for x in range(100, 300))],
-)
+@repeated("seed", [*range(10), 22, 55, *range(100, 300)], quick=(0, 1, 2, 10, 11))
 def test_bounds_hide_no_plan(seed):
     check_every_setting(sample(seed))
 

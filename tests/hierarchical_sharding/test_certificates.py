@@ -4,6 +4,7 @@ import math
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.enumeration import optimum
@@ -122,10 +123,11 @@ def same_fanout(instance: pl.Instance) -> bool:
     return len({layer.fanout for layer in instance.view.layers}) == 1
 
 
-def test_floor_never_exceeds_an_optimum() -> None:
+@repeated("count", [60, 200], quick=1)
+def test_floor_never_exceeds_an_optimum(count) -> None:
     """On random machines, also with bits, unsorted rates, prefetch and device limits."""
     tried = reached = 0
-    for seed in range(200):
+    for seed in range(count):
         data = draw(np.random.default_rng(seed))
         if data["topology"]["kind"] != "hierarchy":
             continue
@@ -141,8 +143,8 @@ def test_floor_never_exceeds_an_optimum() -> None:
         assert value is not None
         assert value <= best * (1 + 1e-12)
         tried, reached = tried + 1, reached + (value >= best * (1 - 1e-9))
-    assert tried > 130
-    assert reached > 30
+    assert tried > 0.65 * count
+    assert reached > 0.15 * count
 
 
 @pytest.mark.parametrize(

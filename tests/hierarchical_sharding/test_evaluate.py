@@ -6,6 +6,7 @@ import math
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.divisors import Numbers
@@ -17,7 +18,7 @@ from planner.solvers.hierarchical_sharding.mixing.options import all_options
 from planner.solvers.hierarchical_sharding.search.exhaustive import Space
 
 
-@pytest.mark.parametrize("block", range(4))
+@repeated("block", range(4), quick=1)
 def test_counting_agrees_with_the_formulas(block: int) -> None:
     """Time and memory of random plans on random machines agree to 1e-9."""
     for seed in range(30 * block, 30 * block + 30):

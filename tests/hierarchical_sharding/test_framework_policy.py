@@ -4,6 +4,7 @@ import math
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.enumeration import optimum
@@ -100,7 +101,7 @@ def test_bits_without_a_plan_are_proved_to_leave_none(build) -> None:
     assert result.why[0].constraint == "policy.frameworks"
 
 
-@pytest.mark.parametrize("frameworks", CHOICES, ids="+".join)
+@repeated("frameworks", CHOICES, quick=(0, 1, 5), ids="+".join)
 def test_uniform_optimum_equals_brute_force(frameworks) -> None:
     """On random policies of bits the optimum is what loops over each framework find."""
     compared = 0
@@ -142,7 +143,7 @@ def test_one_sharding_for_the_whole_model(build, frameworks, value) -> None:
     assert runners(instance, result.plan)
 
 
-@pytest.mark.parametrize("frameworks", CHOICES, ids="+".join)
+@repeated("frameworks", CHOICES, quick=(2, 5), ids="+".join)
 def test_mixed_optimum_equals_brute_force(frameworks) -> None:
     """Where layers may differ, the optimum is the best plan that one framework runs alone."""
     compared = 0

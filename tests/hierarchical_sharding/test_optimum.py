@@ -3,7 +3,7 @@
 import math
 
 import numpy as np
-import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.enumeration import optimum
@@ -24,10 +24,11 @@ def sample(seed: int, **policy: object) -> pl.Instance:
     return pl.load(data)
 
 
-def test_level_tables_equal_looking_at_every_plan() -> None:
+@repeated("count", [40, 150], quick=1)
+def test_level_tables_equal_looking_at_every_plan(count) -> None:
     """Where times add up by level, both searches give the same front, plan by plan."""
     compared = 0
-    for seed in range(150):
+    for seed in range(count):
         instance = sample(seed, mixed=False, frameworks=["any"])
         if why_no_levels(instance.view) is not None:
             continue
@@ -41,10 +42,10 @@ def test_level_tables_equal_looking_at_every_plan() -> None:
             time = float(levels.front.time[place])
             assert math.isclose(value, time, rel_tol=1e-9, abs_tol=1e-15), seed
         compared += 1
-    assert compared >= 15
+    assert compared >= count // 10
 
 
-@pytest.mark.parametrize("block", range(2))
+@repeated("block", range(2), quick=1)
 def test_mixed_search_equals_brute_force(block: int) -> None:
     """On random instances branch and bound finds the best mixed plan, in its own process."""
     compared = 0

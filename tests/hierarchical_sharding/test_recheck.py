@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.base.arrays import FloatArray
@@ -46,9 +47,10 @@ def test_the_recheck_knows_no_search() -> None:
             assert f"hierarchical_sharding.{shared}" not in text, path.name
 
 
-def test_both_find_the_same_front() -> None:
-    """On 250 random instances memory and time of every plan of the front agree."""
-    for seed in range(250):
+@repeated("count", [60, 250], quick=1)
+def test_both_find_the_same_front(count) -> None:
+    """On random instances memory and time of every plan of the front agree."""
+    for seed in range(count):
         view = sample(seed, is_mixed=False).view
         found, (memory, time) = find_optimum(view), front_again(view)
         np.testing.assert_allclose(memory, found.front.memory, rtol=1e-12, err_msg=str(seed))
@@ -76,10 +78,11 @@ def test_both_take_the_same_curve_for_what_was_not_measured(build, measured) -> 
     assert again == pytest.approx([1.75 / 225], rel=1e-12)
 
 
-def test_both_prove_the_same_bound_of_mixed_plans() -> None:
+@repeated("count", [20, 60], quick=1)
+def test_both_prove_the_same_bound_of_mixed_plans(count) -> None:
     """On random instances the prices of a method prove what it says, or that nothing fits."""
     compared = 0
-    for seed in range(60):
+    for seed in range(count):
         instance = sample(seed, is_mixed=True)
         smallest, again = smallest_allowed(instance.view), least_again(instance.view)
         assert (smallest is None) is (again is None), seed
@@ -88,7 +91,7 @@ def test_both_prove_the_same_bound_of_mixed_plans() -> None:
         if answer.certificate is not None:
             assert check_certificate(instance, answer.certificate).violations == (), seed
             compared += answer.plan is not None
-    assert compared >= 30
+    assert compared >= count // 2
 
 
 @pytest.mark.parametrize("part", ["value", "front"])

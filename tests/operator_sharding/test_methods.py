@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.operator_sharding import check_certificate, evaluate
@@ -42,7 +43,7 @@ def fan(shipped, readers, *changes):
     return pl.load(data)
 
 
-@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 400), marks=pytest.mark.slow)])
+@repeated("seeds", [range(12), range(12, 400)], quick=1)
 def test_random_graphs_equal_brute_force(seeds):
     """Without a limit, at the least memory, a byte below it, and on the way to the fastest plan."""
     for seed in seeds:
@@ -58,7 +59,7 @@ def test_random_graphs_equal_brute_force(seeds):
         assert tight.costs.point(proof.smallest).memory == memory.min()
 
 
-@pytest.mark.parametrize("seed", range(8))
+@repeated("seed", range(8), quick=3)
 def test_milp_and_any_messages_respect_the_optimum(seed):
     seconds, memory = every_plan(drawn(seed).view)
     limit = memory.min() * 1.1

@@ -16,7 +16,10 @@ def forbidden_imports(folder: Path) -> list[str]:
     """Return every import below `folder` of a solver, of networkx or of scipy.optimize."""
     found = []
     for path in sorted(folder.rglob("*.py")):
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        text = path.read_text(encoding="utf-8")
+        if not any(name in text for name in (*SOLVERS, "scipy")):
+            continue
+        for node in ast.walk(ast.parse(text)):
             names = []
             if isinstance(node, ast.Import):
                 names = [alias.name for alias in node.names]

@@ -7,6 +7,7 @@ import matplotlib as mpl
 import numpy as np
 import pytest
 from matplotlib.image import imread
+from repeats import repeated
 
 import planner as pl
 from planner.models.base.quantities import LINK_RATE
@@ -66,7 +67,7 @@ def test_ticks_are_round_in_the_unit_shown(log, ticks):
     assert figure._repr_png_().startswith(b"\x89PNG")
 
 
-@pytest.mark.parametrize("kind", ["svg", "png", "pdf"])
+@repeated("kind", ["svg", "png", "pdf"], quick=(0, 1))
 def test_same_bytes_whatever_the_settings_of_the_user(kind, tmp_path):
     result = pl.solve(INSTANCES / "rcpsp/one_crane.yaml")
     first, second = tmp_path / f"a.{kind}", tmp_path / f"b.{kind}"

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp import certificate as proofs
@@ -156,7 +157,7 @@ def brute_force(instance):
     return best
 
 
-@pytest.mark.parametrize("seed", range(25))
+@repeated("seed", range(25), quick=8)
 def test_search_agrees_with_trying_all_starts(seed):
     """On three activities the complete search finds what trying every start finds."""
     rng = np.random.default_rng(seed)
@@ -172,7 +173,7 @@ def test_search_agrees_with_trying_all_starts(seed):
     assert optimum(instance) == expected
 
 
-@pytest.mark.parametrize("seed", range(60))
+@repeated("seed", range(60), quick=20)
 def test_no_bound_exceeds_the_optimum(seed):
     """Every proof that is found passes its own check and stays below the least makespan."""
     instance = pl.load(draw(np.random.default_rng(seed)))

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.formats import export_file, import_file
@@ -22,7 +23,6 @@ from planner.solvers.rcpsp.modes.proofs import Trees, resource_prices
 from planner.solvers.rcpsp.modes.search import opening, solve
 
 OVERTIME = Path(__file__).parents[2] / "instances/rcpsp/overtime.yaml"
-SEEDS = [*range(30), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(30, 400))]
 MM = """\
 RESOURCES
   - renewable                 :  1   R
@@ -103,7 +103,7 @@ def has_plan(data, horizon):
     return extend({})
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(400), quick=10)
 def test_plan_and_proof_meet_at_the_brute_force(seed):
     data = draw_modes(np.random.default_rng(seed))
     instance = pl.load(data)
@@ -118,7 +118,7 @@ def test_plan_and_proof_meet_at_the_brute_force(seed):
         assert not has_plan(data, int(best) - 1)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@repeated("seed", range(400), quick=10)
 def test_no_prices_and_no_tree_exclude_the_optimum(seed):
     rng, best = np.random.default_rng([1, seed]), None
     while not best:

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp.bounds import find_impossible
@@ -81,7 +82,7 @@ def test_every_schedule_of_a_neighbourhood_is_one_of_the_project():
             assert holds(instance, serial(network(near), rng.random(40)))
 
 
-@pytest.mark.parametrize("period", [1, 5])
+@repeated("period", [1, 5], quick=(1,))
 @pytest.mark.parametrize(
     "search",
     [Portfolio.prove, lambda portfolio: portfolio.by_intervals(math.inf, {}), Portfolio.search],

@@ -5,6 +5,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp.bounds import best_bound, find_impossible
@@ -56,7 +57,7 @@ def solved(seed):
     return instance, least, None if least is None else best(instance)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@repeated("seed", range(30), quick=8)
 def test_no_refutation_exceeds_the_optimum(seed):
     """The best refutation passes its own check and stays at or below the least makespan."""
     instance, least, found = solved(seed)
@@ -78,7 +79,7 @@ def test_refutations_close_most_small_projects():
     assert facts > others
 
 
-@pytest.mark.parametrize("seed", range(25))
+@repeated("seed", range(25), quick=8)
 def test_rules_keep_every_schedule(seed):
     """A schedule within the horizon lies in the windows to which the rules lead."""
     instance = pl.load(draw(np.random.default_rng(seed)))

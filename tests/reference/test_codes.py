@@ -45,7 +45,17 @@ def sources() -> Iterator[tuple[str, ast.Module]]:
 
 @functools.lru_cache(maxsize=1)
 def nodes(tree: ast.AST) -> list[ast.AST]:
-    return list(ast.walk(tree))
+    """Return the nodes that can hold a code; `ast.walk` takes several times as long."""
+    every = [tree]
+    for node in every:
+        if type(node) not in (ast.Name, ast.Constant):
+            for value in vars(node).values():
+                if isinstance(value, ast.AST):
+                    every.append(value)
+                elif type(value) is list:
+                    every += [each for each in value if isinstance(each, ast.AST)]
+    kinds = (ast.Assign, ast.Constant, ast.Call, ast.JoinedStr)
+    return [node for node in every if type(node) in kinds]
 
 
 def name_of(node: ast.AST) -> str | None:

@@ -41,8 +41,14 @@ def test_nothing_public_is_gone(path: Path) -> None:
 
 
 def marked(path: Path) -> object:
-    """These take seconds, and their plans and certificates are those stored under 0b6399a."""
-    is_repeated = label(path).startswith("01090e9/hierarchical_sharding/five_levels")
+    """These take seconds, and other stored results have the same kinds of plan and proof."""
+    is_repeated = label(path).startswith(
+        (
+            "01090e9/hierarchical_sharding/five_levels",
+            "0b6399a/hierarchical_sharding/five_levels_second_copy",
+            "0b6399a/entanglement_scheduling/chain_5_hops_055",
+        )
+    )
     return pytest.param(path, marks=pytest.mark.slow if is_repeated else ())
 
 

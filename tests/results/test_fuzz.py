@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from repeats import repeated
 
 import planner as pl
 from planner.models.base.instance import digest
@@ -71,7 +71,7 @@ def put(values: dict[str, Any], path: tuple[str | int, ...], value: Any) -> dict
     return edited  # type: ignore[no-any-return]
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("method", "changes"),
     [
         ("sort", {}),
@@ -81,6 +81,7 @@ def put(values: dict[str, Any], path: tuple[str | int, ...], value: Any) -> dict
         ("sort", {"choose": 5}),
         ("blind", {"forbidden": [0]}),
     ],
+    quick=(0, 4),
 )
 @settings(
     max_examples=60,

@@ -25,6 +25,22 @@ activities:
   - {name: b, duration: 3, demand: {crew: 1}}
 """
 FIRST = "activities[0].duration"
+# 150 Gbit/s must cross a link of 100 Gbit/s.
+OVERLOADED = {
+    "problem": "flow_splitting",
+    "schema_version": 1,
+    "name": "narrow",
+    "topology": {
+        "kind": "graph",
+        "nodes": ["w", "x", "y", "z"],
+        "links": [
+            {"a": "w", "b": "x", "rate": "800G"},
+            {"a": "x", "b": "y", "rate": "100G"},
+            {"a": "y", "b": "z", "rate": "800G"},
+        ],
+    },
+    "workload": {"demands": {"pairs": [{"from": "w", "to": "z", "rate": "150 Gbit/s"}]}},
+}
 
 
 def hard_project():

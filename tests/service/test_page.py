@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from serving import CHAIN, INSTANCES, SITES, eventually, hard_project, served
+from serving import CHAIN, INSTANCES, OVERLOADED, SITES, eventually, hard_project, served
 
 import planner as pl
 
@@ -165,3 +165,29 @@ def test_the_page_outlives_its_server(tab, tmp_path):
         see(page, "text=chain has an optimal plan")
         see(page, ".verdict :text('link.bandwidth')")
         assert (page.input_value("textarea"), page.locator(".gone").count()) == (SITES, 0)
+
+
+def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
+    experts = {
+        "problem": "expert_placement",
+        "schema_version": 1,
+        "name": "experts",
+        "model": {"dense_layers": []},
+        "topology": {"gpus": 2},
+        "workload": {"loads": [[4, 3, 2, 1]]},
+    }
+    page = tab.page
+    page.set_default_timeout(60_000)
+
+    def solve(instance):
+        job = page.request.post(f"{client.url}/v1/solves", data={"instance": instance}).json()
+        page.goto(f"{client.url}/#/solves/{job['id']}")
+
+    solve(OVERLOADED)
+    assert "150 %" in page.wait_for_selector("h2 + .warning").text_content()
+    assert page.query_selector(".badge.optimal.warned")
+    solve(experts)
+    page.wait_for_selector("h2:has-text('experts')")
+    page.select_option(".export select", "sglang")
+    page.get_by_role("button", name="Export", exact=True).click()
+    assert page.wait_for_selector("form .warning:has-text('--ep-size')")

@@ -10,6 +10,7 @@ import time
 
 import psutil
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.studies import cluster
@@ -56,10 +57,11 @@ def test_exactly_the_bad_cases_fail(write, calls):
     assert calls() == [*before, 1004]
 
 
-def test_a_killed_run_goes_on_and_solves_no_stored_case_again(write, calls, tmp_path):
-    path = write(range(300), pause=0.005)
+@repeated(("cases", "kills"), [(130, (37,)), (300, (37, 121, 204))], quick=1)
+def test_a_killed_run_goes_on_and_solves_no_stored_case_again(write, calls, tmp_path, cases, kills):
+    path = write(range(cases), pause=0.005)
     study, stored = pl.study(path), []
-    for count in (37, 121, 204):
+    for count in kills:
         with process("planner", "study", "run", path, "-j", 1):
             until(lambda count=count: len(calls()) >= count)
         stored.append((len(calls()), {entry.number for entry in study.results() if entry.row}))

@@ -5,6 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.wan_training import check_certificate, recheck
@@ -24,7 +25,7 @@ def test_the_recheck_knows_no_search() -> None:
     assert "plan import Variant\n" in source
 
 
-@pytest.mark.parametrize("seed", range(25))
+@repeated("seed", range(25), quick=6)
 def test_search_and_recheck_price_all_plans_alike(seed: int) -> None:
     """Same plans, costs and objectives on random instances, and the same optimum."""
     instance = pl.load(draw(np.random.default_rng(seed)))

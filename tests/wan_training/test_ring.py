@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.wan_training import check_certificate
@@ -22,7 +23,7 @@ def linked(rates, **more):
     return pl.load({**pl.load(FOUR).data(), "link": {"between": pairs, **more}})
 
 
-@pytest.mark.parametrize("seed", range(30))
+@repeated("seed", range(30), quick=10)
 def test_the_ring_is_the_best_of_all(seed):
     rng, sites = np.random.default_rng(seed), 2 + seed % 6
     pairs = [(a, b) for a, b in combinations(range(sites), 2) if a == 0 or rng.random() < 0.6]

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.wan_training import recheck
@@ -52,7 +53,7 @@ def plainly(reference: ModuleType, instance: Any, plan: SchedulePlan, bandwidth:
     )
 
 
-@pytest.mark.parametrize("seed", range(15))
+@repeated("seed", range(15), quick=4)
 def test_curve_and_recheck_agree_with_plain_simulation(reference: ModuleType, seed: int) -> None:
     """Every variant of a random instance has the utilisation of the node-by-node simulation."""
     values = {**draw(np.random.default_rng(seed)), "rules": "table"}

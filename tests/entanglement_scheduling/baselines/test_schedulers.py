@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.base.errors import InputError
 from planner.models.entanglement_scheduling.proofs.check import check_certificate
@@ -108,7 +109,7 @@ def test_held_qubits_stay_held(tasks, solve):
 
 
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.parametrize("seed", range(2))
+@repeated("seed", range(2), quick=1)
 def test_random_schedules_are_sound(random_tasks, solve, name, seed):
     """Whatever a scheduler admits keeps windows and qubits, and is worth what it says."""
     instance = random_tasks(np.random.default_rng(seed))

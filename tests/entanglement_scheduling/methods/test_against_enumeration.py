@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
@@ -24,7 +25,7 @@ NAMES = [f"{each['jitter']}-{each.get('wrap', False)}" for each in LIMITS]
 
 
 @pytest.mark.parametrize("limits", LIMITS, ids=NAMES)
-@pytest.mark.parametrize("seed", [0, 1, 2, 3, 4, 6, 7])
+@repeated("seed", [0, 1, 2, 3, 4, 6, 7], quick=3)
 def test_windows_are_exact(seed: int, limits: dict[str, object]) -> None:
     """The optimum is found and proved, or that there is no schedule."""
     instance = draw(seed, **limits)
@@ -45,7 +46,7 @@ def test_windows_are_exact(seed: int, limits: dict[str, object]) -> None:
     assert min(bounds) == pytest.approx(truth.value, rel=1e-9)
 
 
-@pytest.mark.parametrize("seed", range(20, 32))
+@repeated("seed", range(20, 32), quick=4)
 def test_strict_is_exact_at_zero_jitter(seed: int) -> None:
     """The modular constraints allow what strictly periodic starts allow, and no more."""
     instance = draw(seed, jitter="zero", wrap=bool(seed % 2))
@@ -61,7 +62,7 @@ def test_strict_is_exact_at_zero_jitter(seed: int) -> None:
     [exact.strict, arrival_order.solve, large_neighbourhoods.solve],
     ids=["strict", "arrival", "lns"],
 )
-@pytest.mark.parametrize("seed", range(40, 46))
+@repeated("seed", range(40, 46), quick=2)
 def test_others_stay_below_the_optimum(seed: int, solve: Callable[..., Answer]) -> None:
     """What other methods plan keeps the limits and is no better than the optimum."""
     instance = draw(seed, jitter="windows")

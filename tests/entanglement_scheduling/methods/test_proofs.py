@@ -1,6 +1,7 @@
 """Bounds and proofs that the check repeats."""
 
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
@@ -11,7 +12,7 @@ from planner.solvers.entanglement_scheduling.bounds.prices import any_protocol, 
 from .small_instances import demands, draw, one_qubit, tasks
 
 
-@pytest.mark.parametrize("seed", range(50, 70))
+@repeated("seed", range(50, 70), quick=7)
 def test_bounds_hold(seed: int) -> None:
     """The certificate is accepted as it is, and no schedule beats it."""
     instance = draw(seed, jitter=("windows", "zero")[seed % 2])

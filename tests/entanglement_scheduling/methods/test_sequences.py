@@ -4,6 +4,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.automaton import automaton_of, collisions
@@ -81,7 +82,7 @@ def test_optimum_is_enclosed_and_mostly_reached(family, seeds):
     assert (np.mean(reached, axis=0) >= 0.5).all()
 
 
-@pytest.mark.parametrize("seed", range(6))
+@repeated("seed", range(6), quick=2)
 def test_several_groups_and_jitter(seed, monkeypatch):
     def each_pool(windows, run):
         pools = np.unique(windows.table.pools).tolist()

@@ -5,6 +5,7 @@ from fractions import Fraction
 
 import numpy as np
 import pytest
+from repeats import repeated
 from scipy.optimize import linprog
 
 from planner.models.entanglement_scheduling.proofs import certificate as proofs
@@ -41,7 +42,7 @@ def best_prices(view, cliques=()):
     return price[:rows], price[rows : rows + len(cliques)], -found.fun
 
 
-@pytest.mark.parametrize("seed", range(50))
+@repeated("seed", range(50), quick=15)
 def test_bounds_are_never_below_the_optimum(build, seed):
     """Prices of the linear programme, random prices, knapsacks, node prices, least lengths."""
     rng = np.random.default_rng(3000 + seed)

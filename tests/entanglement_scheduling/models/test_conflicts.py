@@ -4,6 +4,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling.proofs.conflicts import (
     Conflicts,
@@ -72,7 +73,7 @@ def test_free_phases_follow_the_greatest_common_divisor():
     assert np.flatnonzero(free_phases(found, 6)).tolist() == [2, 3]
 
 
-@pytest.mark.parametrize("seed", range(50))
+@repeated("seed", range(50), quick=15)
 def test_conflicts_hold_against_all_starts(build, seed):
     """What is called a conflict has no starts; strictly periodic pairs without any are all found.
 
@@ -96,7 +97,7 @@ def test_conflicts_hold_against_all_starts(build, seed):
             assert told == (not possible)
 
 
-@pytest.mark.parametrize("seed", range(50))
+@repeated("seed", range(50), quick=15)
 def test_crowds_hold_against_all_starts(build, seed):
     """What is called a crowd has no starts; with windows and nested periods none is missed."""
     rng = np.random.default_rng(7000 + seed)

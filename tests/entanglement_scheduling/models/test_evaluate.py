@@ -4,6 +4,7 @@ import collections
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.plan import SchedulePlan
@@ -142,7 +143,7 @@ def missed(want, shape, starts, *, wraps):
     }
 
 
-@pytest.mark.parametrize("seed", range(30))
+@repeated("seed", range(30), quick=10)
 def test_random_plans_break_what_simulation_says(build, seed):
     """Optimal plans with some starts moved break exactly the limits that slot counting finds."""
     rng = np.random.default_rng(seed)

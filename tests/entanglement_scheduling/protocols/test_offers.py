@@ -2,6 +2,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -37,7 +38,7 @@ def check(network, source, target, offers, min_fidelity, enforce="ideal"):
 
 
 @pytest.mark.parametrize("hops", [1, 2, 3, 4])
-@pytest.mark.parametrize("target", [0.55, 0.65, 0.75, 0.8])
+@repeated("target", [0.55, 0.65, 0.75, 0.8], quick=(0, 2))
 def test_shortest_offer_is_no_slower_than_either_search(nv_line, hops, target):
     """The first offer is at most as long as the published protocol and the chain optimum."""
     network = nv_line(hops)

@@ -7,6 +7,7 @@ from collections import Counter
 
 import numpy as np
 import pytest
+from repeats import repeated
 from scipy.optimize import linprog
 
 import planner as pl
@@ -133,14 +134,14 @@ def choices(topology, flows, most):
     )
 
 
-@pytest.mark.parametrize("seed", range(36))
+@repeated("seed", range(36), quick=12)
 def test_random_asymmetric_fabrics_equal_the_full_lp(seed):
     topology, flows = drawn(seed, 12)
     optimum = full_lp(flows, [paths(topology, *flow[:2]) for flow in flows])
     assert solved(load(topology, listed(flows)))[1:] == pytest.approx((optimum, optimum), rel=1e-8)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, 4, 5, 7, 8, 9, 10, 13])
+@repeated("seed", [1, 2, 3, 4, 5, 7, 8, 9, 10, 13], quick=4)
 @pytest.mark.parametrize(("splitting", "count", "most"), [("whole", 4, 1), ("equal", 2, 2)])
 def test_whole_flows_and_equal_parts_equal_brute_force(seed, splitting, count, most):
     topology, flows = drawn(seed, count)
@@ -151,7 +152,7 @@ def test_whole_flows_and_equal_parts_equal_brute_force(seed, splitting, count, m
     assert bound <= best == pytest.approx(time)
 
 
-@pytest.mark.parametrize("seed", range(9))
+@repeated("seed", range(9), quick=3)
 def test_budgets_equal_brute_force(seed):
     topology, flows = drawn(seed, 2, kinds=2)
     flows = [(0, 2 + b % 6, size) for _, b, size in flows]
@@ -173,7 +174,7 @@ def test_every_point_of_the_curve_is_proved(spines, parts, time):
     assert solved(instance)[1:] == pytest.approx((time, time), rel=1e-8)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@repeated("seed", range(8), quick=3)
 def test_fewest_changes_equal_brute_force(seed):
     topology, flows = drawn(seed, 6, kinds=1)
     flows = [(a % 4, 4 + b % 4, size) for a, b, size in flows]

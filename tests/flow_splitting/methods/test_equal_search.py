@@ -4,6 +4,7 @@ import itertools
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.bounds import degree_bound
@@ -91,7 +92,7 @@ def draw(seed):
     return fields | {"flows": flows, "splitting": "equal"}
 
 
-@pytest.mark.parametrize("seed", range(10))
+@repeated("seed", range(10), quick=3)
 def test_every_objective_is_least(on_fabric, judge, seed):
     """Time, parts, split flows and most parts are those of the best plan there is."""
     instance = on_fabric(**draw(seed))

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share
@@ -45,7 +46,7 @@ def test_groups_are_told_once_with_their_users(make, plan):
     assert [row.group for row in table.rows] == [0, 0, 1, 2]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@repeated("seed", range(8), quick=3)
 def test_rows_add_up_to_the_evaluation(make, seed):
     """Over random plans the rows give the communication time and the bytes of the evaluator."""
     rng = np.random.default_rng(seed)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
 from planner.models.hierarchical_sharding.frameworks import FRAMEWORKS, refusal
@@ -81,7 +82,7 @@ def test_loss_of_w1_by_hand(make, plan):
     assert found["internevo"].expressible
 
 
-@pytest.mark.parametrize("seed", range(6))
+@repeated("seed", range(6), quick=2)
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_nearest_is_the_optimum_of_the_framework(make, plan, framework, seed):
     """The nearest plan equals the search over all plans with the framework asked for."""
@@ -113,7 +114,7 @@ def test_nearest_keeps_to_the_policy(make, plan):
         assert evaluate(instance, near.plan).violations == ()
 
 
-@pytest.mark.parametrize("seed", range(12))
+@repeated("seed", range(12), quick=4)
 def test_nearest_plans_can_be_run_and_are_allowed(make, plan, seed):
     """Whatever the policy, a nearest plan breaks none of it, and its framework can run it."""
     rng = np.random.default_rng(seed)

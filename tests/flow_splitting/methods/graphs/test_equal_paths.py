@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 from small_graphs import graph
 
 from planner.models.flow_splitting.bounds import best_simple_proof
@@ -53,7 +54,7 @@ def test_parallel_links_share_a_flow(judge):
     assert found.metrics["parts"] == 3
 
 
-@pytest.mark.parametrize("seed", range(20))
+@repeated("seed", range(20), quick=7)
 def test_small_graphs_reach_the_optimum(seed, judge):
     """What enumeration finds is found, and proved."""
     instance = random_graph(np.random.default_rng(seed))

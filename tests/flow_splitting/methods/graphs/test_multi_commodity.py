@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 from small_graphs import graph
 
 from planner.models.flow_splitting import Instance, samples
@@ -30,7 +31,7 @@ def test_parallel_links_are_kept_apart(judge):
     assert found.objective.value == pytest.approx(0.5, rel=1e-9)
 
 
-@pytest.mark.parametrize("unit", [1e-6, 3e10])
+@repeated("unit", [1e-6, 3e10], quick=(1,))
 def test_value_scales_with_the_units(judge, unit):
     """Rates and sizes of any magnitude give the same relative precision."""
     rng = np.random.default_rng(1)
@@ -136,7 +137,7 @@ def test_grid_meets_the_arc_programme(judge):
     assert found.metrics["parts"] <= 600 + 80
 
 
-@pytest.mark.parametrize("seed", range(6))
+@repeated("seed", range(6), quick=2)
 def test_small_graphs_meet_the_arc_programme(judge, seed):
     """Random rates and demands on random graphs give the value of the arc LP."""
     rng = np.random.default_rng(seed)
@@ -195,10 +196,11 @@ def test_trees_hold_shortest_paths():
     assert (network.head[paths.arcs[paths.start[1:] - 1]] == place % 16).all()
 
 
-def test_random_graphs_reach_their_optimum(judge):
+@repeated("count", [120, 400], quick=1)
+def test_random_graphs_reach_their_optimum(count, judge):
     """On random small graphs the objective meets its own proof, and enumeration."""
     taken = 0
-    for seed in range(400):
+    for seed in range(count):
         data = samples.draw(np.random.default_rng(seed))
         instance = Instance.model_validate(data, context={"normalised": True})
         if refuses(instance) is not None:
@@ -208,7 +210,7 @@ def test_random_graphs_reach_their_optimum(judge):
         assert value == pytest.approx(bound.bounds["max_utilisation"], rel=1e-9)
         assert best is None or value == pytest.approx(best, rel=1e-7)
         taken += 1
-    assert taken >= 20
+    assert taken >= count // 20
 
 
 def test_a_tree_is_proved_optimal(judge):

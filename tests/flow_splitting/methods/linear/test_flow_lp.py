@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.linear.first_order import balance, prove, share_by_rate
@@ -49,7 +50,7 @@ def test_two_failed_links(size, rate):
     assert solve_spread(problem, Run()).value == pytest.approx(size / rate, rel=1e-9)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@repeated("seed", range(25), quick=8)
 def test_prices_prove_the_value(seed):
     """The metric bound of the LP's prices equals its value: primal and dual agree."""
     problem = random_problem(seed)
@@ -96,7 +97,7 @@ def test_stopped_run_has_no_solution():
     assert solve_spread(random_problem(1), run) is None
 
 
-@pytest.mark.parametrize("seed", range(12))
+@repeated("seed", range(12), quick=4)
 def test_balancing_brackets_the_optimum(seed):
     """Balancing ends above the optimum, and its lengths prove a bound below it."""
     problem = random_problem(seed, failed=0.3)

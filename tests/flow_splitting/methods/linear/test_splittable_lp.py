@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.enumeration import optimum
@@ -190,10 +191,11 @@ def test_same_plan_every_time(on_fabric):
     assert one == two
 
 
-def test_random_instances_reach_their_optimum(judge):
+@repeated("count", [30, 90], quick=1)
+def test_random_instances_reach_their_optimum(count, judge):
     """On random small instances the objective meets its own proof, and enumeration."""
     taken = 0
-    for seed in range(90):
+    for seed in range(count):
         data = samples.draw(np.random.default_rng(seed))
         instance = Instance.model_validate(data, context={"normalised": True})
         if refuses(instance) is not None:
@@ -203,7 +205,7 @@ def test_random_instances_reach_their_optimum(judge):
         assert value == pytest.approx(bound.bounds["completion_time"], rel=1e-6)
         assert best is None or value == pytest.approx(best, rel=1e-6)
         taken += 1
-    assert taken >= 18
+    assert taken >= count // 5
 
 
 def test_leftovers_are_poured_where_the_lp_would_be_too_large(on_fabric, judge, monkeypatch):
