@@ -5,6 +5,7 @@ give BERT 39 % too many parameters, without any sign.
 """
 
 import functools
+import re
 import tomllib
 from collections.abc import Callable, Mapping
 from importlib import resources
@@ -110,6 +111,8 @@ class _Config:
         for key in keys:
             if (value := self.values.get(key)) is None:
                 continue
+            if isinstance(value, str) and re.fullmatch(r"[0-9]{1,10}", value.strip()):
+                value = int(value)
             if type(value) not in (int, float) or not least <= value <= 10**9 or value % 1:
                 raise _invalid(key, value, f"a whole number from {least} to 1e9")
             return int(value)

@@ -54,13 +54,7 @@ class _Dense(Record):
 
 
 class Transformer(Variants, _Dense):
-    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid.
-
-    Examples
-    --------
-    >>> Transformer.named("meta-llama/Meta-Llama-3-8B").parameters
-    8030261248
-    """
+    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid."""
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:

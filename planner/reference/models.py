@@ -21,7 +21,8 @@ def model_lines() -> Iterator[str]:
         model = Transformer.named(name)
         active = f"{model.active_parameters / 1e9:,.2f}" if model.moe_layers else ""
         features = ", ".join(feature.replace("_", " ") for feature in model.features)
-        yield f"| {names} | {model.parameters / 1e9:,.2f} | {active} | {features} | {model.source} |"
+        total = f"{model.parameters / 1e9:,.2f}"
+        yield f"| {names} | {total} | {active} | {features} | {model.source} |"
     yield "\n## Types of config.json\n"
     yield ", ".join(f"`{name}`" for name in model_types()) + "\n"
     for section in sections(Transformer):

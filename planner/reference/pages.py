@@ -16,8 +16,8 @@ from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SI
 from planner.reference.clusters import clusters_and_jobs
 from planner.reference.codes import Code, declared, tables
 from planner.reference.fields import sections
-from planner.reference.signatures import module_source, package_source
 from planner.reference.models import model_lines
+from planner.reference.signatures import module_source, package_source
 from planner.solvers.contract import Method
 from planner.studies.fields import Fields
 

@@ -160,6 +160,10 @@ def test_no_count_is_guessed(keys, words):
         read_hf_config(LLAMA | keys)
 
 
+def test_numbers_may_be_text_or_have_a_point():
+    assert read(LLAMA | {"hidden_size": "1024", "vocab_size": 4000.0}) == read(LLAMA)
+
+
 def test_a_description_is_no_config():
     assert is_hf_config(GPT2)
     assert not is_hf_config({"kind": "transformer", "layers": 2})
