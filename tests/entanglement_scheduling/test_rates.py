@@ -104,6 +104,7 @@ def test_a_stored_schedule_that_misses_its_rate_opens_and_is_refuted():
     (missed,) = (each for each in verification.violations if each.code == "rate-missed")
     assert missed.amount == 40
     assert "solve again" in missed.where
+    assert not verification.warnings  # Its attempts succeed; there are too few of them.
     assert pl.solve(result.instance.data).value == 100
 
 
@@ -126,7 +127,7 @@ LOSSY = {"links": "single_click", "single_click": {"loss_db_per_km": 0.2}}
             {"storage_time": "1 s"},
         ),
         ("success-low", "hardware.link_success", {"link_success": None}, 5, {"link_success": 0.9}),
-        ("success-low", "hardware.swap_success", {"swap_success": 0.4}, 5, {"swap_success": 0.9}),
+        ("success-low", "hardware.swap_success", {"swap_success": 0.4}, 5, {"swap_success": 1}),
         ("fibre-loss-ignored", "hardware.links", {"capabilities": None}, 40, LOSSY),
         ("heralding-too-slow", "hardware.slot", {}, 20_000, {"slot": "100 ms"}),
     ],
@@ -135,12 +136,22 @@ def test_warnings_appear_and_can_be_removed(code, field, hardware, length, fix):
     data = link(0.02, link_rate=100, topology={"kind": "line", "size": 3, "length": f"{length} km"})
     data["protocols"] = {"schemes": ["published"]}
     data["workload"]["demands"][0]["to"] = "2"
-    data["hardware"] |= {"link_success": 0.9, "storage_time": "1000 s", **hardware}
+    data["hardware"] |= {"link_success": 0.99, "storage_time": "1000 s", **hardware}
     assert [(w.code, w.field) for w in pl.solve(data, "published").warnings] == [(code, field)]
     data["hardware"] |= fix
     fixed = pl.solve(data, "published")
     assert fixed.metrics["admitted"] == 1
     assert not fixed.warnings
+
+
+@pytest.mark.parametrize(("link_success", "slots"), [(None, 1), (0.8, 2), (0.9, 3)])
+def test_a_demand_that_loses_a_tenth_of_its_rate_is_a_warning(link_success, slots):
+    """A link of 100 Hz succeeds with 0.63, 0.86 and 0.95 in one, two and three slots of 10 ms."""
+    data = link(10, link_rate=100, mandatory=True)
+    data["hardware"]["link_success"] = link_success
+    result = pl.solve(data, "published")
+    assert result.metrics["goodput"] == pytest.approx(10 * (1 - math.exp(-slots)))
+    assert [each.code for each in result.warnings] == (["success-low"] if slots < 3 else [])
 
 
 @pytest.mark.slow

@@ -24,8 +24,8 @@ WARNINGS = {
         "Set `protocols.fidelity: decohered`.",
     ),
     "success-low": (
-        "So many attempts fail that a demand gets less than half of its requested rate.",
-        "two links that each succeed with probability 0.63",
+        "So many attempts fail that a demand gets less than 90 % of its requested rate.",
+        "a link that succeeds with probability 0.63",
         "Raise `hardware.link_success` or `hardware.swap_success`, or lower `min_fidelity`.",
     ),
     "fibre-loss-ignored": (
@@ -40,7 +40,7 @@ WARNINGS = {
     ),
 }
 
-LOW_SHARE = 0.5
+LOW_SHARE = 0.9
 """Share of the requested rate below which the expected rate of a demand is a warning."""
 NOTED_SHARE = 0.99
 """The share below which it is a note."""
@@ -64,8 +64,9 @@ class Served:
 
     @property
     def share(self) -> float:
-        """Expected rate over requested rate."""
-        return self.expected_rate / self.want.requested_rate
+        """Share of the requested rate that failed attempts leave."""
+        # A stored schedule may also hold too few attempts; that is the violation `rate-missed`.
+        return max(self.expected_rate / self.want.requested_rate, self.quality.success)
 
     @property
     def min_fidelity(self) -> float:
@@ -144,7 +145,7 @@ def _low_success(view: View, served: Sequence[Served]) -> Iterator[PlanWarning]:
         code="success-low",
         field=field,
         message=f"Failed attempts leave {len(low)} of {len(served)} admitted demands with less "
-        f"than half the requested rate: {_expectation(worst)}. {fix}",
+        f"than {100 * LOW_SHARE:g} % of the requested rate: {_expectation(worst)}. {fix}",
     )
 
 

@@ -192,7 +192,8 @@ def test_pairs_that_arrive_below_their_fidelity_are_told(demands, served):
     assert found.warnings[0].code == "fidelity-missed"
     assert "1 of 2 admitted demands" in found.warnings[0].message
     good = demands(("0", "1", 0.6, 1.5625), protocols=rules)
-    assert evaluate(good, served(good, (0, 0, [0]))).warnings == ()
+    codes = [each.code for each in evaluate(good, served(good, (0, 0, [0]))).warnings]
+    assert codes == ["success-low"]  # The fidelity holds, but over a fifth of the attempts fail.
     rare = demands(("0", "2", 0.55, 1.5625), hardware={"swap_success": 0.001})
     assert evaluate(rare, served(rare, (0, 0, [0]))).warnings[-1].code == "success-low"
 
