@@ -64,7 +64,7 @@ def _preference(row: Row) -> tuple[bool, float]:
 
 
 def warnings(entries: Sequence["Entry"]) -> Iterator[PlanWarning]:
-    """Yield one warning per code, with the cases that have it and the message of the first."""
+    """Yield one warning per code, with the cases that have it and the message of the worst one."""
     if outdated := [entry.number for entry in entries if entry.is_outdated]:
         message = (
             f"{_cases(outdated, len(entries))}: shown as stored, but the built-in figures or costs "
@@ -72,14 +72,22 @@ def warnings(entries: Sequence["Entry"]) -> Iterator[PlanWarning]:
         )
         yield PlanWarning(code="figures-changed", field="instance", message=message)
     by_code: dict[str, dict[int, PlanWarning]] = {}
-    for entry in entries:
+    for entry in sorted(entries, key=_cost, reverse=True):
         for warning in entry.warnings:
             by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
     for code, by_case in by_code.items():
-        number, first = next(iter(by_case.items()))
+        number, worst = next(iter(by_case.items()))
         example = "" if len(set(by_case.values())) == 1 else f", for example case {number}"
-        message = f"{_cases(list(by_case), len(entries))}{example}: {first.message}"
-        yield PlanWarning(code=code, field=first.field, message=message)
+        message = f"{_cases(sorted(by_case), len(entries))}{example}: {worst.message}"
+        yield PlanWarning(code=code, field=worst.field, message=message)
+
+
+def _cost(entry: "Entry") -> float:
+    """Return the objective of a case, signed so that more is worse."""
+    row = entry.row
+    if row is None or row.objective is None:
+        return float("-inf")
+    return row.objective if row.sense == "min" else -row.objective
 
 
 def _cases(numbers: Sequence[int], total: int) -> str:

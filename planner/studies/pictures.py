@@ -1,5 +1,6 @@
 """Pictures of a study. Only plans that keep every limit are drawn; the other cases are marked."""
 
+import math
 import textwrap
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -77,6 +78,10 @@ class Cases:
     def extremes(self) -> str:
         """Return a sentence on the best and the worst case."""
         costs = self.sign * self.values
+        lowest = np.nanmin(self.values)
+        if math.isclose(lowest, np.nanmax(self.values)):
+            value = text(lowest, self.series.unit)
+            return f"The {self.series.label} is {value} in every plan{_caveats(self.run)}."
         best, worst = (
             f"{text(self.values[at], self.series.unit)} ({_name(self.run[at], self.run.axes)})"
             for at in (int(np.nanargmin(costs)), int(np.nanargmax(costs)))

@@ -35,3 +35,14 @@ def test_study_counts_overloaded_cases_and_shares_bounds():
     assert "2 of 4 cases (0, 1)" in header
     assert "100 % of capacity" in body
     assert "150 %" in pl.report(run[0].result()).partition("</header>")[0]
+
+
+def test_study_quotes_the_warning_of_its_worst_case():
+    run = pl.study(OVERLOADED, axes={"topology.links[1].rate": ["125G", "50G", "100G"]}).run(1)
+    (warning,) = run.warnings
+    assert warning.message.startswith("All 3 cases, for example case 1: x -> y is at 300 %")
+
+
+def test_study_calls_no_case_the_best_among_equals():
+    run = pl.study(OVERLOADED, axes={"topology.links[0].rate": ["400G", "800G"]}).run(1)
+    assert "The max utilisation is 1.5 in every plan" in pl.report(run)
