@@ -84,7 +84,7 @@ class EditedTable:
     def integers(self, name: str, unit: Unit = "1") -> IntArray:
         """Return a column of integers."""
         values = self.numbers(name, unit)
-        for row in np.flatnonzero((values % 1 != 0) | (np.abs(values) > _LARGEST_INTEGER)):
+        for row in np.flatnonzero((values % 1 != 0) | (np.abs(values) > _LARGEST_INTEGER)).tolist():
             raise self.error(row, name, f"{values[row]:g} is not an integer", "Write an integer.")
         return values.astype(np.int64)
 
@@ -108,7 +108,7 @@ class EditedTable:
         """Return the row of each of the `known` names, which must all stand there once."""
         positions = self.positions(name, known)
         counts = np.bincount(positions, minlength=len(known))
-        for at in np.flatnonzero(counts != 1):
+        for at in np.flatnonzero(counts != 1).tolist():
             message = f"the table has {counts[at] or 'no'} rows for the {name} `{known[at]}`"
             raise refuse("plan-table", message, f"Give one row per {name}.")
         return np.argsort(positions)

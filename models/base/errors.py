@@ -3,6 +3,7 @@
 Expected outcomes (infeasible, stopped by a limit) are results, never exceptions.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 
@@ -44,6 +45,27 @@ class Finding:
         return f"{where}[{self.code}] {path}{self.message}. {self.fix}"
 
 
+def grouped(findings: Iterable[Finding]) -> list[str]:
+    """Return a line per finding; equal ones in several entries of a list share the first's line."""
+    groups: dict[tuple[object, ...], list[Finding]] = {}
+    for finding in findings:
+        any_entry = re.sub(r"\[\d+\]", "[*]", finding.path)
+        key = (finding.file, finding.code, any_entry, finding.message, finding.fix)
+        groups.setdefault(key, []).append(finding)
+    return [f"{first}{_repeats(others)}" for first, *others in groups.values()]
+
+
+def _repeats(others: list[Finding]) -> str:
+    """Return the sentence that says where else an error occurs; nothing if it does not."""
+    if not others:
+        return ""
+    where = (each.path if each.line is None else f"line {each.line}" for each in others)
+    places = list(dict.fromkeys(filter(None, where)))
+    listed = ", ".join(places[:3]) + (", ..." if places[3:] else "")
+    times = "once more" if len(others) == 1 else f"{len(others)} more times"
+    return f" The same error occurs {times}{f' ({listed})' if listed else ''}."
+
+
 class PicklableError(Exception):
     """Base of every exception with its own constructor, so that it survives `pickle` and `copy`.
 
@@ -68,7 +90,7 @@ class InputError(PlannerError, ValueError):
 
     def __init__(self, findings: Iterable[Finding]) -> None:
         self.findings = tuple(findings)
-        super().__init__("\n".join(str(finding) for finding in self.findings))
+        super().__init__("\n".join(grouped(self.findings)))
 
 
 class CapabilityError(PlannerError, ValueError):

@@ -69,7 +69,7 @@ def _flows(instance: FlowSplitting, table: EditedTable, step: IntArray) -> IntAr
         return table.positions("flow", traffic.names)
     flow = table.integers("flow")
     count = np.array([len(each.traffic) for each in steps])[step]
-    for row in np.flatnonzero((flow < 0) | (flow >= count)):
+    for row in np.flatnonzero((flow < 0) | (flow >= count)).tolist():
         fix = f"Write a number from 0 to {count[row] - 1}."
         raise table.error(row, "flow", f"there is no flow {flow[row]}", fix)
     return flow

@@ -17,7 +17,7 @@ def from_table(instance: GossipRates, table: EditedTable) -> GossipPlan:
     if "matching" in table:
         return _matchings(table, edge)
     _, first_rows = np.unique(edge, return_index=True)
-    for row in np.setdiff1d(np.arange(len(edge)), first_rows):
+    for row in np.setdiff1d(np.arange(len(edge)), first_rows).tolist():
         raise table.error(row, "peer", "this edge has two rows", "Keep one.")
     rate = np.zeros(view.edges)
     is_weight = view.objective in SYNCHRONOUS
@@ -47,7 +47,7 @@ def _matchings(table: EditedTable, edge: IntArray) -> MatchingPlan:
     _, first_row, matching, sizes = np.unique(
         table.integers("matching"), return_index=True, return_inverse=True, return_counts=True
     )
-    for row in np.flatnonzero(share != share[first_row][matching]):
+    for row in np.flatnonzero(share != share[first_row][matching]).tolist():
         fix = "Give all rows of a matching the same share."
         raise table.error(row, "share of rounds", "this matching has two shares", fix)
     return MatchingPlan(

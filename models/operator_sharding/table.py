@@ -31,7 +31,9 @@ def table(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Table:
             *(work.compute, work.inside + sum(move.exposed for move in moves)),
         )
 
-    has_own_states = any(state != sharding.home(each) for each, state in sharding.states.items())
+    has_own_states = not faults and any(
+        sharding.states[each] != sharding.home(each) for each in instance.view.parameters
+    )
 
     def optimizer_state(node: Node) -> str | None:
         parameters = [each for each in node.operands if each.role == "parameter"]

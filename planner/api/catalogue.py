@@ -36,6 +36,7 @@ def methods(problem: str) -> tuple[Method, ...]:
 def new(problem: str, path: str | Path | None = None) -> str:
     """Return a commented instance to begin with; with `path`, also write it to a new file.
 
+    A YAML file gets its JSON Schema beside it, and a first line that points editors to it.
     Raises `InputError` (`problem-unknown`; `file-exists` if there is such a file).
     """
     text = get(problem).template()
@@ -44,8 +45,32 @@ def new(problem: str, path: str | Path | None = None) -> str:
 
         if os.path.lexists(path):
             raise refuse("file-exists", f"`{path}` exists already", "Choose another name.")
+        text = with_schema_line(text, problem, Path(path))
         try:
             write_file(Path(path), text)
         except OSError as error:
             raise unwritable(Path(path), error) from None
     return text
+
+
+def with_schema_line(text: str, problem: str, path: Path) -> str:
+    """Write the problem's JSON Schema beside a YAML file, and return its text with the line for it.
+
+    Editors that use the YAML language server then complete and explain the fields, offline. The
+    text is unchanged where the schema cannot be written, or another file has its name.
+    """
+    from planner.api.schema import schema
+    from planner.formats.json_text import json_text
+    from planner.loading.output import write_file
+
+    if path.suffix.lower() not in (".yaml", ".yml"):
+        return text
+    beside = path.with_name(f"{problem}.schema.json")
+    try:
+        is_ours = beside.is_file() and f'"planner:{problem}"'.encode() in beside.read_bytes()
+        if os.path.lexists(beside) and not is_ours:
+            return text
+        write_file(beside, f"{json_text(schema(problem))}\n")
+    except OSError:
+        return text
+    return f"# yaml-language-server: $schema=./{beside.name}\n{text}"

@@ -127,7 +127,9 @@ def _write(error: BaseException, entries: list[dict[str, Any]]) -> None:
     lines = [entry["message"] for entry in entries]
     findings = getattr(error, "findings", None)
     if findings is not None:
-        lines = [str(finding) for finding in findings]
+        from planner.models.base.errors import grouped
+
+        lines = grouped(findings)
     colour = None if os.environ.get("NO_COLOR") else "red"
     for message in lines[:MOST_LINES]:
         rows = f"error: {message}".split("\n")

@@ -10,7 +10,7 @@ def test_new_writes_an_instance_that_solves(planner, dummy_problem: Path) -> Non
     """The template goes to stdout or to a file, and solves."""
     text = planner("new", "dummy").stdout
     assert planner("new", "dummy", "-o", "mine.yaml").exit_code == 0
-    assert Path("mine.yaml").read_text(encoding="utf-8") == text
+    assert Path("mine.yaml").read_text(encoding="utf-8").partition("\n")[2] == text
     assert planner("solve", "mine.yaml").exit_code == 0
 
 

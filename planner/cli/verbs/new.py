@@ -13,15 +13,19 @@ from planner.cli.options import force_option, output_option, problem_argument, v
 def command(*, problem: str, output: Path | None, force: bool, as_json: bool) -> None:
     """Write a commented template instance.
 
-    It solves as it is; change it to what you have.
+    It solves as it is; change it to what you have. A YAML file gets its JSON Schema beside it, so
+    that editors complete the fields.
     """
     import planner as pl
+    from planner.api.catalogue import with_schema_line
 
     if files.is_stdout(output):
         output = None
     if output is not None:
         files.check_output(output) if force else files.check_new(output)
     text = pl.new(problem)
+    if output is not None:
+        text = with_schema_line(text, problem, output)
     file = None if output is None else str(output)
     document = {"problem": problem, "file": file, "text": text} if as_json else None
     files.hand_over(text, output, document, following="solve")

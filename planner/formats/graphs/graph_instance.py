@@ -1,21 +1,32 @@
-"""The instance that a graph file becomes, for either problem that reads graphs."""
+"""The instance that a graph file becomes, for each problem that reads graphs."""
 
 from planner.formats.entanglement_scheduling.quantum.options import OPTIONS as QUANTUM_OPTIONS
 from planner.formats.gossip_rates.gossip.links import OPTIONS as WORKER_OPTIONS
+from planner.formats.graphs.flow_network import OPTIONS as FLOW_OPTIONS
+from planner.formats.graphs.flow_network import flow_network
 from planner.formats.graphs.graph_file import GraphFile, first_values
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 
-PROBLEMS = ("gossip_rates", "entanglement_scheduling")
+_OPTIONS_OF = {
+    "gossip_rates": WORKER_OPTIONS,
+    "entanglement_scheduling": QUANTUM_OPTIONS,
+    "flow_splitting": FLOW_OPTIONS,
+}
+PROBLEMS = tuple(_OPTIONS_OF)
 OPTIONS = {
     "problem": (
-        "gossip_rates for a network of workers, entanglement_scheduling for a quantum network "
-        "(default: the latter where nodes have qubits)"
+        "gossip_rates for a network of workers, entanglement_scheduling for a quantum network, "
+        "flow_splitting to route traffic (default: the second where nodes have qubits, else the "
+        "first)"
     ),
-    **{name: f"gossip_rates: {meaning}" for name, meaning in WORKER_OPTIONS.items()},
-    **{name: f"entanglement_scheduling: {meaning}" for name, meaning in QUANTUM_OPTIONS.items()},
+    **{
+        name: f"{problem}: {meaning}"
+        for problem, own in _OPTIONS_OF.items()
+        for name, meaning in own.items()
+    },
 }
-"""Options of every format that reads a graph for either problem."""
+"""Options of every format that reads a graph for any of these problems."""
 QUBITS = ("comm_qs", "communication_qubits")
 """Node attributes that make a network a quantum network."""
 
@@ -23,16 +34,18 @@ QUBITS = ("comm_qs", "communication_qubits")
 def instance_data(graph: GraphFile, options: Options) -> InstanceData:
     """Return the instance data of a graph, for the problem asked for or the one it looks like.
 
-    Raises `InputError` as the builders of the two problems do.
+    Raises `InputError` as the builders of the problems do.
     """
     is_quantum = any(key in row for row in graph.nodes for key in QUBITS)
     problem = options.choice("problem", PROBLEMS, PROBLEMS[is_quantum])
-    other = WORKER_OPTIONS if problem == PROBLEMS[1] else QUANTUM_OPTIONS
-    for name in other:
-        if name in options:
-            fix = f"Leave it out, or write `problem={PROBLEMS[problem == PROBLEMS[0]]}`."
-            raise options.refuse(name, f"an instance of `{problem}` has no use for it", fix)
-    if problem == PROBLEMS[1]:
+    for other, own in _OPTIONS_OF.items():
+        for name in own:
+            if name in options and name not in _OPTIONS_OF[problem]:
+                fix = f"Leave it out, or write `problem={other}`."
+                raise options.refuse(name, f"an instance of `{problem}` has no use for it", fix)
+    if problem == "flow_splitting":
+        return flow_network(graph, options)
+    if problem == "entanglement_scheduling":
         from planner.formats.entanglement_scheduling.quantum.network_data import quantum_network
 
         return quantum_network(graph, options)

@@ -9,6 +9,7 @@ from pydantic import BaseModel
 
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, has
+from planner.loading.validation.examples import example
 from planner.loading.validation.faults import Fault
 from planner.loading.validation.schema import Kind, field_names, kinds_at
 from planner.loading.words import choices, nearest, quote, show, suggest
@@ -91,9 +92,9 @@ def missing_key(path: Path, data: object, what: str = "") -> Issue:
     return Issue(code="missing-key", loc=path, message=f"`{key}` is missing", fix=fix)
 
 
-def wrong_type(path: Path, value: object, expected: str) -> Issue:
-    """Return the issue of a value of another type than `expected`, a noun phrase."""
-    fix = f"Write {expected}."
+def wrong_type(path: Path, value: object, expected: str, sample: str = "") -> Issue:
+    """Return the issue of a value of another type than `expected`, such as `sample`."""
+    fix = f"Write {expected}, as in `{sample}`." if sample else f"Write {expected}."
     if expected == "text" and value is not None and not isinstance(value, list | dict):
         fix = "Put the value in quotes."
     elif isinstance(value, str) and re.fullmatch(_UNQUOTED.get(expected, "$"), value):
@@ -114,9 +115,11 @@ def not_one_of(path: Path, value: object, options: list[str]) -> Issue:
 
 def _wrong_type(fault: Fault, model: type[BaseModel], data: object) -> Issue:
     value = fault.path[-1] if fault.at_key else at(data, fault.path)
-    others = [] if fault.at_key else map(_phrase, kinds_at(model, fault.path, data))
-    expected = dict.fromkeys([_EXPECTED[fault.type], *filter(None, others)])
-    return wrong_type(fault.path, value, " or ".join(expected))
+    kinds = () if fault.at_key else kinds_at(model, fault.path, data)
+    expected = dict.fromkeys([_EXPECTED[fault.type], *filter(None, map(_phrase, kinds))])
+    # A number or a text needs no example.
+    shapes = [kind for kind in kinds if _phrase(kind) in ("a mapping", "a list")]
+    return wrong_type(fault.path, value, " or ".join(expected), example(shapes) if shapes else "")
 
 
 def _phrase(kind: Kind) -> str | None:

@@ -1,0 +1,48 @@
+"""From a graph file, which holds no traffic, to an instance of flow splitting."""
+
+from planner.formats.graphs.graph_file import GraphFile, first_values
+from planner.formats.options import Options
+from planner.formats.yaml_writer import InstanceData
+
+_DEMAND = "1 GB"
+_LINK_RATE = "100 Gbit/s"
+OPTIONS = {
+    "uniform": f"size that every node sends to every other (default {_DEMAND})",
+    "link_rate": f"rate of links for which the file gives none (default {_LINK_RATE})",
+}
+
+
+def flow_network(graph: GraphFile, options: Options) -> InstanceData:
+    """Return the links with their rates, and uniform demands; loops are left out."""
+    from planner.formats.graphs.figures import assumed, figures
+    from planner.formats.graphs.node_names import changed, usable_names
+    from planner.models.base.quantities import LINK_RATE, SIZE
+
+    names = usable_names(graph.labels)
+    notes = [*graph.notes, *changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])]
+    edges = [(a, b, first_values(row)) for a, b, row in graph.edges if a != b]
+    units = assumed(row for _, _, row in edges)
+    notes += [f"`{name}` of links has no unit and is read in {units[name]}." for name in units]
+    first, second = ("from", "to") if graph.is_directed else ("a", "b")
+    links = []
+    for a, b, row in edges:
+        rate = figures(row).get("rate")
+        own = {} if rate is None else {"rate": f"{rate * 8 / 1e9:.12g} Gbit/s"}
+        links.append({first: names[a], second: names[b], **own})
+    topology: dict[str, object] = {"kind": "graph", "nodes": names}
+    if unknown := sum("rate" not in link for link in links):
+        rate = options.quantity("link_rate", LINK_RATE, _LINK_RATE)
+        topology["link_rate"] = f"{rate * 8 / 1e9:.12g} Gbit/s"
+        notes.append(f"{unknown} links have no rate in the file, and take `link_rate`.")
+    topology["arcs" if graph.is_directed else "links"] = links
+    demand = options.quantity("uniform", SIZE, _DEMAND)
+    values = {
+        "problem": "flow_splitting",
+        "schema_version": 1,
+        "name": graph.name,
+        "source": graph.origin,
+        "topology": topology,
+        "workload": {"demands": {"uniform": f"{demand / 1e9:.12g} GB"}},
+    }
+    comment = "The file holds no traffic. Replace this with your own demands."
+    return InstanceData(values, header=notes, comments={"workload": comment})

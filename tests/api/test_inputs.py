@@ -1,0 +1,210 @@
+"""Graphs, tables and arrays give the instance of the same data written out in full."""
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import networkx as nx
+import numpy as np
+import pandas as pd
+import pytest
+import yaml
+
+import planner as pl
+from planner.loading.documents.tree import put
+from planner.loading.validation.forms import Form, form_of
+
+WORKLOADS: dict[str, dict[str, Any]] = {
+    "flow_splitting": {"workload": {"demands": {"uniform": "1 GB"}}},
+    "gossip_rates": {},
+    "entanglement_scheduling": {
+        "workload": {"kind": "random", "load": "10 Hz", "min_fidelity": 0.6}
+    },
+}
+RATE = {"flow_splitting": "rate", "gossip_rates": "bandwidth"}
+PAIRS = [("p", "q"), ("q", "r")]
+
+
+def network(problem: str, topology: Any, **arguments: Any) -> pl.Instance:
+    return pl.load({"problem": problem, "topology": topology, **WORKLOADS[problem]}, **arguments)
+
+
+def in_full(problem: str) -> pl.Instance:
+    is_quantum = problem == "entanglement_scheduling"
+    figure = {"length": "2 km"} if is_quantum else {RATE[problem]: "100 Gbit/s"}
+    nodes = [{"name": name} if is_quantum else name for name in "pqr"]
+    links = [{"a": a, "b": b, **figure} for a, b in PAIRS]
+    key = "edges" if problem == "gossip_rates" else "links"
+    return network(problem, {"kind": "graph", "nodes": nodes, key: links})
+
+
+def spellings(figure: dict[str, Any]) -> list[Any]:
+    graph = nx.Graph()
+    graph.add_edges_from(PAIRS, **figure)
+    links = [{"source": a, "target": b, **figure} for a, b in PAIRS]
+    return [
+        graph,
+        nx.node_link_data(graph, edges="edges"),
+        {"links": graph},
+        {"nodes": graph.nodes, "edges": graph.edges(data=True)},
+        {"kind": "graph", "nodes": ["p", "q", "r"], "links": links},
+        {"nodes": [{"name": name} for name in "pqr"], "edges": links},
+        {"nodes": pd.DataFrame({"name": list("pqr")}), "links": nx.to_pandas_edgelist(graph)},
+        {"edges": pd.DataFrame(links)},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("problem", "figure"),
+    [
+        *(
+            (problem, figure)
+            for problem in RATE
+            for figure in ({"capacity": "100G"}, {"rate_gbps": 100}, {"bandwidth [GB/s]": 12.5})
+        ),
+        ("entanglement_scheduling", {"length_km": 2}),
+    ],
+)
+def test_every_spelling_of_a_graph_is_the_same_instance(problem: str, figure: Any) -> None:
+    for topology in spellings(figure):
+        assert network(problem, topology) == in_full(problem), topology
+
+
+@pytest.mark.parametrize("problem", RATE)
+def test_override_takes_any_spelling(problem: str) -> None:
+    links = {"links": PAIRS, "capacity": "1G"}
+    changes = {"topology.edges[*].capacity": "100G", "topology.rate": None}
+    assert network(problem, links, overrides=changes) == in_full(problem)
+
+
+def test_directed_graph_is_arcs_or_an_error() -> None:
+    ring = nx.DiGraph([(0, 1), (1, 0)], link_rate="1G")
+    assert len(network("flow_splitting", ring).data()["topology"]["arcs"]) == 2
+    with pytest.raises(pl.InputError, match="to_undirected") as caught:
+        network("gossip_rates", ring)
+    assert len(caught.value.findings) == 1
+
+
+def test_attributes_are_fields_notes_or_errors() -> None:
+    graph = nx.grid_2d_graph(1, 2)
+    graph.add_node((0, 0), concurrency=2, colour="red")
+    graph.add_edge((0, 0), (0, 1), weight=3)
+    loaded = network("gossip_rates", graph)
+    assert loaded.data()["topology"]["workers"] == [{"node": "0_0", "concurrency": 2}]
+    assert loaded.origin.notes == ("Not used: edge attribute `weight`, node attribute `colour`.",)
+    graph.add_edge((0, 0), (0, 1), bandwith="1G")
+    with pytest.raises(pl.InputError, match="Did you mean `bandwidth`"):
+        network("gossip_rates", graph)
+
+
+def test_precedences_as_a_graph() -> None:
+    tasks = nx.DiGraph([("b", "c"), ("a", "b")])
+    nx.set_node_attributes(tasks, {"a": 1, "b": 2, "c": 4}, "duration")
+    assert pl.solve({"problem": "rcpsp", "activities": tasks}, "sgs").value == 7
+    nx.set_node_attributes(tasks, "1 s", "task_time")
+    jobs = [{"name": "job", "stages": tasks}]
+    stages = pl.load({"problem": "job_scheduling", "executors": 3, "jobs": jobs}).data()["jobs"][0]
+    after = [(stage["name"], stage.get("after")) for stage in stages["stages"]]
+    assert after == [("a", None), ("b", ["a"]), ("c", ["b"])]
+
+
+def record_lists(data: Any, form: Form, path: tuple[Any, ...] = ()) -> Any:
+    """Yield the path and the rows of every list of records."""
+    form = form.fitted(data)
+    if isinstance(data, list) and data and all(isinstance(row, dict) for row in data):
+        yield path, data
+        yield from record_lists(data[0], form.entry, (*path, 0))
+    elif isinstance(data, dict):
+        for key, value in data.items():
+            yield from record_lists(value, form.at(key), (*path, key))
+
+
+@pytest.mark.parametrize("problem", [each.name for each in pl.problems()])
+def test_every_list_of_a_template_can_be_a_frame(problem: str) -> None:
+    data, loaded = yaml.safe_load(pl.new(problem)), pl.load(pl.new(problem))
+    for path, rows in record_lists(data, form_of(type(loaded))):
+        assert pl.load(put(data, path, pd.DataFrame(rows))) == loaded, path
+
+
+def test_index_nested_columns_and_empty_cells() -> None:
+    frame = pd.DataFrame({"duration": [3, 2], "demand.crew": [1, np.nan]}, index=["a", "b"])
+    crew = pd.DataFrame({"name": ["crew"], "capacity": [1]}).set_index("name")
+    loaded = pl.load({"problem": "rcpsp", "activities": frame, "resources": crew})
+    assert loaded.data()["activities"] == [
+        {"name": "a", "duration": 3, "demand": {"crew": 1}},
+        {"name": "b", "duration": 2},
+    ]
+
+
+LISTED = pd.DataFrame({"from": ["a", "b"], "to": ["b", "a"], "size [GB]": [4, 1]})
+LABELLED = pd.DataFrame([[4, 0], [0, 1]], index=["a", "b"], columns=["b", "a"])
+
+
+@pytest.mark.parametrize(
+    "demands",
+    [
+        {"matrix": {"values": np.array([[0, 4], [1, 0]]), "unit": "GB"}},
+        {"values": pd.DataFrame([[0, 4], [1, 0]]), "unit": "GB"},
+        {"matrix": {"values": LABELLED, "unit": "GB"}},
+        [["0 B", "4 GB"], ["1 GB", "0 B"]],
+        LISTED,
+        LISTED.set_index(["from", "to"]),
+        {"table": LISTED},
+        nx.DiGraph([("a", "b", {"size": "4 GB"}), ("b", "a", {"size": "1 GB"})]),
+    ],
+)
+def test_demands_in_every_form(demands: Any) -> None:
+    """4 GB at 2 GB/s; with rows and columns swapped it would take 4 s."""
+    arcs = [("a", "b", {"rate": "2 GB/s"}), ("b", "a", {"rate": "1 GB/s"})]
+    workload = {"demands": demands}
+    data = {"problem": "flow_splitting", "topology": {"arcs": arcs}, "workload": workload}
+    assert pl.solve(data, "ecmp").value == 2
+
+
+def test_frame_of_expert_loads_is_a_matrix() -> None:
+    loads = pd.DataFrame([[4, 1, 1, 2]], columns=["e0", "e1", "e2", "e3"])
+    data = {"problem": "expert_placement", "topology": {"gpus": 2}, "workload": {"loads": loads}}
+    assert pl.load(data).data()["workload"]["loads"] == [[4, 1, 1, 2]]
+
+
+def test_type_error_has_an_example_and_is_said_once(tmp_path: Path) -> None:
+    path = tmp_path / "net.yaml"
+    head = "problem: gossip_rates\nschema_version: 1\nname: x\n"
+    path.write_text(f"{head}topology:\n  nodes: [p, q]\n  links:\n" + "    - p-q\n" * 3)
+    with pytest.raises(pl.InputError) as caught:
+        pl.load(path)
+    assert [finding.line for finding in caught.value.findings] == [7, 8, 9]
+    assert str(caught.value).endswith(
+        "as in `{a: A, b: B}`. The same error occurs 2 more times (line 8, line 9)."
+    )
+    assert "\n" not in str(caught.value)
+
+
+def test_graphml_for_flow_splitting(tmp_path: Path) -> None:
+    graph = nx.Graph([("p", "q", {"capacity_gbps": 8}), ("q", "r")])
+    nx.write_graphml(graph, tmp_path / "net.graphml")
+    options = {"problem": "flow_splitting", "uniform": "3 GB"}
+    data = pl.import_("graphml", tmp_path / "net.graphml", options=options)
+    # `p` sends 3 GB to each of two nodes over 1 GB/s.
+    assert pl.solve(data, "ecmp").value == pytest.approx(6)
+
+
+def test_new_file_points_editors_to_its_schema(tmp_path: Path) -> None:
+    first = pl.new("rcpsp", tmp_path / "mine.yaml").splitlines()[0]
+    assert first == "# yaml-language-server: $schema=./rcpsp.schema.json"
+    beside = tmp_path / "rcpsp.schema.json"
+    assert yaml.safe_load(beside.read_text()) == pl.schema("rcpsp")
+    beside.write_text("{}")
+    assert pl.new("rcpsp", tmp_path / "other.yaml") == pl.new("rcpsp")
+    assert beside.read_text() == "{}"
+
+
+def test_plain_data_import_neither_pandas_nor_networkx() -> None:
+    code = (
+        "import sys, planner as pl;"
+        "pl.types.gossip_rates.GossipRates(topology={'links': [(0, 1)]});"
+        "print(sorted({'pandas', 'networkx'} & sys.modules.keys()))"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert done.stdout == "[]\n", done.stderr

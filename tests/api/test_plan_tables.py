@@ -1,0 +1,64 @@
+"""An edited plan table is evaluated as the plan that it now shows."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pandas as pd
+import pytest
+
+import planner as pl
+
+PROJECT = {
+    "problem": "rcpsp",
+    "resources": [{"name": "crew", "capacity": 1}],
+    "activities": [
+        {"name": "a", "duration": 3, "demand": {"crew": 1}},
+        {"name": "b", "duration": 2, "demand": {"crew": 1}},
+    ],
+}
+START = "start [periods]"
+
+
+def test_edited_start_moves_the_makespan() -> None:
+    table = pl.solve(PROJECT, "sgs").to_frame().set_index("activity")
+    table.loc["b", START] = 10
+    assert pl.evaluate(PROJECT, table[::-1]).value == 12
+    table[START] = 0
+    assert pl.evaluate(PROJECT, table).status == "violates_limits"
+
+
+def test_flows_moved_to_one_spine_take_twice_as_long() -> None:
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "link_rate": "1 GB/s"}
+    workload = {"demands": [{"from": "leaf0", "to": "leaf1", "size": "4 GB"}]}
+    data = {"problem": "flow_splitting", "topology": fabric, "workload": workload}
+    result = pl.solve(data)
+    assert result.value == 2
+    assert pl.evaluate(data, result.to_frame().assign(spine="spine1")).value == 4
+
+
+def test_hand_written_table_of_gossip_rates() -> None:
+    """The path of three with weights w has the algebraic connectivity w."""
+    path = {"links": [(0, 1), (1, 2)]}
+    data = {"problem": "gossip_rates", "topology": path, "objective": "fastest_mixing"}
+    table = pd.DataFrame({"worker": [1, 1], "peer": [0, 2], "rate": [0.25, 0.25]})
+    assert pl.evaluate(data, table).value == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize(
+    ("edit", "said"),
+    [
+        (lambda table: table.drop(columns=START), "no column `start`"),
+        (lambda table: table[:1], "no rows for the activity"),
+        (lambda table: pd.concat([table, table]), "2 rows for the activity `a`"),
+        (lambda table: table.assign(activity=["a", "c"]), "row 1, column `activity`: `c`"),
+        (lambda table: table.assign(**{START: [0, 1.5]}), "1.5 is not an integer"),
+        (lambda table: table.assign(**{START: [0, None]}), "the cell is empty"),
+        (lambda table: table.rename(columns={START: "start [h]"}), "Give it in `periods`"),
+        (lambda table: table.to_numpy(), "is no plan"),
+    ],
+)
+def test_broken_table_is_one_error(edit: Callable[[Any], Any], said: str) -> None:
+    with pytest.raises(pl.InputError) as caught:
+        pl.evaluate(PROJECT, edit(pl.solve(PROJECT, "sgs").to_frame()))
+    (found,) = caught.value.findings
+    assert said in str(found)
