@@ -17,6 +17,7 @@ from planner.reference.clusters import clusters_and_jobs
 from planner.reference.codes import Code, declared, tables
 from planner.reference.fields import sections
 from planner.reference.models import model_lines
+from planner.reference.python_api import api_lines
 from planner.reference.signatures import module_source, package_source
 from planner.solvers.contract import Method
 from planner.studies.fields import Fields
@@ -43,6 +44,7 @@ def pages(root: Path) -> Iterator[tuple[Path, str]]:
     yield _page(root / "docs" / "formats.md", _formats(kinds))
     yield _page(root / "docs" / "clusters.md", clusters_and_jobs())
     yield _page(root / "docs" / "models.md", model_lines())
+    yield _page(root / "docs" / "api.md", api_lines(own))
     yield _page(root / "docs" / "studies.md", _studies(root))
     yield root / "planner" / "types" / "__init__.py", package_source(own)
     for problem in own:

@@ -1,0 +1,62 @@
+"""The notebooks and the code of the Python guide run, and come out as their text says."""
+
+import ast
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import planner as pl
+
+DOCS = Path(__file__).parents[2] / "docs"
+
+
+def run_notebook(name: str) -> dict[str, Any]:
+    """Run the cells as Jupyter does, which displays a last expression; return their variables."""
+    notebook = json.loads((DOCS / "notebooks" / f"{name}.ipynb").read_text(encoding="utf-8"))
+    assert notebook["nbformat"] == 4
+    variables: dict[str, Any] = {}
+    for cell in notebook["cells"]:
+        if cell["cell_type"] == "code":
+            *statements, last = ast.parse("".join(cell["source"])).body
+            assert isinstance(last, ast.Expr)
+            exec(compile(ast.Module(statements, []), cell["id"], "exec"), variables)
+            shown = eval(compile(ast.Expression(last.value), cell["id"], "eval"), variables)
+            assert shown._repr_html_() if hasattr(shown, "_repr_html_") else repr(shown)
+    return variables
+
+
+def test_fabric_notebook() -> None:
+    found = run_notebook("fabric")
+    assert found["result"].value == pytest.approx(8 / 100)
+    assert found["edited"].value >= 8 / 50
+    assert found["degraded"].value == pytest.approx(8 / 50)
+
+
+def test_quantum_network_notebook() -> None:
+    found = run_notebook("quantum_network")
+    assert found["result"].value == pytest.approx(5 + 2.5 + 2.5)
+    assert found["crowded"].metrics["admitted"] < 3
+
+
+def test_study_notebook() -> None:
+    found = run_notebook("study")
+    assert len(found["run"]) == 4
+    assert found["best"].value == 2 + 4 + 3 + 1  # The critical path.
+
+
+def test_training_notebook() -> None:
+    found = run_notebook("training")
+    assert found["result"].verified
+    assert 1 < found["speedup"] <= 2.1
+    assert found["own"].value > found["result"].value
+
+
+def test_guide() -> None:
+    """Its examples assert their own results."""
+    page = (DOCS / "python.md").read_text(encoding="utf-8")
+    exec("\n".join(re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)), {})
+    listed = set(re.findall(r"^\| `(\w+)` \|", page.partition("columns that are read")[2], re.M))
+    assert listed == {problem.name for problem in pl.problems() if problem.from_table}
