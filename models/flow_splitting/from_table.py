@@ -6,14 +6,13 @@ from itertools import pairwise
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
-    NO_LANES,
     AggregatedArcsPlan,
     AggregatedPlan,
     ExplicitPathsPlan,
@@ -38,27 +37,32 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     if view.network is not None:
         return _on_graph(instance, view.network, table, labels)
     if "from leaf" in table:
-        return AggregatedPlan(
-            step=step,
-            source=table.positions("from leaf", labels.ends),
-            target=table.positions("to leaf", labels.ends),
-            spine=table.positions("spine", labels.spines),
-            size=size,
-        )
-    parts = {
-        "step": step,
-        "flow": _flows(instance, table, step),
-        "size": size,
-        "up_lane": table.integers("uplink") if "uplink" in table else NO_LANES,
-        "down_lane": table.integers("downlink") if "downlink" in table else NO_LANES,
-    }
+        amounts = {
+            "step": step,
+            "source": table.positions("from leaf", labels.ends),
+            "target": table.positions("to leaf", labels.ends),
+            "spine": table.positions("spine", labels.spines),
+        }
+        return AggregatedPlan.model_validate(_merged(amounts, size))
+    parts = {"step": step, "flow": _flows(instance, table, step)}
+    for field, column in (("up_lane", "uplink"), ("down_lane", "downlink")):
+        if column in table:
+            parts[field] = table.integers(column)
     if "path" not in table:
-        spine = table.positions("spine", labels.spines)
-        return ExplicitPlan.model_validate({**parts, "spine": spine})
-    spine, core = _switches(table, labels)
-    plan = TieredPlan.model_validate({**parts, "spine": spine, "core": core})
-    _check_paths(instance, table, plan)
-    return plan
+        parts["spine"] = table.positions("spine", labels.spines)
+        return ExplicitPlan.model_validate(_merged(parts, size))
+    parts["spine"], parts["core"] = _switches(table, labels)
+    _check_paths(instance, table, TieredPlan.model_validate({**parts, "size": size}))
+    return TieredPlan.model_validate(_merged(parts, size))
+
+
+def _merged(columns: dict[str, IntArray], size: FloatArray) -> dict[str, IntArray | FloatArray]:
+    """Return the columns with `size`; rows that an edit has put on one path become one row."""
+    rows = np.column_stack(list(columns.values()))
+    _, first, group = np.unique(rows, axis=0, return_index=True, return_inverse=True)
+    order = np.argsort(first)
+    total = np.bincount(group.ravel(), weights=size, minlength=len(first))
+    return {**{name: columns[name][first[order]] for name in columns}, "size": total[order]}
 
 
 def _flows(instance: FlowSplitting, table: EditedTable, step: IntArray) -> IntArray:

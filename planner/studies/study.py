@@ -12,9 +12,11 @@ from typing import Any
 
 from planner.api.request import AUTO, choose_method, find_method
 from planner.catalog import get
+from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
 from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.load import build_instance
+from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import validate_record
 from planner.loading.validation.versions import with_default_head
 from planner.loading.words import quote, suggest
@@ -77,19 +79,34 @@ def study(
     if isinstance(source, str) and "\n" in source:
         source = from_text(source, "<text>").data
     if isinstance(source, Instance):
-        document = from_data({"study": 1, "instance": source.data(), **given.data})
+        document = from_data({"study": 1, "instance": _data_to_vary(source), **given.data})
         return Study(document, sidecars=KnownReader(source, FolderReader(Path())), where=where)
     path = None if isinstance(source, Mapping) else Path(source)
     document = from_data(source) if isinstance(source, Mapping) else load_document(source)
     if keys and isinstance(document.data, dict):
         if "problem" in document.data:
-            inner = with_default_head(document).data if path is None else str(path)
+            inner = document.data if path is None else str(path)
             document, path = from_data({"study": 1, "instance": inner}), None
         touched = tuple((key,) for key in keys)
         document = document.changed(document.data | given.data, touched=touched, touched_by="study")
+    if path is None and isinstance(inline := document.data.get("instance"), dict | list):
+        document = document.changed(document.data | {"instance": _with_default_heads(inline)})
     found = Study(document, path, where=where)
     found._reopen = functools.partial(study, source, where=where, **given.data)
     return found
+
+
+def _with_default_heads(given: Any) -> Any:
+    """Return the instances of a study made in Python, each with a name and a schema version."""
+    if isinstance(given, list):
+        return [_with_default_heads(each) for each in given]
+    return with_default_head(Document(data=given)).data if isinstance(given, dict) else given
+
+
+def _data_to_vary(instance: Instance) -> dict[str, Any]:
+    """Return what was written if that has a cluster, a model or a job, which axes may change."""
+    written = for_change(instance)
+    return written if shared_paths(written, get(instance.problem)) else instance.data()
 
 
 class Study:

@@ -79,3 +79,10 @@ def test_python_data_need_no_name_and_no_version() -> None:
 def test_comparison_as_a_frame() -> None:
     frame = pl.compare(PROJECT, ["sgs", "branching"]).to_frame()
     assert frame[["method", "value", "gap"]].values.tolist() == [["sgs", 5, 0], ["branching", 5, 0]]
+
+
+def test_study_of_a_loaded_instance_varies_its_cluster() -> None:
+    job = {"sequence": 2048, "global_batch": 16}
+    loaded = pl.instance("heterogeneous_training", cluster="dgx_h100", model="llama-3-8b", job=job)
+    run = pl.study(loaded, axes={"cluster.nodes": [1, 2]}).run(workers=1)
+    assert [entry.result().metrics["gpus"] for entry in run] == [8, 16]

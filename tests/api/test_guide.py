@@ -31,7 +31,8 @@ def run_notebook(name: str) -> dict[str, Any]:
 def test_fabric_notebook() -> None:
     found = run_notebook("fabric")
     assert found["result"].value == pytest.approx(8 / 100)
-    assert found["edited"].value >= 8 / 50
+    assert found["edited"].status == "feasible"
+    assert found["edited"].value == pytest.approx(8 / 50)
     assert found["degraded"].value == pytest.approx(8 / 50)
 
 
@@ -43,7 +44,7 @@ def test_quantum_network_notebook() -> None:
 
 def test_study_notebook() -> None:
     found = run_notebook("study")
-    assert len(found["run"]) == 4
+    assert len({entry.result().value for entry in found["run"]}) > 1
     assert found["best"].value == 2 + 4 + 3 + 1  # The critical path.
 
 

@@ -33,7 +33,8 @@ def test_flows_moved_to_one_spine_take_twice_as_long() -> None:
     data = {"problem": "flow_splitting", "topology": fabric, "workload": workload}
     result = pl.solve(data)
     assert result.value == 2
-    assert pl.evaluate(data, result.to_frame().assign(spine="spine1")).value == 4
+    edited = pl.evaluate(data, result.to_frame().assign(spine="spine1"))
+    assert (edited.status, edited.value) == ("feasible", 4)
 
 
 def test_hand_written_table_of_gossip_rates() -> None:

@@ -8,7 +8,7 @@ from pydantic import BaseModel
 from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
-from planner.loading.documents.tree import exists, inside, put_all
+from planner.loading.documents.tree import exists, has, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
@@ -113,7 +113,9 @@ def apply_overrides(
         try:
             spelled = respelled_path(path, model, document.data)
             targets = list(selected_paths(document.data, spelled))
-            obstacles = (_obstacle(document.data, target, model) for target in targets)
+            # Entries of one shape allow the same fields, so one of them is checked for all.
+            samples = {_shape(document.data, target): target for target in reversed(targets)}
+            obstacles = (_obstacle(document.data, each, model) for each in samples.values())
             obstacle = next(filter(None, obstacles), None)
         except NoEntryError as error:
             obstacle = (error.message, error.fix)
@@ -126,6 +128,16 @@ def apply_overrides(
         data = put_all(document.data, targets, value)
         document = document.changed(data, touched=touched, touched_by=label)
     return document
+
+
+def _shape(data: Any, path: Path) -> tuple[object, ...]:
+    """Return all that `_obstacle` depends on: the type and `kind` of each value along a path."""
+    shape = []
+    for step in path:
+        is_present = isinstance(step, int) and has(data, step)
+        shape.append((type(data), str(inside(data, "kind")), None if is_present else step))
+        data = inside(data, step)
+    return tuple(shape)
 
 
 def _first_change(data: Any, path: Path) -> Path:
