@@ -4,6 +4,7 @@ import compileall
 import gc
 import os
 import shutil
+import signal
 import sys
 import tomllib
 from collections.abc import Iterator
@@ -33,8 +34,10 @@ def pytest_configure(config: pytest.Config) -> None:
     """
     sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
+        # A shell starts background jobs with SIGINT ignored, which tests of Ctrl-C would inherit.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         for room in ("models", "solvers", "planner"):
-            compileall.compile_dir(config.rootpath / room, quiet=2)
+            compileall.compile_dir(config.rootpath / room, quiet=2, workers=0)
 
 
 @pytest.hookimpl(wrapper=True)

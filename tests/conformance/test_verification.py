@@ -76,7 +76,7 @@ def test_any_edit_breaks_the_seal(problem: str, kind: str, tmp_path: Path) -> No
         assert verdict(path, edited, run, sealed=False), key
 
 
-@pytest.mark.parametrize("factor", [0.5, 1.5])
+@repeated("factor", [0.5, 1.5], quick=1)
 def test_false_claims_are_recomputed(run: Run, tmp_path: Path, factor: float) -> None:
     """A false objective, bound, gap or status is found although the file was sealed again."""
     path, values = stored(run, tmp_path)

@@ -11,6 +11,7 @@ from typing import Any
 
 import engine_entries as entries
 import pytest
+from repeats import repeated
 
 from planner.models.base.errors import BackendError, CapabilityError, InputError
 from planner.solvers import child, warm
@@ -174,7 +175,7 @@ def test_an_answer_without_the_plan_keeps_the_incumbent() -> None:
     assert (number(answer), answer.stopped_by, answer.notes) == (1, "time", ("out of time",))
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("entry", "instance", "words"),
     [
         ("aborts", False, "SIGABRT"),
@@ -187,6 +188,7 @@ def test_an_answer_without_the_plan_keeps_the_incumbent() -> None:
         ("unpicklable", None, "pickle"),
         ("no_such_function", None, "no_such_function"),
     ],
+    quick=(0, 2, 3, 4, 6, 7),
 )
 def test_a_crash_without_a_plan_is_an_error(entry: str, instance: Any, words: str) -> None:
     """The error carries the end of what the process said."""

@@ -55,6 +55,7 @@ def test_a_script_without_a_main_guard(tmp_path: Path) -> None:
     assert (out, err) == ("started\n10 None\n", "")
 
 
+@pytest.mark.slow
 def test_a_script_from_standard_input(tmp_path: Path) -> None:
     """There is no file to import again, as in a notebook."""
     body = 'answer = run_isolated("engine_entries:integer_programme", None, Run())'
@@ -99,6 +100,7 @@ def test_ctrl_c_in_native_code_keeps_the_incumbent(tmp_path: Path, whole_group: 
     assert (out, err) == ("started\n1 interrupt\n", "")
 
 
+@pytest.mark.slow
 def test_ctrl_c_without_an_incumbent(tmp_path: Path) -> None:
     """There is an answer all the same, without a plan."""
     mark = tmp_path / "native"

@@ -60,7 +60,7 @@ def assert_encloses_cvxpy(instance, answer, gap):
 SINGLE = ({"max_rate": 0}, {"min_rate": 0.4}, {"max_rate": 0.05}, {"cost": 3})
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("objective", "budget", "first"),
     [
         ("fewest_messages", {"total": 7}, ({"max_rate": 0}, {"cost": 5})),
@@ -69,6 +69,7 @@ SINGLE = ({"max_rate": 0}, {"min_rate": 0.4}, {"max_rate": 0.05}, {"cost": 3})
         *((objective, {"link": True, "total": 9}, ()) for objective in LIMITED),
         *((objective, {"link": True}, ()) for objective in LIMITED),
     ],
+    quick=(0, 1, 5, 9, 10),
 )
 def test_every_objective_and_limit_against_cvxpy(objective, budget, first):
     """Limits of workers, links and cost, least rates and forbidden edges."""
@@ -76,9 +77,10 @@ def test_every_objective_and_limit_against_cvxpy(objective, budget, first):
     assert_encloses_cvxpy(instance, unfolding.solve(instance, Run(Budget(gap=0.01))), 0.0101)
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("objective", "budget"),
     [("fastest_mixing", {"node": 1}), ("total_resistance", {"node": 1}), ("fewest_messages", {})],
+    quick=1,
 )
 def test_a_triangulation_comes_within_a_tenth(objective, budget, monkeypatch):
     """`auto` stays exact for limits of workers, and meets a wide gap without a Newton step."""

@@ -82,6 +82,7 @@ def test_too_many_edges_break_the_plan():
     assert "edges-over-count" in json.dumps(evaluation.model_dump(mode="json"))
 
 
+@pytest.mark.slow
 def test_a_good_tree_of_any_size():
     """More edges than cases are searched for: no worse than the best star, and a bound."""
     rng, nodes = np.random.default_rng(0), 36

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.gossip_rates import Instance, evaluate
@@ -68,13 +69,14 @@ def test_factors_out_of_the_question_are_left_out(monkeypatch):
     assert figures.total_resistance(instance.view, rate) is None
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("name", "size", "method"),
     [
         ("torus", [6, 6], "closed_form"),
         ("ladder", [12], "orbits"),
         ("grid", [4, 4], "mix"),
     ],
+    quick=(0, 2),
 )
 def test_gradient_rate_is_the_budget_over_the_fewest_messages(name, size, method):
     """With a total budget C alone, value and bound are C / F of those of the fewest messages."""

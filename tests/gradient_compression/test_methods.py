@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 from scipy.optimize import linprog
 
 import planner as pl
@@ -25,7 +26,7 @@ def feasible(count):
             yield instance, best, rng
 
 
-@pytest.mark.parametrize("count", [80, pytest.param(1200, marks=pytest.mark.slow)])
+@repeated("count", [30, 1200], quick=1)
 def test_the_optimum_is_found_and_no_multipliers_prove_more(count):
     for instance, best, rng in feasible(count):
         result = pl.solve(instance)

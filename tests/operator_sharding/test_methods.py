@@ -105,6 +105,7 @@ def test_never_above_a_baseline_in_its_memory(shipped):
         assert pl.solve(instance, gap=0.5).value <= point.seconds * (1 + 1e-12)
 
 
+@pytest.mark.slow
 def test_counting_layers_closes_the_gap_that_a_price_leaves(shipped):
     """One layer's choice is 1.7 % of this step, and a price alone ends 0.6 % below the plan."""
     small = ("training=null", "model.batch=8", "model.sequence=512", "limits.memory=1.07 GB")

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from repeats import repeated
 from serving import CHAIN, FIRST, command, eventually, hard_project, refused, served
 
 from planner.service import tables
@@ -125,7 +126,7 @@ def test_rows_in_the_log_of_a_killed_server_are_recovered(tmp_path, finished):
     assert Path(f"{copy}.damaged").exists()
 
 
-@pytest.mark.parametrize("name", ["jobs_by_state", "jobs", "events", "requests", "results"])
+@repeated("name", ["jobs_by_state", "jobs", "events", "requests", "results"], quick=(1, 4))
 def test_a_job_outlives_the_loss_of_any_one_of_its_rows(tmp_path, finished, name):
     folder, job = finished
     wipe_root(Path(shutil.copy(folder / "jobs.db", tmp_path)), name)

@@ -137,6 +137,7 @@ def test_a_baseline_takes_no_offers(write):
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::ResourceWarning")
+@pytest.mark.slow
 def test_dask_gives_the_same_table_although_a_worker_is_killed(write, tmp_path, monkeypatch):
     from distributed import Client
 
@@ -162,3 +163,15 @@ def test_dask_gives_the_same_table_although_a_worker_is_killed(write, tmp_path, 
                 study.run(cluster=address)
         with pytest.raises(pl.BackendError, match="is lost"):
             study.run(cluster=address, fresh=True, progress=lambda tally: scheduler.kill())
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::ResourceWarning")
+def test_dask_gives_the_same_table(write, tmp_path):
+    from distributed import LocalCluster
+
+    study = pl.study(write([*range(20), 1003]))
+    loopback = {"protocol": "tcp://", "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
+    with LocalCluster(n_workers=1, threads_per_worker=1, processes=False, **loopback) as dask:
+        run = study.run(cluster=dask.scheduler_address)
+        assert run.statuses == {"optimal": 20, "crashed": 1}
+        assert table(run) == table(study.run(1, store=tmp_path / "local.db"))

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.studies.store import Store
@@ -39,13 +40,14 @@ def test_a_changed_sidecar_is_another_case(tmp_path):
     assert run().tally.solved == 1
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("damage", "least"),
     [
         (lambda raw: raw[: len(raw) * 3 // 4], 20),
         (lambda raw: raw[:-20480] + bytes(8192) + raw[-12288:], 40),
         (lambda raw: bytes(len(raw)), 0),
     ],
+    quick=(1, 2),
     ids=["truncated", "hole", "zeroed"],
 )
 def test_intact_rows_of_a_damaged_store_are_kept(write, damage, least):

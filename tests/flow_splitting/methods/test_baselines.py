@@ -1,6 +1,7 @@
 """Baselines reproduce published and worked figures."""
 
 import pytest
+from repeats import repeated
 
 from planner.models.base.errors import InputError
 from planner.models.flow_splitting import Instance
@@ -17,7 +18,7 @@ def sixteen(on_fabric, collective):
     return on_fabric(leaves=16, spines=16, hosts_per_leaf=16, nic_rate=1.0, collective=collective)
 
 
-@pytest.mark.parametrize(
+@repeated(
     ("collective", "subflows", "ratio"),
     [
         (CROSS_RACK, 1, 4.54),
@@ -26,6 +27,7 @@ def sixteen(on_fabric, collective):
         (DIRECT, 1, 1.126),
         (RING, 1, 1.0),
     ],
+    quick=(0, 3, 4),
 )
 def test_ecmp_excess(on_fabric, judge, collective, subflows, ratio):
     """The mean excess of hashing over the NICs agrees with the reference table to 2 %."""

@@ -56,6 +56,7 @@ def test_leaves_differ_by_rates_and_demand():
     assert sorted(classes.spines.tolist()) == [1, 2]
 
 
+@pytest.mark.slow
 def test_large_fabric_with_ten_failures_has_few_variables():
     """2,048 leaves x 64 spines: under a thousand variables, and the theta of the worst leaf."""
     failed = [(leaf, leaf) for leaf in range(8)] + [(0, 9), (20, 9)]

@@ -237,6 +237,7 @@ def test_whole_flows_are_preferred_where_they_are_as_fast(on_fabric, judge):
     assert found.metrics["parts"] == bound.bounds["parts"] == 11
 
 
+@pytest.mark.slow
 def test_large_irregular_demand_meets_its_bound_with_few_parts(on_fabric, judge):
     """62,496 variables, no symmetry: the degree bound, and fewer cuts than links."""
     rng = np.random.default_rng(4)
@@ -251,6 +252,7 @@ def test_large_irregular_demand_meets_its_bound_with_few_parts(on_fabric, judge)
     assert found.metrics["parts"] <= 32 * 31 + 2 * 32 * 64
 
 
+@pytest.mark.slow
 def test_small_flows_stay_whole_on_a_large_fabric(between_leaves, judge, monkeypatch):
     """Twenty flows for each pair of leaves: fewer parts than halving would make."""
     monkeypatch.setattr(flow_lp, "DIRECT", 1_000)
