@@ -77,6 +77,10 @@ class Instance(Record):
         """
         yield from ()
 
+    def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
+        """Yield what was approximated where a name in the `given` data became figures."""
+        yield from ()
+
     def corrected(self) -> Self:
         """Return the instance with the cost terms and rules that were added after a release.
 

@@ -1,6 +1,7 @@
 """The catalog of published models, in the current edition and in that of old results."""
 
 import copy
+from collections import Counter
 from typing import Any
 
 from planner.models.base.faults import fault
@@ -21,7 +22,6 @@ FAULTS = {
 }
 
 _NOT_FIELDS = ("aliases", "any_suffix", "base", "moe")
-_FROZEN_ALIASES = {"mixtral-8x7b": ["mixtral"], "olmoe-1b-7b": ["olmoe", "olmoe-1b"]}
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
@@ -32,14 +32,22 @@ def model_catalog(edition: Edition | None = None) -> names.Catalog:
 def _frozen_catalog() -> names.Catalog:
     """Return the two frozen tables of models in the form of `models.toml`."""
     catalog = {name: dict(shape) for name, shape in table("architectures", "frozen").items()}
-    for row in table("known_models", "frozen")["models"]:
+    rows = table("known_models", "frozen")["models"]
+    starts = Counter(start for row in rows for name in row["names"] for start in _starts(name))
+    for row in rows:
         sizes = {field: size for field, size in row.items() if field != "names"}
         for name in row["names"]:
             entry = catalog.setdefault(name, {})
-            entry |= {"moe": sizes, "any_suffix": True, "aliases": _FROZEN_ALIASES.get(name, [])}
+            aliases = [start for start in _starts(name) if starts[start] == 1]
+            entry |= {"moe": sizes, "any_suffix": True, "aliases": aliases}
             if "experts" in entry:
                 entry["experts_per_token"] = sizes["experts_per_token"]
     return catalog
+
+
+def _starts(name: str) -> list[str]:
+    """Return the leading words of a name, which stood for it where no other name had them."""
+    return [name[:end] for end, letter in enumerate(name) if letter == "-"]
 
 
 def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, Any]:

@@ -74,7 +74,7 @@ class Model(NamedRecord):
         with_experts = {
             key: entry
             for key, entry in catalog.items()
-            if {"moe", "experts"} & set(catalog.get(entry.get("base"), entry))
+            if {"moe", "experts"} & set(catalog.get(entry.get("base", key), {}))
         }
         key = names.find(
             name,

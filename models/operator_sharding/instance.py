@@ -2,11 +2,12 @@
 
 import functools
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, Self, cast
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
+from planner.models.descriptions.transformer import Transformer
 from planner.models.operator_sharding.faults import find_faults
 from planner.models.operator_sharding.frameworks import MEGATRON
 from planner.models.operator_sharding.input.fields import Fields
@@ -38,6 +39,21 @@ class OperatorSharding(Fields):
         """Return a copy with other fields, unchecked, and with nothing computed yet."""
         kept = {name: getattr(self, name) for name in type(self).model_fields}
         return cast("Self", self.model_construct(**kept | fields))
+
+    def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
+        """Yield what the shape of a named `model.transformer` cannot say."""
+        written = given.get("model")
+        name = written.get("transformer") if isinstance(written, Mapping) else None
+        if not isinstance(name, str):
+            return
+        model = Transformer.named(name)
+        if model.tied:
+            yield (
+                f"The tied embedding of `{model.name}` is planned as two matrices, which adds "
+                f"{model.vocabulary * model.hidden:,} parameters."
+            )
+        if model.window and model.window < (self.model.sequence or 0):
+            yield f"The windowed attention of `{model.name}` is priced as full attention."
 
     def corrected(self) -> Self:
         """Send gradients at their own width, and count Megatron-LM's memory under its policy."""

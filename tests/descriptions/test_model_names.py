@@ -1,9 +1,12 @@
 """One rule finds a model's name, in every problem."""
 
+from pathlib import Path
+
 import pytest
 from pydantic import ValidationError
 from pydantic_core import PydanticCustomError
 
+import planner as pl
 from planner.models.descriptions import names, tables
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
@@ -115,6 +118,7 @@ def test_released_names_keep_their_figures(edition):
         for name, sizes in RELEASED_EXPERTS.items():
             model = expert.Model(name=f"owner/{name.upper()}-any_suffix").completed()
             assert model == expert.Model(name=name, **sizes)
+        assert expert.Model(name="OLMoE-1B").name == "olmoe-1b-7b"
         for name, shape in RELEASED_SHAPES.items():
             spelled = name.replace("-", "_").upper()
             model = heterogeneous.Model(architecture=spelled, sequence=1)
@@ -131,6 +135,14 @@ def test_released_names_keep_their_figures(edition):
 def test_operator_sharding_takes_head_size_and_top_k():
     shape = operator.Model(transformer="Qwen/Qwen3-30B-A3B").transformer
     assert (shape.head, shape.ffn, shape.experts, shape.top) == (128, 768, 128, 8)
+
+
+def test_operator_sharding_notes_what_a_name_loses():
+    path = Path(__file__).parents[2] / "instances" / "operator_sharding" / "llama3_8b.yaml"
+    assert not pl.load(path).origin.notes
+    tied, window = pl.load(path, overrides=["model.transformer=gemma-3-1b"]).origin.notes
+    assert f"adds {262_144 * 1152:,} parameters" in tied
+    assert "full attention" in window
 
 
 @pytest.mark.parametrize(

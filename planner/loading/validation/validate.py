@@ -89,6 +89,8 @@ def validate_document(
     if instance is None or findings:
         raise InputError(findings)
     notes = (*spelling_note(document), *document.notes, *_unused_columns(instance))
+    if edition == "current":
+        notes += tuple(instance._notes_on_names(document.data))
     for note in notes:
         log.warning("%s", note)
     instance._origin = origin.model_copy(update={"notes": (*origin.notes, *notes)})
