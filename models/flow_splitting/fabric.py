@@ -212,7 +212,12 @@ def host_leaves(topology: LeafSpine) -> IntArray:
     leaves = topology.leaf_names()
     if topology.rails is not None:
         server, rail = np.divmod(np.arange(len(topology.host_names())), topology.rails.count)
-        return np.asarray(server // (topology.hosts_per_leaf or 1) * topology.rails.count + rail)
+        if topology.hosts is None:
+            group = server // (topology.hosts_per_leaf or 1)
+        else:
+            servers = [len(below[0]) for below in topology.rail_groups()]
+            group = np.repeat(np.arange(len(servers)), servers)[server]
+        return np.asarray(group * topology.rails.count + rail)
     if topology.hosts is None:
         return np.repeat(np.arange(len(leaves)), topology.hosts_per_leaf or 0)
     return np.repeat(np.arange(len(leaves)), [len(topology.hosts.get(leaf, ())) for leaf in leaves])

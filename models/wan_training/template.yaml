@@ -5,19 +5,25 @@
 problem: wan_training
 schema_version: 1
 name: two_sites
-description: A model of a billion parameters trained at two sites over a link of 10 Gbit/s.
+description: GPT-2 XL trained at two sites over a link of 10 Gbit/s.
 
-model:
-  layers: 24
-  parameters: 1e9
-  step_time: 100 ms           # compute of one optimiser step, forward and backward
-  # gradient_bits: 16         # bits per parameter that plain data parallelism sends
-  # copy_bytes: 4             # bytes per parameter of each copy the optimisers keep
+cluster:                      # or {file: sites.yaml}; every pool is a site
+  kind: cluster
+  pools:
+    - {name: east, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}
+    - {name: west, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}
+  links:
+    - {a: east, b: west, trunk: 10 Gbit/s, latency: 10 ms}
+model: gpt2-xl                # or {file: config.json}
+job:
+  sequence: 1024
+  global_batch: 128           # of all sites together
+  gradient_bytes: 2           # per parameter, as plain data parallelism sends them
+  # step_time: 100 ms         # measured compute of one step, in place of the estimate
 
-link:
-  bandwidth: 10 Gbit/s        # of a site; for the objective `utilisation`
-  # participants: 2           # sites; a ring sends 2 (1 - 1/M) times the data
-  # latency: 0 s              # start-up time of every all-reduce
+# In place of these three:
+# model: {layers: 24, parameters: 1e9, step_time: 100 ms, gradient_bits: 16, copy_bytes: 4}
+# link: {bandwidth: 10 Gbit/s, participants: 2, latency: 20 ms}
 
 choices:                      # every combination of these lists is tried
   schedules: [dp, diloco, streaming, overlap, co2]
@@ -27,7 +33,7 @@ choices:                      # every combination of these lists is tried
   overlap_steps: [1]          # further steps that an all-reduce of `overlap` may last
   outer_bits: [16, 4]         # bits per parameter of outer gradients
 
-objective: required_bandwidth # or `utilisation`, at `link.bandwidth`
+objective: required_bandwidth # or `utilisation`, at the bandwidth of the link
 target_utilisation: 0.9       # share of the time that is to be spent computing
 # rules: table                # or `web_simulator`
 # offload: true               # outer parameters and momentum in host memory

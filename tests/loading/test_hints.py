@@ -91,7 +91,7 @@ def test_hints_work(problem: str, path: str, typed: str) -> None:
         ("flow_splitting", "workload", "Wrkload"),
         ("gossip_rates", "message_size", "messge-size"),
         ("rcpsp", "capacity", "capacty"),
-        ("wan_training", "step_time", "stptime"),
+        ("wan_training", "global_batch", "globlbatch"),
         ("hierarchical_sharding", "schema_version", "version"),
     ],
 )

@@ -75,7 +75,8 @@ class Rails(Record):
     """Rail-optimised wiring: hosts are the GPUs of servers, and GPU g of each is on rail g.
 
     Hosts are numbered server by server. `count` neighbouring leaves, one per rail, serve
-    `hosts_per_leaf` servers. Traffic within a server uses no NIC.
+    `hosts_per_leaf` servers; with `hosts`, the k-th hosts of these leaves are one server. Traffic
+    within a server uses no NIC.
     """
 
     count: Count
@@ -127,7 +128,7 @@ class LeafSpine(Record):
     planes: Planes | None = None
     """Multi-plane and dual-port fabrics; needs `nic_rate`, and no parallel links."""
     rails: Rails | None = None
-    """Rail-optimised fabrics; needs `hosts_per_leaf`."""
+    """Rail-optimised fabrics; needs `hosts_per_leaf` or `hosts`."""
 
     def leaf_names(self) -> Naming:
         """Return the names of the leaves."""
@@ -139,8 +140,19 @@ class LeafSpine(Record):
             return Naming(sum(group.count for group in self.spine_groups), "spine")
         return Naming(self.spines or 0, "spine")
 
+    def rail_groups(self) -> list[list[tuple[str, ...]]]:
+        """Return the named `hosts` of each leaf, for each group of leaves with one per rail."""
+        count = self.rails.count if self.rails else 1
+        below = [(self.hosts or {}).get(leaf, ()) for leaf in self.leaf_names()]
+        return [below[first : first + count] for first in range(0, len(below), count)]
+
     def host_names(self) -> Naming:
-        """Return the names of the hosts, in leaf order."""
+        """Return the names of the hosts, in leaf order; on rails server by server."""
+        if self.hosts is not None and self.rails is not None:
+            servers = (
+                server for group in self.rail_groups() for server in zip(*group, strict=False)
+            )
+            return Naming([host for server in servers for host in server], "host")
         if self.hosts is not None:
             order = self.leaf_names()
             return Naming([host for leaf in order for host in self.hosts.get(leaf, ())], "host")

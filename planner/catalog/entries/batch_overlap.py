@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Split a batch so that one part computes while another communicates.",
     models="planner.models.batch_overlap",
     solvers="planner.solvers.batch_overlap",
+    expand="planner.models.batch_overlap.expand:expand",
     samples="planner.models.batch_overlap.samples:draw",
     enumerate_optimum="planner.models.batch_overlap.samples:optimum",
     timeline="planner.models.batch_overlap.plan:timeline",

@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Bring sharded training state to another layout with the fewest bytes moved.",
     models="planner.models.checkpoint_resharding",
     solvers="planner.solvers.checkpoint_resharding",
+    expand="planner.models.checkpoint_resharding.expand:expand",
     samples="planner.models.checkpoint_resharding.samples:draw",
     enumerate_optimum="planner.models.checkpoint_resharding.enumeration:optimum",
     instances="instances/checkpoint_resharding",

@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Split and pin the flows of a collective so that the busiest link finishes earliest.",
     models="planner.models.flow_splitting",
     solvers="planner.solvers.flow_splitting",
+    expand="planner.models.flow_splitting.expand:expand",
     samples="planner.models.flow_splitting.samples:draw",
     enumerate_optimum="planner.models.flow_splitting.enumeration:optimum",
     scenarios={

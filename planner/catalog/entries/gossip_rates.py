@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="How often each link should average, for the fewest messages or the least time.",
     models="planner.models.gossip_rates",
     solvers="planner.solvers.gossip_rates",
+    expand="planner.models.gossip_rates.expand:expand",
     combinatorial=False,
     samples="planner.models.gossip_rates.samples:draw",
     scenarios={

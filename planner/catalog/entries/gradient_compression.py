@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Choose each layer's rank, bits or density within an error budget.",
     models="planner.models.gradient_compression",
     solvers="planner.solvers.gradient_compression",
+    expand="planner.models.gradient_compression.expand:expand",
     samples="planner.models.gradient_compression.samples:draw",
     enumerate_optimum="planner.models.gradient_compression.samples:optimum",
     from_table="planner.models.gradient_compression.from_table:from_table",

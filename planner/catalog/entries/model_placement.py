@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Keep models or adapters in GPU memory so that requests wait least for loading.",
     models="planner.models.model_placement",
     solvers="planner.solvers.model_placement",
+    expand="planner.models.model_placement.expand:expand",
     samples="planner.models.model_placement.samples:draw",
     enumerate_optimum="planner.models.model_placement.certificate:optimum",
     from_table="planner.models.model_placement.from_table:from_table",

@@ -11,6 +11,7 @@ from planner.loading.changes.written import abridged
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.documents.tree import at, exists, put
+from planner.loading.shared.fabrics import with_fabrics_respelled
 from planner.loading.shared.keys import shared_paths
 from planner.loading.shared.sources import Descriptions, check_cluster, with_file_inlined
 from planner.loading.validation.records import validate_record
@@ -67,6 +68,7 @@ def in_our_spelling(document: Document, problem: Problem) -> Document:
     """Return the document with the keys of descriptions and of the problem respelled."""
     keys = {str(path[0]) for path in shared_paths(document.data, problem)}
     shared = respelled(_only(document, keys), Descriptions)
+    shared = with_fabrics_respelled(shared, ("cluster",))
     others = {key: value for key, value in document.data.items() if key not in keys}
     own = respelled(dataclasses.replace(shared, data=others), problem.model_room().Instance)
     order = {fold(key): position for position, key in enumerate(document.data)}

@@ -13,6 +13,7 @@ from planner.loading.documents.document import Document, from_text
 from planner.loading.documents.paths import Path
 from planner.loading.documents.text import TextError, decode
 from planner.loading.documents.tree import at, put
+from planner.loading.shared.fabrics import with_fabrics_respelled
 from planner.loading.validation.records import log, validate_record
 from planner.loading.validation.schema import field_names, kinds_at
 from planner.loading.validation.versions import description_kind
@@ -120,7 +121,7 @@ def read_description(document: Document, record: type[Description]) -> tuple[Doc
         raise document.error("description-kind", (), f"the file {holds}", fix)
     if "kind" not in document.data:
         document = document.changed({"kind": kind, **document.data})
-    document, description = validate_record(document, record)
+    document, description = validate_record(with_fabrics_respelled(document, ()), record)
     if isinstance(description, Cluster):
         check_cluster(description, document, ())
     return document, description

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import yaml
 
+import planner as pl
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.bounds import best_simple_proof
 from planner.models.flow_splitting.enumeration import optimum
@@ -75,7 +76,7 @@ def test_samples_cover_the_problem():
 def test_template():
     """The template is a sound instance with traffic across the fabric."""
     text = resources.files("planner.models.flow_splitting").joinpath("template.yaml").read_text()
-    instance = Instance.model_validate(yaml.safe_load(text))
+    instance = pl.load(yaml.safe_load(text))
     assert list(instance.cross_check()) == []
     assert find_unreachable(instance.view) is None
     (step,) = instance.view.steps

@@ -1,0 +1,135 @@
+"""The `estimate` from the shared `cluster`, `model` and `job`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.base.quantities import COMPUTE, RATE, SIZE
+from planner.models.costs.memory import kv_bytes
+from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    gpu_value,
+    job_value,
+    link_notes,
+    quantity,
+    single_pool,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.variants import FeatureName
+
+_EXAMPLES = {"prompt": "512", "output": "1024"}
+_APPROXIMATED: dict[FeatureName, str] = {
+    "experts": "Experts are cut by tensor parallelism, and all layers count as the mean layer.",
+    "sparse_attention": "Sparse attention is priced as if it read the whole KV cache.",
+    "linear_attention": "The state of linear attention takes neither memory nor time.",
+    "mamba": "The state of Mamba layers takes neither memory nor time.",
+    "prediction_layers": "Multi-token prediction layers are left out.",
+}
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `estimate`, unless the user has measured `operations`."""
+    expansion = Expansion()
+    if given.get("operations"):
+        return expansion
+    estimate: dict[str, Any] = {}
+    if job is not None or model is not None:
+        estimate["workload"] = _workload(expansion, job, given)
+    job = job or Job()
+    if cluster is not None and given_at(given, "estimate.gpu.preset") is None:
+        estimate["gpu"] = _gpus(expansion, cluster, job)
+    if model is not None:
+        estimate["model"] = _served(expansion, model, job)
+        count = given_at(given, "estimate.gpu.count") or given_at(estimate, "gpu.count")
+        if isinstance(count, int) and count > 1:
+            expansion.notes += _tensor_parallel_notes(model, count)
+    expansion.fields["estimate"] = estimate
+    expansion.sources |= {
+        "estimate.gpu": "cluster",
+        "estimate.model": "model",
+        "estimate.workload": "job",
+    }
+    return expansion
+
+
+def _workload(expansion: Expansion, job: Job | None, given: Mapping[str, Any]) -> dict[str, float]:
+    workload = {}
+    for name, example in _EXAMPLES.items():
+        if given_at(given, f"estimate.workload.{name}") is None:
+            workload[name] = job_value(job, name, example)
+            expansion.uses.add(f"job.{name}")
+    return workload
+
+
+def _gpus(expansion: Expansion, cluster: Cluster, job: Job) -> dict[str, Any]:
+    """Return one NVLink domain with the rates of the data sheet, as the roofline takes them."""
+    pool = single_pool(cluster)
+    if pool.gpus > pool.gpus_per_domain:
+        expansion.notes.append(
+            f"The estimate is for one replica on {pool.gpus_per_domain} of the {pool.gpus:,} "
+            "GPUs: one NVLink domain."
+        )
+    expansion.notes += link_notes(pool)
+    expansion.uses |= {"cluster", "job.memory_share"}
+    memory_bandwidth = gpu_value(pool, "memory_bandwidth")
+    # A single GPU may have no link. It sends nothing, so any rate gives the same times.
+    link_bandwidth = pool.gpu.link_bandwidth or memory_bandwidth
+    return {
+        "count": pool.gpus_per_domain,
+        "peak": quantity(gpu_value(pool, "peak") * pool.speed, COMPUTE),
+        "memory": quantity(round(pool.gpu.memory * job.memory_share), SIZE),
+        "memory_bandwidth": quantity(memory_bandwidth * pool.speed, RATE),
+        "link_bandwidth": quantity(link_bandwidth, RATE),
+    }
+
+
+def _served(expansion: Expansion, model: Transformer, job: Job) -> dict[str, Any]:
+    if not model.attention_layers:
+        message = "the estimate sizes a batch by its KV cache, and the model has none"
+        raise ExpansionError("model", message, "Give measured `operations`.")
+    tokens = 1.0
+    if model.window_layers:
+        prompt = job_value(job, "prompt", _EXAMPLES["prompt"])
+        tokens = prompt + job_value(job, "output", _EXAMPLES["output"]) / 2
+        expansion.notes.append(
+            f"With a window, the KV cache per token is that of a request of {tokens:,.0f} tokens, "
+            "the mean while decoding."
+        )
+    if job.parameter_bytes != 2:
+        expansion.notes.append(
+            f"Activations and KV cache have {job.parameter_bytes:g} bytes per value, like the "
+            "weights, and `peak` stays that of 16-bit products."
+        )
+    expansion.notes += [note for name, note in _APPROXIMATED.items() if name in model.features]
+    expansion.uses |= {"model", "job.parameter_bytes"}
+    return {
+        "hidden": model.hidden,
+        "layers": model.layers,
+        "parameters": model.parameters,
+        "active_parameters": model.active_parameters,
+        "value_bytes": job.parameter_bytes,
+        "kv_per_token": quantity(kv_bytes(model, tokens, job.parameter_bytes) / tokens, SIZE),
+    }
+
+
+def _tensor_parallel_notes(model: Transformer, count: int) -> list[str]:
+    """Return why tensor parallelism over `count` GPUs cannot run as it is estimated."""
+    notes = []
+    if model.heads % count:
+        notes.append(
+            f"{model.heads} heads do not divide among {count} GPUs. Set `estimate.gpu.count` to "
+            "the degree of tensor parallelism."
+        )
+    cached_heads = 1 if model.key_value_rank else model.effective_key_value_heads
+    if cached_heads < count:
+        notes.append(
+            "The KV cache is counted once, as with data-parallel attention. Plain tensor "
+            f"parallelism over {count} GPUs keeps {count / cached_heads:.3g} copies, and the "
+            "largest batch is smaller by that factor."
+        )
+    return notes

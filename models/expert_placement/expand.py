@@ -1,0 +1,105 @@
+"""The `topology` and `model` of this problem from the shared `cluster`, `model` and `job`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from pydantic_core import PydanticCustomError
+
+from planner.models.base.quantities import COMPUTE, RATE
+from planner.models.descriptions.cluster import Cluster, Pool
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    gpu_value,
+    quantity,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.routes import interconnect
+from planner.models.descriptions.transformer import Transformer
+from planner.models.expert_placement.fields import MOST, moe_sizes, named_sizes
+
+_OTHER_COSTS = ("distance", "intra_node_cost")
+"""Fields of `topology` with which the user sets the unit of costs."""
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `topology` with its rates, and the sizes of the MoE layers as `model`."""
+    expansion = Expansion()
+    if cluster is not None:
+        _add_topology(expansion, cluster, given)
+    if model is not None:
+        _add_model(expansion, model)
+    if job is not None and "parameter_bytes" in job.model_fields_set:
+        precision = {"bytes_per_weight": job.parameter_bytes}
+        if isinstance(name := given.get("model"), str):
+            expansion.rewritten["model"] = {"name": name, **precision}
+        else:
+            expansion.fields.setdefault("model", {}).update(precision)
+        expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
+        expansion.uses.add("job.parameter_bytes")
+    return expansion
+
+
+def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]) -> None:
+    if cluster.gpus > MOST:
+        message = f"an expert-parallel group has at most {MOST:,} GPUs, not {cluster.gpus:,}"
+        raise ExpansionError("cluster", message, "Select its `nodes` or `hosts`.")
+    for key in ("gpus", "nodes"):
+        if given_at(given, f"topology.{key}") is not None:
+            message = f"both `cluster` and `topology.{key}` say how many GPUs there are"
+            fix = "Remove it, and select `nodes` or `hosts` of the cluster."
+            raise ExpansionError(f"topology.{key}", message, fix, code="one-of")
+    links = interconnect(cluster)
+    topology: dict[str, Any] = {"gpus": cluster.gpus, "nodes": cluster.gpus // links.gpus_per_node}
+    # Nodes of one GPU send nothing within the node, but times are reported only with a rate.
+    if gpu_bandwidth := links.gpu_bandwidth or links.node_bandwidth:
+        topology["gpu_bandwidth"] = quantity(gpu_bandwidth, RATE)
+    if links.node_bandwidth and gpu_bandwidth:
+        topology["node_bandwidth"] = quantity(links.node_bandwidth, RATE)
+        # The cost of a token is its time on the link, in units of that within a node.
+        slowdown = gpu_bandwidth * links.gpus_per_node / links.node_bandwidth
+        if all(given_at(given, f"topology.{key}") is None for key in _OTHER_COSTS):
+            topology["inter_node_cost"] = max(1.0, round(slowdown, 2))
+    expansion.fields["topology"] = topology | _compute(links.pools)
+    expansion.notes += links.notes
+    if given_at(given, "limits.memory") is None:
+        expansion.notes.append(
+            "The GPUs' memory does not limit the plan: give the part for experts as "
+            "`limits.memory`."
+        )
+    expansion.sources["topology"] = "cluster"
+    expansion.uses.add("cluster")
+
+
+def _compute(pools: tuple[Pool, ...]) -> dict[str, Any]:
+    """Return the sustained rate of the fastest kind of GPU, and each GPU's speed relative to it."""
+    if len({pool.gpu for pool in pools}) == 1 and pools[0].gpu.peak is None:
+        fields = {}
+        speeds = [pool.speed for pool in pools]
+    else:
+        rates = [gpu_value(pool, "peak") * pool.fit.matrix_efficiency for pool in pools]
+        fields = {"gpu_compute": quantity(max(rates), COMPUTE)}
+        speeds = [pool.speed * rate / max(rates) for pool, rate in zip(pools, rates, strict=True)]
+    if set(speeds) == {1.0}:
+        return fields
+    by_gpu = [speed for pool, speed in zip(pools, speeds, strict=True) for _ in range(pool.gpus)]
+    return {**fields, "speeds": by_gpu}
+
+
+def _add_model(expansion: Expansion, model: Transformer) -> None:
+    try:
+        sizes = moe_sizes(model)
+    except PydanticCustomError as error:
+        fix = str((error.context or {}).get("fix"))
+        raise ExpansionError("model", error.message(), fix, code=error.type) from None
+    # Exports need to know that no layer is dense.
+    fields = {**sizes, "dense_layers": list(sizes.get("dense_layers", ()))}
+    # With the name they also warn of models that an engine treats differently.
+    if named_sizes(model.name) == sizes:
+        fields["name"] = model.name
+    expansion.fields["model"] = fields
+    expansion.sources["model"] = "model"
+    expansion.uses.add("model")

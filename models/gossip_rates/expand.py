@@ -1,0 +1,87 @@
+"""The `topology` from the shared `cluster`, and `message_size` from `model` and `job`."""
+
+import itertools
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.base.quantities import DURATION, RATE, SIZE
+from planner.models.descriptions.cluster import Cluster, Pool
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    fastest_network,
+    given_at,
+    quantity,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.routes import network_notes, route_between, working_pools
+from planner.models.descriptions.transformer import Transformer
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `topology`, whose workers are the pools or the nodes of one, and `message_size`."""
+    expansion = Expansion()
+    if model is not None:
+        size = model.parameters * (job or Job()).parameter_bytes
+        expansion.fields["message_size"] = quantity(size, SIZE)
+        expansion.sources["message_size"] = "model"
+        expansion.uses |= {"model", "job.parameter_bytes"}
+    if cluster is not None:
+        pools = working_pools(cluster)
+        if len(pools) > 1:
+            topology = _between_pools(expansion, cluster, pools)
+        else:
+            topology = _between_nodes(expansion, cluster, pools[0], given)
+        if given_at(given, "topology.edge_table") is not None:
+            topology.pop("edges", None)
+        expansion.fields["topology"] = topology
+        expansion.sources["topology"] = "cluster"
+        expansion.uses.add("cluster")
+    return expansion
+
+
+def _between_pools(
+    expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]
+) -> dict[str, Any]:
+    edges = []
+    for one, other in itertools.combinations(pools, 2):
+        if route := route_between(cluster, one, other):
+            bandwidth = quantity(route.bandwidth, RATE)
+            latency = quantity(route.latency, DURATION)
+            edges.append(
+                {"a": one.name, "b": other.name, "bandwidth": bandwidth, "latency": latency}
+            )
+            expansion.notes += [note for note in route.notes if note not in expansion.notes]
+    if not edges:
+        message = "no two pools share a working fabric"
+        fix = "Give the pools NICs on one fabric: `nics: [{fabric: wan, profile: TCP-10}]`."
+        raise ExpansionError("cluster.pools", message, fix)
+    if any(pool.nodes > 1 for pool in pools):
+        expansion.notes.append(
+            "Each pool is one worker, whose nodes send equal parts of a message at the same time."
+        )
+    return {"kind": "graph", "nodes": [pool.name for pool in pools], "edges": edges}
+
+
+def _between_nodes(
+    expansion: Expansion, cluster: Cluster, pool: Pool, given: Mapping[str, Any]
+) -> dict[str, Any]:
+    if pool.nodes < 2:
+        message = "gossip needs two workers, and the job has one node"
+        raise ExpansionError("cluster", message, "Give it more nodes, or several pools.")
+    network = fastest_network(cluster, pool)
+    expansion.notes += network_notes([network])
+    rates = {
+        "bandwidth": quantity(network.achieved, RATE),
+        "latency": quantity(network.nic.one_way_latency, DURATION),
+    }
+    if pool.gpus_per_domain > pool.gpus_per_node:
+        expansion.notes.append("NVLink between nodes is not modelled: exchanges use the NICs.")
+    if given_at(given, "topology.kind") == "graph" or given_at(given, "topology.edges"):
+        return {"kind": "graph", "nodes": list(pool.host_names), **rates}
+    expansion.notes.append(
+        f"Each node of `{pool.name}` is a worker; `node0` is `{pool.host_names[0]}`."
+    )
+    return {"kind": "family", "family": "complete", "size": [pool.nodes], **rates}

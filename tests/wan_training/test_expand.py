@@ -1,0 +1,68 @@
+"""The model and link that the shared descriptions give."""
+
+import pytest
+
+import planner as pl
+
+HEAD = {"problem": "wan_training", "schema_version": 1, "name": "shared"}
+HEAD |= {"objective": "utilisation", "choices": {"schedules": ["diloco"], "inner_steps": [5]}}
+MODEL = {"kind": "transformer", "layers": 4, "hidden": 1024, "heads": 8, "vocabulary": 1000}
+JOB = {"sequence": 512, "global_batch": 96}
+GPU = {"memory": "2 GB", "peak": "1 TFLOP/s", "memory_bandwidth": "1 GB/s"}
+WAN = {"fabric": "wan", "protocol": "tcp", "bandwidth": "1 GB/s", "latency": "1 ms"}
+PARAMETERS = 4 * (12 * 1024 + 2) * 1024 + 2 * 1000 * 1024 + 1024
+SAMPLE_FLOP = 3 * 512 * (4 * (24 * 1024**2 + 2 * 512 * 1024) + 2 * 1000 * 1024)
+
+
+def pool(name, **fields):
+    own = {"nodes": 2, "gpus_per_node": 1, "gpu": GPU, "calibration": "ideal", "nics": [WAN]}
+    return {"name": name} | own | fields
+
+
+def load(pools, links=(), **fields):
+    cluster = {"kind": "cluster", "pools": pools, "links": list(links)}
+    return pl.load(HEAD | {"cluster": cluster, "model": MODEL, "job": JOB} | fields)
+
+
+def test_equals_the_instance_written_by_hand():
+    trunk = {"a": "a", "b": "b", "trunk": "0.1 GB/s", "latency": "9 ms"}
+    shared = load([pool("a"), pool("b", speed=0.5)], [trunk])
+    # Each GPU of the slower site computes 24 samples at half its peak.
+    step = f"{24 * SAMPLE_FLOP / 0.5e12} s"
+    model = {"layers": 4, "parameters": PARAMETERS, "step_time": step, "gradient_bits": 32}
+    link = {"bandwidth": "0.1 GB/s", "latency": "20 ms"}
+    written = pl.load(HEAD | {"model": model, "link": link})
+    assert dict(shared.model) == pytest.approx(dict(written.model))
+    assert pl.solve(shared).value == pytest.approx(pl.solve(written).value)
+
+
+def test_uneven_pools_are_pairs():
+    link = load([pool("a"), pool("b"), pool("c", nodes=1)]).link
+    pairs = {pair.a + pair.b: pair.bandwidth for pair in link.between}
+    assert pairs == {"ab": 1.8e9, "ac": 0.9e9, "bc": 0.9e9}
+    assert link.latency == pytest.approx(4e-3)
+
+
+def test_one_pool_stands_for_every_site_of_the_users_link():
+    instance = load([pool("a")], link={"participants": 4, "bandwidth": "1 GB/s"})
+    assert instance.model.step_time == pytest.approx(12 * SAMPLE_FLOP / 1e12)
+
+
+def test_a_measured_step_needs_no_cluster():
+    fields = {"model": "deepseek-v3", "job": {"step_time": "3 s"}, "link": {"bandwidth": "1 GB/s"}}
+    model = pl.load(HEAD | fields).model
+    assert (model.layers, model.step_time) == (61, 3)
+
+
+@pytest.mark.parametrize(
+    ("pools", "fields", "words"),
+    [
+        ([pool("a"), pool("b", gpu={"memory": "1 GB"})], {}, "`peak`"),
+        ([pool("a"), pool("b", nics=[])], {}, "part of a ring"),
+        ([pool("a"), pool("b")], {"model": "gpt2-xl"}, "does not fit `a`"),
+        ([pool("a"), pool("b")], {"job": {"sequence": 8}}, "job.global_batch"),
+    ],
+)
+def test_refusals(pools, fields, words):
+    with pytest.raises(pl.InputError, match=words):
+        load(pools, **fields)
