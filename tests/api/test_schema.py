@@ -5,6 +5,7 @@ from typing import Any
 
 import jsonschema
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.api.schema import schema_kinds
@@ -27,7 +28,7 @@ def test_nothing_else_is_published() -> None:
     assert {path.name for path in PUBLISHED.glob("*.json")} == names
 
 
-@pytest.mark.parametrize("method", ["sort", "try_all", "first", "draw"])
+@repeated("method", ["sort", "try_all", "first", "draw"], quick=(0, 3))
 @pytest.mark.parametrize("choose", [2, 5])
 def test_results_keep_their_schema(data: dict[str, Any], method: str, choose: int) -> None:
     """Every result, with or without a plan, is valid, and so are its parts."""

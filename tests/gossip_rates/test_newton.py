@@ -3,6 +3,7 @@
 import networkx as nx
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.gossip_rates.evaluation.evaluate import evaluate
@@ -51,7 +52,7 @@ def draw(rng, objective):
     return graph(edges, nodes, objective=objective, **({"budget": budget} if budget else {}))
 
 
-@pytest.mark.parametrize("objective", OBJECTIVES)
+@repeated("objective", OBJECTIVES, quick=3)
 def test_newton_agrees_with_the_semidefinite_programme(objective):
     """Two formulations and two solvers: same values, and no plan passes either bound."""
     rng, seen = np.random.default_rng(7), 0

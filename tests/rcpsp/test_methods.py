@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp.check import check_certificate
@@ -50,7 +51,7 @@ def test_auto_starts_a_solver_only_where_it_is_needed(name, method):
     assert first_fit(METHODS, pl.load(INSTANCES / f"{name}.yaml")).method == method
 
 
-@pytest.mark.parametrize("rule", RULES)
+@repeated("rule", RULES, quick=2)
 @pytest.mark.parametrize("scheme", [serial, parallel])
 def test_generated_schedules_keep_every_limit(rule, scheme):
     """Each scheme with each rule gives a feasible schedule, and so does justifying it."""
