@@ -15,6 +15,7 @@ from planner.catalog import get
 from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
 from planner.loading.documents.document import Document, from_data, from_text, load_document
+from planner.loading.documents.tree import inside
 from planner.loading.load import build_instance
 from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import validate_record
@@ -76,20 +77,25 @@ def study(
     given = from_data(keys)
     if given.findings:
         raise InputError(given.findings)
-    if isinstance(source, str) and "\n" in source:
-        source = from_text(source, "<text>").data
     if isinstance(source, Instance):
         document = from_data({"study": 1, "instance": _data_to_vary(source), **given.data})
         return Study(document, sidecars=KnownReader(source, FolderReader(Path())), where=where)
-    path = None if isinstance(source, Mapping) else Path(source)
-    document = from_data(source) if isinstance(source, Mapping) else load_document(source)
+    path = None
+    if isinstance(source, Mapping):
+        document = from_data(source)
+    elif isinstance(source, str) and "\n" in source:
+        document = from_text(source, "<text>")
+        if document.findings:
+            raise InputError(document.findings)
+    else:
+        document, path = load_document(source), Path(source)
     if keys and isinstance(document.data, dict):
         if "problem" in document.data:
             inner = document.data if path is None else str(path)
             document, path = from_data({"study": 1, "instance": inner}), None
         touched = tuple((key,) for key in keys)
         document = document.changed(document.data | given.data, touched=touched, touched_by="study")
-    if path is None and isinstance(inline := document.data.get("instance"), dict | list):
+    if path is None and (inline := inside(document.data, "instance")):
         document = document.changed(document.data | {"instance": _with_default_heads(inline)})
     found = Study(document, path, where=where)
     found._reopen = functools.partial(study, source, where=where, **given.data)

@@ -57,7 +57,8 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
         used = reading.used_keys(attributes, form, "graph attribute")
         data = {**{key: attributes[key] for key in used}, links: data}
     written = [key for key in data if same_word(key, (*LINKS, "arcs", "edge_table"))]
-    if data.get("kind", "graph") != "graph" or not (written or "kind" in data):
+    is_graph = same_word(str(data["kind"]), ["graph"]) if "kind" in data else written
+    if not is_graph:
         return data
     graph = {"kind": "graph", **data}
     for key in written:
@@ -73,7 +74,7 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
             graph.setdefault("nodes", _network_nodes(network, form, reading))
         elif is_table(graph[key]):
             graph[key] = read_table(graph[key], form.at(field.name), reading)
-    if not any(same_word(key, ["nodes"]) for key in graph) and (implied := _implied_nodes(graph)):
+    if "nodes" not in graph and (implied := _implied_nodes(graph)):
         graph["nodes"] = implied
     if "nodes" in graph:
         graph |= _nodes(graph, form, reading)

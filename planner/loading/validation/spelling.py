@@ -94,7 +94,7 @@ class _Speller:
         if isinstance(data, str):
             return self._choice(data, form)
         try:
-            data = self._reshaped(data, form)
+            data = self._reshaped(data, form, path)
         except ShapeError as error:
             finding = self._document.finding("wrong-type", path, error.message, error.fix)
             self.findings.append(finding)
@@ -111,7 +111,7 @@ class _Speller:
                 return found
         return data
 
-    def _reshaped(self, data: Any, form: Form) -> Any:
+    def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
         """Return a table, an array, a graph or a pair as the list or mapping that `form` has."""
         if form.is_demands:
             data = tables.read_demands(data)
@@ -126,11 +126,12 @@ class _Speller:
         if form.entries:
             is_graph = graphs.is_node_link(data)
             return graphs.read_list(data, form.entry, self.reading) if is_graph else data
-        if isinstance(data, dict) and form.fields:
-            data = tables.inline_tables(data, form)
-        if isinstance(data, dict) and form.graph is not None:
-            return graphs.read_topology(data, form.graph, self.reading)
-        return data
+        data = tables.inline_tables(data, form)
+        if form.graph is None:
+            return data
+        if not graphs.is_node_link(data):
+            data = self._keys(data, form, path)
+        return graphs.read_topology(data, form.graph, self.reading)
 
     def _choice(self, word: str, form: Form) -> str:
         if word in form.options or (meant := same_word(word, form.options)) is None:
