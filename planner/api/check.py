@@ -3,18 +3,19 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.api.sources import InstanceSource, instance_of
-from planner.loading import load_document
+from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.instance import Instance
 
 if TYPE_CHECKING:
+    # At run time `sources` would import the result classes, which slows `planner check` down.
+    from planner.api.sources import InstanceSource
     from planner.models.descriptions.cluster import Cluster
     from planner.models.descriptions.transformer import Transformer
 
 
-def check(source: InstanceSource, *, overrides: Overrides = ()) -> tuple[Finding, ...]:
+def check(source: "InstanceSource", *, overrides: Overrides = ()) -> tuple[Finding, ...]:
     """Return every error of an instance, a cluster file or a model file; empty if there is none.
 
     Each finding has a code, the file, line and path, what is wrong and how to mend it.
@@ -26,10 +27,10 @@ def check(source: InstanceSource, *, overrides: Overrides = ()) -> tuple[Finding
     return ()
 
 
-def checked(source: InstanceSource, overrides: Overrides) -> "Instance | Cluster | Transformer":
+def checked(source: "InstanceSource", overrides: Overrides) -> "Instance | Cluster | Transformer":
     """Return the instance or the description that `source` holds; raises `InputError`."""
     try:
-        return instance_of(source, overrides)
+        return load_instance(source, overrides=overrides)
     except InputError as error:
         refusal = next((each for each in error.findings if each.code == "description-kind"), None)
         # A file that the instance names can be of the wrong kind too; its errors name that file.

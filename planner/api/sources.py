@@ -9,7 +9,6 @@ from planner.catalog import Problem, get
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
 from planner.loading.documents.objects import as_data
-from planner.loading.validation.tables import is_table
 from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, refuse
@@ -109,6 +108,7 @@ def _plan_from(values: Any, problem: Problem, npz: Path | None = None) -> Plan:
 
 
 def _plan_in_table(source: object, instance: Instance) -> Plan:
+    from planner.loading.validation.tables import is_table
     from planner.models.base.edited_table import EditedTable
     from planner.results.plan_table import read_plan_table
 

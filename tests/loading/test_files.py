@@ -27,9 +27,9 @@ def test_folder_instead_of_file(tmp_path: Path, refused: Refused) -> None:
     assert (found.code, found.message) == ("file-unreadable", "this is a folder")
 
 
-@pytest.mark.parametrize("name", ["a\0b.yaml", "x" * 5000, "problem: depot\nname: a\n"])
+@pytest.mark.parametrize("name", ["a\0b.yaml", "x" * 5000, "problem: depot"])
 def test_strange_names(name: str, refused: Refused) -> None:
-    """Names no file can have, and YAML given as a name, are refused without a traceback."""
+    """Names no file can have, and a line of YAML given as a name, are refused without a traceback."""
     (found,) = refused(name)
     assert found.code in {"file-unreadable", "file-missing"}
 

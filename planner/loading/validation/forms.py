@@ -3,7 +3,7 @@
 import functools
 import re
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple, get_args, get_origin
+from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 from pydantic import BaseModel
 from pydantic_core import PydanticCustomError
@@ -167,6 +167,15 @@ class Reading:
         used = {key for key, field in meant.items() if field or nearest(key, absent, _MISSPELT)}
         self.unused |= {f"{what} {quote(key)}": None for key in meant if key not in used}
         return used
+
+
+def with_unit(values: Any, unit: str) -> Any:
+    """Return values with the unit behind every number."""
+    if isinstance(values, dict):
+        return {key: with_unit(value, unit) for key, value in values.items()}
+    if isinstance(values, list):
+        return [with_unit(value, unit) for value in values]
+    return f"{values!r} {unit}" if type(values) in (int, float) else values
 
 
 def _measures(unit: str, dimension: Dimension | None) -> bool:

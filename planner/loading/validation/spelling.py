@@ -9,8 +9,7 @@ from planner.catalog import names
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
 from planner.loading.documents.tree import inside
-from planner.loading.validation import graphs, tables
-from planner.loading.validation.forms import Form, Reading, ShapeError, form_of
+from planner.loading.validation.forms import Form, Reading, ShapeError, form_of, with_unit
 from planner.loading.words import quote, same_word
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance
@@ -26,7 +25,7 @@ def respelled(document: Document, model: type[BaseModel]) -> Document:
     blanks and the signs between words only, and one alone can be meant; the ends of an edge or a
     flow are known by the names that tables have for them. The document keeps what was taken for
     what. A second spelling of a key is a finding (`duplicate-key`). Tables, arrays with one unit
-    and graphs become the lists and mappings of their fields; see `tables` and `graphs`.
+    and graphs become the lists and mappings of their fields; see `shapes`.
     """
     speller = _Speller(document)
     data = speller.value(document.data, form_of(model), ())
@@ -112,26 +111,14 @@ class _Speller:
         return data
 
     def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
-        """Return a table, an array, a graph or a pair as the list or mapping that `form` has."""
-        if form.is_demands:
-            data = tables.read_demands(data)
-        if isinstance(data, list):
-            return graphs.read_pair(data, form) if form.ends else data
-        if not isinstance(data, dict):
+        # Most files are in our spelling, and only their head comes here: they skip this import.
+        if form is form_of(Instance) or not isinstance(data, list | dict):
             return data
-        if tables.has_unit(data) and (form.entries or form.is_free):
-            data = tables.read_array(data, form)
-        if tables.is_table(data):
-            return tables.read_table(data, form, self.reading)
-        if form.entries:
-            is_graph = graphs.is_node_link(data)
-            return graphs.read_list(data, form.entry, self.reading) if is_graph else data
-        data = tables.inline_tables(data, form)
-        if form.graph is None:
-            return data
-        if not graphs.is_node_link(data):
+        from planner.loading.validation.shapes import reshaped
+
+        if form.graph is not None and isinstance(data, dict) and "directed" not in data:
             data = self._keys(data, form, path)
-        return graphs.read_topology(data, form.graph, self.reading)
+        return reshaped(data, form, self.reading)
 
     def _choice(self, word: str, form: Form) -> str:
         if word in form.options or (meant := same_word(word, form.options)) is None:
@@ -173,5 +160,5 @@ class _Speller:
             else:
                 if not meant.is_standard:
                     self.read[key, meant.name] = None
-                found[meant.name] = tables.with_unit(value, meant.unit) if meant.unit else value
+                found[meant.name] = with_unit(value, meant.unit) if meant.unit else value
         return found if found.keys() != data.keys() else data

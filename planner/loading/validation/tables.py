@@ -7,7 +7,7 @@ unit is `{values: [...], unit: GB}`.
 from typing import Any
 
 from planner.loading.data_files.tables import same_end
-from planner.loading.validation.forms import Form, Reading, ShapeError
+from planner.loading.validation.forms import Form, Reading, ShapeError, with_unit
 from planner.loading.words import choices
 from planner.models.base.quantities import RATE, SIZE, dimension_of
 
@@ -37,24 +37,21 @@ def has_unit(data: Any) -> bool:
     )
 
 
-def with_unit(values: Any, unit: str) -> Any:
-    """Return values with the unit behind every number."""
+def _values(array: dict[str, Any]) -> Any:
+    """Return the values of an array with one unit, each with that unit."""
+    values, unit = array["values"], array["unit"]
     if is_table(values):
         return {**values, "data": with_unit(values["data"], unit)}
-    if isinstance(values, dict):
-        return {key: with_unit(value, unit) for key, value in values.items()}
-    if isinstance(values, list):
-        return [with_unit(value, unit) for value in values]
-    return f"{values!r} {unit}" if type(values) in (int, float) else values
+    return with_unit(values, unit)
 
 
 def read_array(data: dict[str, Any], form: Form) -> Any:
-    """Return the values of an array with one unit, each with that unit."""
+    """Return an array with one unit as quantities; a table of records cannot have one unit."""
     values = data["values"]
     if is_table(values) and (form.entry.fields or _has_ends(values)):
         fix = f"Put the unit in the column's name, as in `size [{data['unit']}]`."
         raise ShapeError("one unit cannot apply to all columns of this table", fix)
-    return with_unit(values, data["unit"])
+    return _values(data)
 
 
 def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
@@ -100,7 +97,7 @@ def read_demands(data: Any) -> Any:
     A matrix with labelled rows and columns becomes pairs, so that its order does not matter.
     """
     given = data["matrix"] if isinstance(data, dict) and data.keys() == {"matrix"} else data
-    values = with_unit(given["values"], given["unit"]) if has_unit(given) else given
+    values = _values(given) if has_unit(given) else given
     if is_table(values) and not _has_ends(values):
         return {"pairs": _pairs(values)} if _has_labels(values) else {"matrix": given}
     if given is not data:
