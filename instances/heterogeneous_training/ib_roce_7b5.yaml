@@ -4,25 +4,26 @@ name: ib_roce_7b5
 description: GPT of 7.5 billion parameters on an InfiniBand and a RoCE cluster, joined by Ethernet.
 source: Model and nodes after Yang et al. 2024 (arXiv 2312.03549); line rates are assumed.
 
-clusters:
-  - name: ib
-    nodes: 4
-    gpus_per_node: 8
-    gpu: A100-80G
-    nics:
-      - {fabric: ibA, profile: HDR, count: 4}
-      - {fabric: eth, profile: TCP-25}
-  - name: roce
-    nodes: 4
-    gpus_per_node: 8
-    gpu: A100-80G
-    nics:
-      - {fabric: roB, profile: RoCE-200, count: 2}
-      - {fabric: eth, profile: TCP-25}
-links:
-  - {a: ib, b: roce, fabric: eth, trunk: 100 Gbit/s, latency: 50 us}
-model: {layers: 36, hidden: 4096, heads: 32, sequence: 2048, vocabulary: 51200}
-training: {global_batch: 1536, flash_attention: false}
+cluster:
+  pools:
+    - name: ib
+      nodes: 4
+      gpus_per_node: 8
+      gpu: A100-80G
+      nics:
+        - {fabric: ibA, profile: HDR, count: 4}
+        - {fabric: eth, profile: TCP-25}
+    - name: roce
+      nodes: 4
+      gpus_per_node: 8
+      gpu: A100-80G
+      nics:
+        - {fabric: roB, profile: RoCE-200, count: 2}
+        - {fabric: eth, profile: TCP-25}
+  links:
+    - {a: ib, b: roce, fabric: eth, trunk: 100 Gbit/s, latency: 50 us}
+model: {kind: transformer, layers: 36, hidden: 4096, heads: 32, vocabulary: 51200}
+job: {sequence: 2048, global_batch: 1536, flash_attention: false}
 search:
   tensor: [1, 2, 4, 8]
   pipeline: [1, 2, 4, 8]

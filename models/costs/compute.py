@@ -149,6 +149,18 @@ def update_seconds(parameters: Values, device: Device) -> Values:
     return parameters * device.fit.update_bytes / device.memory_bandwidth
 
 
+def model_seconds(model: Transformer, layout: Layout, sequence: Values, device: Device) -> Seconds:
+    """Return the seconds of a micro-batch in all layers and the loss, without communication."""
+    shape = shape_of(model)
+    layer = layer_seconds(shape, layout, sequence, device, flop=mean_layer_flop(model, sequence))
+    loss = loss_seconds(shape, layout, sequence, device)
+    return Seconds(
+        forward=model.layers * layer.forward + loss.forward,
+        backward=model.layers * layer.backward + loss.backward,
+        recomputation=model.layers * layer.recomputation,
+    )
+
+
 def step_seconds(
     model: Transformer, pool: Pool, layout: Layout, sequence: Values, samples: Values
 ) -> Values:
@@ -166,12 +178,9 @@ def step_seconds(
     samples
         Samples that the pool processes in the iteration.
     """
-    shape = shape_of(model)
     device = Device.of(pool.gpu, pool.fit)
-    layer = layer_seconds(shape, layout, sequence, device, flop=mean_layer_flop(model, sequence))
-    loss = loss_seconds(shape, layout, sequence, device)
     replicas = pool.gpus / layout.tensor
     micro_batches = samples / (replicas * layout.micro_batch)
-    passes = micro_batches * (model.layers * layer.total + loss.total)
+    passes = micro_batches * model_seconds(model, layout, sequence, device).total
     update = update_seconds(model.parameters / pool.gpus, device)
     return (passes + update) / pool.speed

@@ -9,7 +9,8 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.costs.layout import Layout, Values
-from planner.models.costs.tensors import ACTIVATION_BYTES, Shape
+from planner.models.costs.tensors import ACTIVATION_BYTES, Shape, shape_of
+from planner.models.descriptions.tensors import COLUMNS
 from planner.models.descriptions.transformer import Transformer
 
 
@@ -61,6 +62,35 @@ def workspace_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
     whole_layer = activation_bytes(shape, replace(layout, recompute="none"), sequence)
     already_kept = activation_bytes(shape, layout, sequence)
     return input_and_gradient + whole_layer - already_kept
+
+
+def model_activation_bytes(model: Transformer, layout: Layout, sequence: Values) -> Values:
+    """Return the peak bytes beside the state of a GPU that runs all layers on one micro-batch.
+
+    A model that is not dense counts as the dense one whose layers keep as many elements.
+    """
+    dense = shape_of(model)
+    in_attention = 2 * dense.queries + 2 * dense.keys
+    shape = dense._replace(inner=_mean_kept_width(model) - in_attention)
+    layers = model.layers * activation_bytes(shape, layout, sequence)
+    return layers + logit_bytes(shape, layout, sequence) + workspace_bytes(shape, layout, sequence)
+
+
+def _mean_kept_width(model: Transformer) -> float:
+    """Return the elements per token that the mean layer keeps between its matrices.
+
+    These are the input of the last matrix of each block, and the outputs of all others.
+    """
+    experts_per_token = model.experts_per_token or 1
+    dispatched_copies = len(model.moe_layers) * experts_per_token * model.hidden
+    between_matrices = 0
+    for tensor in model.tensors():
+        if tensor.is_matrix and tensor.layers:
+            *stack, outputs, inputs = tensor.shape
+            is_last = tensor.cut == len(stack) + COLUMNS
+            passes = experts_per_token if tensor.kind == "experts" else 1
+            between_matrices += tensor.count * passes * (inputs if is_last else outputs)
+    return (between_matrices + dispatched_copies) / model.layers
 
 
 def kv_bytes(model: Transformer, tokens: Values = 1, element_bytes: Values = 2) -> Values:

@@ -35,7 +35,7 @@ class Shape(NamedTuple):
     """Width of all query heads, and of the output of the attention core."""
     keys: float
     """Width of all key heads, and of all value heads."""
-    inner: int
+    inner: float
     """Summed inner widths of the two or three feed-forward matrices."""
     vocabulary: int
 

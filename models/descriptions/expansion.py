@@ -14,6 +14,7 @@ from planner.models.base.quantities import Dimension
 from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
 
 FAULTS = {
     "description-unsupported": (
@@ -107,6 +108,19 @@ def link_notes(pool: Pool) -> list[str]:
         f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with "
         f"`gpu: {{base: {pool.gpu.name}, link_bandwidth: ...}}`."
     ]
+
+
+def uncounted_parameters_notes(model: Transformer) -> list[str]:
+    """Return a note if a problem that counts only matrices misses over 0.1 % of the parameters."""
+    uncounted = sum(
+        tensor.parameters
+        for tensor in model.tensors()
+        if not tensor.is_matrix or tensor.name == "positions"
+    )
+    share = uncounted / model.parameters
+    if share <= 1e-3:
+        return []
+    return [f"Norms, biases and position embeddings are left out: {share:.1%} of the parameters."]
 
 
 @dataclass(frozen=True)

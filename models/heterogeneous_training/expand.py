@@ -4,7 +4,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from planner.models.descriptions.cluster import Cluster, Pool
-from planner.models.descriptions.expansion import Expansion, given_at, job_value, network_of
+from planner.models.descriptions.expansion import (
+    Expansion,
+    given_at,
+    job_value,
+    network_of,
+    uncounted_parameters_notes,
+)
 from planner.models.descriptions.job import Job, Recipe
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.fields import Model
@@ -25,6 +31,7 @@ def expand(
         expansion.fields["model"] = shape | {"sequence": job_value(job, "sequence", "4096")}
         expansion.sources |= {"model": "model", "model.sequence": "job.sequence"}
         expansion.uses |= {"model", "job.sequence"}
+        expansion.notes += uncounted_parameters_notes(model)
     elif job is not None and job.sequence is not None and given.get("model") is not None:
         expansion.fields["model"] = {"sequence": job.sequence}
         expansion.sources["model.sequence"] = "job.sequence"

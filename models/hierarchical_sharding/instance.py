@@ -8,7 +8,6 @@ from planner.models.base.errors import Issue
 from planner.models.hierarchical_sharding.faults import find_faults
 from planner.models.hierarchical_sharding.fields import Fields
 from planner.models.hierarchical_sharding.view import View, compile_view
-from planner.models.topologies.clusters import find_cluster
 from planner.models.topologies.hierarchy import NamedCluster
 
 
@@ -30,10 +29,10 @@ class HierarchicalSharding(Fields):
             classes = {"architecture": None, "classes": self.model.layers()}
             fields["model"] = self.model.model_copy(update=classes)
         if isinstance(self.topology, NamedCluster):
-            cluster = find_cluster(self.topology)
-            fields["topology"] = cluster.machine
+            fields["topology"] = self.topology.machine()
             if self.limits.memory is None:
-                fields["limits"] = self.limits.model_copy(update={"memory": cluster.memory})
+                memory = self.topology.memory()
+                fields["limits"] = self.limits.model_copy(update={"memory": memory})
         return fields
 
     def summary(self) -> str:

@@ -101,9 +101,7 @@ class MachineArrays:
 def compile_machine(topology: Machine, algorithm: Algorithm) -> MachineArrays:
     """Return the arrays of a machine; raises `KeyError` for an unknown cluster."""
     if isinstance(topology, NamedCluster):
-        from planner.models.topologies.clusters import find_cluster
-
-        return compile_machine(find_cluster(topology).machine, algorithm)
+        return compile_machine(topology.machine(), algorithm)
     if isinstance(topology, Torus):
         return _torus(topology)
     return _hierarchy(topology, algorithm)

@@ -5,7 +5,6 @@ from typing import Any
 
 from planner.models.base.record import Count
 from planner.models.hierarchical_sharding.fields import Fields
-from planner.models.topologies.clusters import find_cluster
 from planner.models.topologies.hierarchy import NamedCluster, Torus
 
 
@@ -14,7 +13,7 @@ def node_counts(
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Vary the units of the outermost level: `counts`, or powers of two up to twice today's."""
     topology = instance.topology
-    machine = find_cluster(topology).machine if isinstance(topology, NamedCluster) else topology
+    machine = topology.machine() if isinstance(topology, NamedCluster) else topology
     *inner, today = (
         machine.axes if isinstance(machine, Torus) else [level.fanout for level in machine.levels]
     )

@@ -111,9 +111,7 @@ def _memory(instance: Fields) -> float | None:
     if limit == "unlimited":
         return None
     if limit is None and isinstance(instance.topology, NamedCluster):
-        from planner.models.topologies.clusters import find_cluster
-
-        return find_cluster(instance.topology).memory
+        return instance.topology.memory()
     return limit
 
 

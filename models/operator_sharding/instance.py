@@ -65,9 +65,13 @@ class OperatorSharding(Fields):
         is_wider = training.gradient_bytes > narrowest
         if is_wider and training.reduce_at_gradient_bytes is None:
             changes["training"] = training.model_copy(update={"reduce_at_gradient_bytes": True})
-        is_megatron = any(name in MEGATRON for name in self.policy.frameworks)
-        if is_megatron and self.policy.framework_memory is None:
-            changes["policy"] = self.policy.model_copy(update={"framework_memory": True})
+        policy = self.policy
+        is_megatron = any(name in MEGATRON for name in policy.frameworks)
+        if is_megatron and policy.framework_memory is None:
+            policy = changes["policy"] = policy.model_copy(update={"framework_memory": True})
+        is_sequence_parallel = "megatron_sequence" in policy.frameworks
+        if is_sequence_parallel and policy.framework_memory and policy.regather_inputs is None:
+            changes["policy"] = policy.model_copy(update={"regather_inputs": True})
         return self.changed(**changes) if changes else self
 
     def summary(self) -> str:

@@ -1,27 +1,14 @@
 """How Megatron-LM runs a plan: its settings, and the memory that it then allocates."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import replace
 
+from planner.models.costs.layout import Layout
+from planner.models.costs.memory import state_bytes
 from planner.models.operator_sharding import frameworks
 from planner.models.operator_sharding.input.fields import Fields
 from planner.models.operator_sharding.input.named import role_of
 from planner.models.operator_sharding.step import Sharding
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """The settings of Megatron-LM that realise a plan."""
-
-    tensor: int
-    """Tensor-parallel degree."""
-    data: int
-    """Data-parallel degree."""
-    sequence_parallel: bool
-    distributed_optimizer: bool
-    weight_bytes: int
-    """2 for bfloat16, 4 for float32; likewise `gradient_bytes`."""
-    gradient_bytes: int
 
 
 def closest_variant(sharding: Sharding) -> str:
@@ -37,7 +24,7 @@ def closest_variant(sharding: Sharding) -> str:
     return max(frameworks.MEGATRON, key=matches)
 
 
-def settings_of(instance: Fields, sharding: Sharding) -> Settings | None:
+def settings_of(instance: Fields, sharding: Sharding) -> Layout | None:
     """Return the settings that give Megatron-LM the layout of a plan; `None` if there are none."""
     if not frameworks.is_for("megatron", instance):
         return None
@@ -46,30 +33,41 @@ def settings_of(instance: Fields, sharding: Sharding) -> Settings | None:
     if variant is None and not _is_data_parallel(sharding):
         return None
     tensor = 1 if variant is None else view.sizes[-1]
+    data = math.prod(view.sizes) // tensor
     weight_bytes = 2 if instance.model.element_bytes <= 2 else 4
-    has_wide_gradients = view.training is not None and view.training.gradient_bytes > 2
-    return Settings(
+    assert instance.model.batch is not None
+    layout = Layout(
         tensor=tensor,
-        data=math.prod(view.sizes) // tensor,
+        data=data,
+        micro_batch=instance.model.batch // data,
         sequence_parallel=variant == "megatron_sequence",
-        distributed_optimizer=any(sharding.states[x] != sharding.home(x) for x in view.parameters),
-        weight_bytes=weight_bytes,
-        gradient_bytes=4 if has_wide_gradients else weight_bytes,
+        parameter_bytes=weight_bytes,
+        gradient_bytes=0,
+        optimizer_bytes=0,
+    )
+    if (training := view.training) is None:
+        return layout
+    gradient_bytes = 4 if training.gradient_bytes > 2 else weight_bytes
+    is_distributed = any(sharding.states[x] != sharding.home(x) for x in view.parameters)
+    return replace(
+        layout,
+        sharding="optimizer" if is_distributed else "none",
+        recompute="full" if training.recompute == "layer" else "none",
+        overlap_gradients=training.hidden > 0,
+        gradient_bytes=gradient_bytes,
+        optimizer_bytes=frameworks.megatron_state(training.optimizer_bytes, gradient_bytes),
     )
 
 
-def peak_memory(sharding: Sharding, settings: Settings) -> float:
+def peak_memory(sharding: Sharding, layout: Layout) -> float:
     """Return the bytes per device in Megatron-LM, however the instance prices the plan."""
     view = sharding.view
     planned = sharding.memory()
     if view.training is None:
         return sum(planned.values())
-    parameters = sum(math.prod(each.shape) for each in view.parameters) / settings.tensor
-    replicated_bytes = settings.weight_bytes + settings.gradient_bytes
-    state_bytes = frameworks.megatron_state(view.training.optimizer_bytes, settings.gradient_bytes)
-    state_shards = settings.data if settings.distributed_optimizer else 1
+    parameters = sum(math.prod(each.shape) for each in view.parameters) / layout.tensor
     activations = planned["saved"] + planned["working"]
-    return parameters * (replicated_bytes + state_bytes / state_shards) + activations
+    return float(parameters * state_bytes(layout) + activations)
 
 
 def _follows(variant: str, sharding: Sharding) -> bool:

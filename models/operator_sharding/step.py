@@ -121,6 +121,8 @@ class Sharding:
         """Return the bytes that a tensor keeps as parameter, as state, and saved."""
         training, readers = self.view.training, self.readers(tensor)
         saved = {self.at(node, slot) for node, slot in readers if node.saves[slot]}
+        if saved and self.view.is_regathered(tensor):
+            saved = {self.home(tensor)}
         if tensor.role != "parameter":
             return 0.0, 0.0, math.fsum(self.held(tensor, each) for each in saved)
         copies, state = {self.chosen[tensor]}, 0.0

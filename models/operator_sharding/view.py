@@ -53,6 +53,16 @@ class View:
         """The operators by name."""
         return {node.name: node for node in self.nodes}
 
+    def is_regathered(self, tensor: Tensor) -> bool:
+        """Return whether an activation is saved as it is made, not as its readers take it.
+
+        Megatron-LM does so with the output of a norm under sequence parallelism (Korthikanti et
+        al., arXiv 2205.05198, section 4.2.2); compute hides the second gather.
+        """
+        if not (self.policy.regather_inputs and "megatron_sequence" in self.policy.frameworks):
+            return False
+        return tensor.producer is not None and self.nodes[tensor.producer].form.kind == "norm"
+
     def sent_width(self, tensor: Tensor, phase: str) -> float:
         """Return the bytes per element that a tensor is sent with in a phase of the step."""
         if phase == "gradient" and self.training and self.training.reduce_at_gradient_bytes:

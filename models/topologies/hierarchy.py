@@ -1,14 +1,16 @@
 """Bandwidth hierarchies of data-parallel machines, as a user writes them."""
 
+import math
 from collections.abc import Iterator
 from typing import Annotated, Literal
 
 from pydantic import Field
 
 from planner.models.base.errors import Issue
-from planner.models.base.quantities import Duration, Rate
+from planner.models.base.quantities import SIZE, Duration, Rate, parse
 from planner.models.base.record import Count, Name, Record
 from planner.models.descriptions.curves import Curve, CurvePoint, Fraction, Operation
+from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.tables import NamedRecord, table
 
 __all__ = [
@@ -85,6 +87,11 @@ class Hierarchy(Record):
     kind: Literal["hierarchy"]
     levels: tuple[Level, ...] = Field(min_length=1, max_length=12)
 
+    @property
+    def devices(self) -> int:
+        """Number of devices."""
+        return math.prod(level.fanout for level in self.levels)
+
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults between levels: names twice, too many devices, curves out of order."""
         names: set[str] = set()
@@ -109,6 +116,26 @@ class NamedCluster(NamedRecord):
     """For example `frontier` or `dgx_h100`."""
     fanouts: tuple[Count, ...] | None = None
     """Units per level, innermost first, where the job does not use the machine as shipped."""
+
+    def machine(self) -> "Hierarchy | Torus":
+        """Return the figures behind the name, with `fanouts`; `KeyError` for an unknown name."""
+        entry = table("clusters", self.edition)[self.cluster]
+        if "axes" in entry:
+            axes = self.fanouts or tuple(entry["axes"])
+            return Torus(kind="torus", axes=axes, link_bandwidth=entry["link_bandwidth"])
+        levels = [dict(level) for level in entry["levels"]]
+        if "gpu" in entry:
+            gpu = look_up("gpus", entry["gpu"], self.edition)
+            levels[0]["unit_bandwidth"] = gpu["link_bandwidth"]
+        for level, fanout in zip(levels, self.fanouts or (), strict=False):
+            level["fanout"] = fanout
+        return Hierarchy.model_validate({"kind": "hierarchy", "levels": levels})
+
+    def memory(self) -> float:
+        """Return the bytes of a device."""
+        entry = table("clusters", self.edition)[self.cluster]
+        device = look_up("gpus", entry["gpu"], self.edition) if "gpu" in entry else entry
+        return parse(device["memory"], SIZE)
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults: unknown name, or fanouts that do not match the levels."""
@@ -144,6 +171,11 @@ class Torus(Record):
     """Rate of one link, one way."""
     latency: Duration = 0.0
     """Time of one ring step."""
+
+    @property
+    def devices(self) -> int:
+        """Number of devices."""
+        return math.prod(self.axes)
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield a fault where the torus has too many devices."""

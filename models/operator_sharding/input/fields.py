@@ -284,6 +284,10 @@ class Policy(Record):
     framework_memory: bool | None = None
     """Whether `megatron` and `megatron_sequence` also count memory as Megatron-LM allocates it,
     with unsharded gradients. Loading sets it to true unless it is given."""
+    regather_inputs: bool | None = None
+    """Whether under `megatron_sequence` the output of a norm is saved split along the sequence, as
+    in Megatron-LM, which gathers it again beside the backward pass. Loading sets it to
+    `framework_memory` unless it is given."""
 
 
 class Fields(Instance):

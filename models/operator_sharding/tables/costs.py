@@ -319,6 +319,8 @@ class _Builder:
                 yield "forward", times, self._constant(side, view.everywhere), [side]
         pairs = zip(wanted, tensor.readers, strict=True)
         saved = [side for side, (place, slot) in pairs if view.nodes[place].saves[slot]]
+        if saved and view.is_regathered(tensor):
+            saved = [made]
         if saved:
             yield "saved", 1, self._constant(saved[0], view.everywhere), saved
 

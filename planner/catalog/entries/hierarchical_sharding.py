@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Split parameters, gradients and optimizer state over the levels of a machine.",
     models="planner.models.hierarchical_sharding",
     solvers="planner.solvers.hierarchical_sharding",
+    expand="planner.models.hierarchical_sharding.expand:expand",
     samples="planner.models.hierarchical_sharding.samples:draw",
     enumerate_optimum="planner.models.hierarchical_sharding.enumeration:optimum",
     report="planner.solvers.hierarchical_sharding.report.report:report",

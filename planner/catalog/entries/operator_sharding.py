@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Split every operator and tensor of a model over a mesh so that a step is fastest.",
     models="planner.models.operator_sharding",
     solvers="planner.solvers.operator_sharding",
+    expand="planner.models.operator_sharding.expand:expand",
     samples="planner.models.operator_sharding.samples:draw",
     enumerate_optimum="planner.models.operator_sharding.enumeration:optimum",
     report="planner.solvers.operator_sharding.report:report",

@@ -1,5 +1,6 @@
 """DeepSpeed's configuration for a pipeline; its `PipelineModule` takes no list of layers."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -8,10 +9,11 @@ from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
     Launch,
-    arguments,
     save,
 )
 from planner.formats.json_text import json_text
+from planner.formats.launch.deepspeed import deepspeed_config
+from planner.formats.launch.megatron import arguments
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -27,25 +29,26 @@ FORMAT = Format(
     options=OPTIONS,
 )
 
+_KEYS = (
+    "train_micro_batch_size_per_gpu",
+    "gradient_accumulation_steps",
+    "zero_optimization",
+    "bf16",
+)
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write both; raises `CapabilityError` for stages that differ."""
     launch = Launch(result, instance, "DeepSpeed's pipeline")
-    plan, layers = launch.plan, launch.layers(options)
+    layers = launch.layers(options)
     if len(set(layers)) > 1:
         raise launch.refusal("uneven layers", "export `megatron`, or solve with `--method uniform`")
     launch.allow_only("mixed")
-    config = {
-        "train_batch_size": launch.batch,
-        "train_micro_batch_size_per_gpu": plan.micro_batch,
-        "gradient_accumulation_steps": launch.costs.batches,
-        "zero_optimization": {"stage": int(plan.sharded_optimizer)},
-        "bf16": {"enabled": True},
-    }
+    layout = launch.layout()
+    # The predicted times are those of 16-bit products, however wide the weights are kept.
+    whole = deepspeed_config(replace(layout, parameter_bytes=2))
+    config = {"train_batch_size": layout.global_batch} | {key: whole[key] for key in _KEYS}
     # ZeRO takes the place of Megatron's optimizer and its overlap.
-    settings = {
-        name: x
-        for name, x in launch.megatron_settings(sum(layers)).items()
-        if not name.startswith(("use_", "overlap_"))
-    }
+    without_zero = replace(layout, sharding="none", overlap_gradients=False)
+    settings = launch.megatron_settings(sum(layers), without_zero)
     return save(path, json_text(config) + "\n", args=arguments(settings))

@@ -9,11 +9,11 @@ from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
     Launch,
-    arguments,
     nccl_variables,
     save,
 )
 from planner.formats.json_text import json_text
+from planner.formats.launch.megatron import arguments
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

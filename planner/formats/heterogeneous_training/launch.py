@@ -2,17 +2,20 @@
 
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.heterogeneous_training.names import check_word, host_name
+from planner.formats.launch.megatron import megatron_settings
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
+    from planner.models.costs.layout import Layout
     from planner.models.heterogeneous_training.machines import Nic
     from planner.results.result import Result
 
@@ -169,26 +172,30 @@ class Launch:
         hop = self.view.network.hop(members)
         return self.view.network.nics[at][hop.fabric] if hop else None
 
-    def megatron_settings(self, layers: int) -> dict[str, object]:
-        """Return what the plan rests on, by the names of Megatron's arguments; `True` is a flag."""
-        plan, training, recompute = self.plan, self.view.training, self.first.recompute
-        found = {
-            "num_layers": layers,
-            "micro_batch_size": plan.micro_batch,
-            "global_batch_size": self.batch,
-            "tensor_model_parallel_size": self.first.tensor,
-            "pipeline_model_parallel_size": self.stages,
-            "sequence_parallel": training.sequence_parallel
-            and any(x.tensor > 1 for x in plan.stages),
-            "use_distributed_optimizer": plan.sharded_optimizer,
-            "overlap_grad_reduce": training.overlap_gradients,
-            "overlap_param_gather": training.overlap_gradients and plan.sharded_optimizer,
-            "untie_embeddings_and_output_weights": self.view.model and not self.view.model.tied,
-            "recompute_granularity": recompute != "none" and recompute,
-            "recompute_method": recompute == "full" and "uniform",
-            "recompute_num_layers": recompute == "full" and 1,
-        }
-        return {name: value for name, value in found.items() if value}
+    def layout(self) -> "Layout":
+        """Return the plan as launchers take it: degrees and recomputation of the first stage."""
+        from planner.models.costs.layout import Layout
+
+        plan = self.plan
+        layout = Layout.of(
+            self.view.training,
+            tensor=self.first.tensor,
+            pipeline=self.stages,
+            data=plan.data,
+            interleave=plan.interleave,
+            micro_batch=plan.micro_batch,
+            micro_batches=self.costs.batches,
+            sharding="optimizer" if plan.sharded_optimizer else "none",
+            recompute=self.first.recompute,
+        )
+        has_tensor_groups = any(stage.tensor > 1 for stage in plan.stages)
+        return replace(layout, sequence_parallel=layout.sequence_parallel and has_tensor_groups)
+
+    def megatron_settings(self, layers: int, layout: "Layout | None" = None) -> dict[str, object]:
+        """Return Megatron's arguments for so many layers, in the plan's layout or another."""
+        model = self.view.model
+        is_untied = model is not None and not model.tied
+        return megatron_settings(layout or self.layout(), layers=layers, is_untied=is_untied)
 
 
 def nccl_variables(nic: "Nic | None") -> dict[str, str]:
@@ -201,15 +208,6 @@ def nccl_variables(nic: "Nic | None") -> dict[str, str]:
             nic.devices
         )
     return found
-
-
-def arguments(settings: dict[str, object]) -> str:
-    """Return settings as one line of arguments, quoted for a shell."""
-    words = []
-    for name, value in settings.items():
-        values = [] if value is True else value if isinstance(value, list) else [value]
-        words += ["--" + name.replace("_", "-"), *map(str, values)]
-    return shlex.join(words) + "\n"
 
 
 def save(path: Path, text: str, **beside: str) -> list[Path]:

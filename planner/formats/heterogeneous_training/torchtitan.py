@@ -9,9 +9,9 @@ from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
     Launch,
-    arguments,
     save,
 )
+from planner.formats.launch.megatron import arguments
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
 from planner.formats.hierarchical_sharding import frameworks
+from planner.formats.launch.deepspeed import deepspeed_config
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
@@ -76,8 +77,12 @@ def write(
     Raises `CapabilityError` for a plan that DeepSpeed (or the release asked for) cannot run, naming
     the nearest it can, and for number formats it does not have.
     """
+    from planner.models.costs.layout import ZERO_STAGES, Layout
     from planner.models.hierarchical_sharding.evaluate import shares_of
-    from planner.models.hierarchical_sharding.framework_memory import uses_bf16_optimizer
+    from planner.models.hierarchical_sharding.framework_memory import (
+        uses_bf16_optimizer,
+        zero_stage,
+    )
     from planner.models.hierarchical_sharding.warnings import SENDS_MORE
 
     view, release = instance.view, _release(options)
@@ -92,38 +97,35 @@ def write(
     accumulation = view.schedules[plan.schedule].microbatches
     zero = zero_settings(view, sharding, node)
     _check_release(zero, release)
-    values: dict[str, Any] = {
-        "gradient_accumulation_steps": accumulation,
-        "train_micro_batch_size_per_gpu": _micro_batch(instance, accumulation, options),
-        # Without `bf16` DeepSpeed trains in 4 bytes throughout.
-        "bf16": {"enabled": parameters == "bfloat16"},
-    }
-    if gradients == "float32":
-        if zero["stage"] == 0 and parameters != gradients:
-            raise CapabilityError(
-                "deepspeed has no gradients of 4 bytes beside parameters of 2 at stage 0. Set "
-                "model.gradient_bytes: 2, or split the optimizer, which takes no longer (`zero1`)"
-            )
-        values["data_types"] = {"grad_accum_dtype": "fp32"}
-        values["communication_data_type"] = "fp32"
-    if "zero_quantized_gradients" in zero:
-        # The kernels take gradients for half precision, whatever they are.
-        values["communication_data_type"] = "fp16"
+    layout = Layout(
+        data=devices,
+        micro_batch=_micro_batch(instance, accumulation, options),
+        micro_batches=accumulation,
+        sharding=ZERO_STAGES[zero_stage(sharding)],
+        parameter_bytes=view.parameter_bytes,
+        gradient_bytes=view.gradient_bytes,
+        optimizer_bytes=view.optimizer_bytes,
+    )
+    if gradients == "float32" and parameters != gradients and layout.sharding == "none":
+        raise CapabilityError(
+            "deepspeed has no gradients of 4 bytes beside parameters of 2 at stage 0. Set "
+            "model.gradient_bytes: 2, or split the optimizer, which takes no longer (`zero1`)"
+        )
     if uses_bf16_optimizer(view, sharding):
         log.warning("%s", SENDS_MORE)
-    values["zero_optimization"] = zero
+    values = deepspeed_config(layout, zero)
     text = json.dumps(values, indent=2) + "\n"
     return write_file(path, text)
 
 
 def zero_settings(view: "View", sharding: "Sharding", node: int) -> dict[str, Any]:
-    """Return the block `zero_optimization` for a sharding that DeepSpeed can run."""
+    """Return `zero_optimization`, but for the stage, of a sharding that DeepSpeed can run."""
     from planner.models.hierarchical_sharding.framework_memory import zero_stage
 
     s, devices = sharding, math.prod(view.layers[0].fanout)
     held = math.prod(s.parameters)
     stage = zero_stage(s)
-    settings: dict[str, Any] = {"stage": stage, **BUCKETS, "overlap_comm": view.overlap}
+    settings: dict[str, Any] = {**BUCKETS, "overlap_comm": view.overlap}
     if stage in (1, 2):
         # By default DeepSpeed all-reduces each bucket, which sends twice the planned bytes.
         settings["use_multi_rank_bucket_allreduce"] = False

@@ -94,14 +94,19 @@ def _attach(
     source: Path, measured: Sequence[Measured], note: str, options: Options
 ) -> InstanceData:
     """Return the instance of the option with the curves in one of its levels."""
+    from planner.catalog.registry import problems
     from planner.loading import load_document, load_instance
+    from planner.loading.shared.keys import shared_paths
 
     path = Path(options.text("instance", ""))
     instance, document = load_instance(path), load_document(path)
     if instance.problem != "hierarchical_sharding":
         fix = "Name an instance of hierarchical_sharding."
         raise options.refuse("instance", f"it is one of {instance.problem}", fix)
-    data = _with_levels(cast("HierarchicalSharding", instance), document.data, options)
+    # Curves belong to a level, which only the expanded form of shared descriptions has.
+    is_shared = bool(shared_paths(document.data, problems()[instance.problem]))
+    written = instance.data() if is_shared else document.data
+    data = _with_levels(cast("HierarchicalSharding", instance), written, options)
     machine = cast("HierarchicalSharding", instance).view.machine
     place = _level(machine.names, options)
     rate = float(machine.rate[place])
@@ -126,20 +131,19 @@ def _with_levels(
     instance: "HierarchicalSharding", data: dict[str, Any], options: Options
 ) -> dict[str, Any]:
     """Return the data of an instance with its levels written out, also those of a named cluster."""
-    from planner.models.topologies.clusters import find_cluster
     from planner.models.topologies.hierarchy import Hierarchy, NamedCluster
 
     values: dict[str, Any] = copy.deepcopy(data)
     machine = instance.topology
     if isinstance(machine, NamedCluster):
-        cluster = find_cluster(machine)
-        machine = cluster.machine
+        memory = machine.memory()
+        machine = machine.machine()
         values["topology"] = machine.model_dump(
             mode="json", exclude_defaults=True, context={"normalised": False}
         )
         values["topology"]["kind"] = machine.kind
         # The memory of a cluster comes with its name, which is gone now.
-        values["limits"] = {"memory": f"{cluster.memory!r} B", **(values.get("limits") or {})}
+        values["limits"] = {"memory": f"{memory!r} B", **(values.get("limits") or {})}
     if not isinstance(machine, Hierarchy):
         raise options.refuse("instance", "a torus has no levels", "Name a hierarchy.")
     return values

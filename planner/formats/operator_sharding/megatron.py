@@ -5,14 +5,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
+from planner.formats.launch.megatron import arguments, megatron_settings
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
+from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
-    from planner.models.operator_sharding.input.fields import Training
+    from planner.models.costs.layout import Layout
     from planner.models.operator_sharding.instance import OperatorSharding
-    from planner.models.operator_sharding.megatron import Settings
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -37,70 +38,41 @@ def write(
     from planner.models.operator_sharding.warnings import megatron_overflow
 
     sharding = script.sharding_of(result, instance)
-    settings = megatron.settings_of(instance, sharding)
-    if settings is None:
+    layout = megatron.settings_of(instance, sharding)
+    if layout is None:
         why = script.obstacle(megatron.closest_variant(sharding), instance, sharding)
         assert why is not None
         raise script.refusal("Megatron-LM", why, "megatron_sequence")
-    needed = megatron.peak_memory(sharding, settings)
+    needed = megatron.peak_memory(sharding, layout)
     if needed > instance.view.capacity:
         raise CapabilityError(megatron_overflow(instance.view, needed).message)
-    model = instance.model
-    assert model.batch is not None
-    flags = [
-        f"--tensor-model-parallel-size {settings.tensor}",
-        "--pipeline-model-parallel-size 1",
-        f"--seq-length {model.sequence}",
-        f"--micro-batch-size {model.batch // settings.data}",
-        f"--global-batch-size {model.batch}",
-    ]
-    if settings.sequence_parallel:
-        flags.append("--sequence-parallel")
-    if settings.weight_bytes == 2:
-        flags.append("--bf16")
-    if instance.training is not None:
-        flags += _training_flags(instance.training, settings)
-    _warn_of_precision(instance, settings)
-    return script.write_script(path, [*flags, ""])
+    flags = megatron_settings(layout, sequence=instance.model.sequence, with_precision=True)
+    _warn_of_precision(instance, layout)
+    # The degrees lead the file.
+    degrees = dict.fromkeys(("tensor_model_parallel_size", "pipeline_model_parallel_size"))
+    return write_file(path, "".join(arguments({name: x}) for name, x in (degrees | flags).items()))
 
 
-def _training_flags(training: "Training", settings: "Settings") -> list[str]:
-    flags = []
-    if settings.gradient_bytes == 2:
-        # With `--bf16` alone, gradients are held and reduced in float32.
-        flags.append("--grad-reduce-in-bf16")
-    if settings.distributed_optimizer:
-        flags.append("--use-distributed-optimizer")
-    if training.hidden:
-        flags.append("--overlap-grad-reduce")
-    if training.hidden and settings.distributed_optimizer:
-        flags.append("--overlap-param-gather")
-    if training.recompute == "layer":
-        flags += ["--recompute-granularity full", "--recompute-method uniform"]
-        flags.append("--recompute-num-layers 1")
-    return flags
-
-
-def _warn_of_precision(instance: "OperatorSharding", settings: "Settings") -> None:
+def _warn_of_precision(instance: "OperatorSharding", layout: "Layout") -> None:
     """Say where the flags use other number formats than the plan, or than Megatron-LM's usual."""
     view = instance.view
     narrowest = min(each.width for each in view.tensors.values())
-    if narrowest < settings.weight_bytes:
+    if narrowest < layout.parameter_bytes:
         log.warning(
             "The plan has %g-byte tensors, but these flags run with %d bytes, which takes more "
             "time and memory. Add your own quantisation flags.",
             narrowest,
-            settings.weight_bytes,
+            layout.parameter_bytes,
         )
     if view.training is None:
         return
-    if any(view.sent_width(x, "gradient") < settings.gradient_bytes for x in view.parameters):
+    if any(view.sent_width(x, "gradient") < layout.gradient_bytes for x in view.parameters):
         log.warning(
             "Megatron-LM sends %d-byte gradients, more than the step time counts. Solve again "
             "with that `training.gradient_bytes` and `training.reduce_at_gradient_bytes: true`.",
-            settings.gradient_bytes,
+            layout.gradient_bytes,
         )
-    if settings.gradient_bytes == 2:
+    if layout.gradient_bytes == 2:
         log.warning(
             "The plan has 2-byte gradients, hence --grad-reduce-in-bf16. For Megatron-LM's usual "
             "float32 gradients, solve with `training.gradient_bytes: 4`."

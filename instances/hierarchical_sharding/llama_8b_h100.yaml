@@ -1,0 +1,10 @@
+# Llama 3 8B on 64 H100. Compute times and activations are estimated from the descriptions; with
+# another `problem`, the same file is an instance of operator_sharding or heterogeneous_training.
+
+problem: hierarchical_sharding
+schema_version: 1
+name: llama_8b_h100
+source: "Model: Llama team 2024 (arXiv 2407.21783), table 3; cluster: the catalog's DGX H100"
+cluster: {base: dgx_h100, nodes: 8}
+model: llama-3-8b
+job: {sequence: 4096, global_batch: 64}

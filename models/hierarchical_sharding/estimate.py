@@ -1,0 +1,82 @@
+"""Estimates `training.batch` of a transformer with the formulas of `models/costs`."""
+
+from dataclasses import replace
+from typing import Any
+
+from planner.models.base.quantities import DURATION, SIZE
+from planner.models.costs.compute import Device, model_seconds
+from planner.models.costs.layout import Layout, Recompute
+from planner.models.costs.memory import model_activation_bytes
+from planner.models.descriptions.cluster import Pool
+from planner.models.descriptions.expansion import gpu_value, quantity
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.variants import FeatureName
+
+NOTICEABLE_SHARE = 0.03
+_DENSE_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
+"""Features that leave the kernels of a dense layer as they are."""
+
+
+def estimated_batch(
+    model: Transformer, pool: Pool, job: Job, sequence: int, sequences: int
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the fields of `training.batch`, and notes on what they approximate.
+
+    Parameters
+    ----------
+    sequence
+        Tokens of a sequence.
+    sequences
+        Sequences of one GPU per optimizer step.
+    """
+    device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), pool.fit)
+    layout = Layout.of(job)
+    single = model_seconds(model, layout, sequence, device)
+    activations = model_activation_bytes(model, layout, sequence)
+    ways: tuple[Recompute, ...] = ("none", "selective", "full")
+    recomputation = []
+    for way in ways:
+        if way == "selective" and job.flash_attention:
+            continue  # No scores are kept that it could drop.
+        again = replace(layout, recompute=way)
+        kept = model_activation_bytes(model, again, sequence) / activations
+        repeated = model_seconds(model, again, sequence, device).recomputation / single.forward
+        recomputation.append({"name": way, "activations": kept, "forward": float(repeated)})
+
+    notes = _model_notes(model)
+    if job.step_time is not None:
+        scale = job.step_time / (sequences * single.total)
+    else:
+        scale = 1 / pool.speed
+        at_once = model_seconds(model, replace(layout, micro_batch=sequences), sequence, device)
+        saving = 1 - at_once.total / (sequences * single.total)
+        if saving > NOTICEABLE_SHARE:
+            notes.append(
+                "Compute time is that of micro-batches of one sequence. Larger ones spread the "
+                f"fixed time of a pass and take up to {saving:.0%} less."
+            )
+    batch = {
+        "sequences": sequences,
+        "activations": quantity(activations, SIZE),
+        "forward": quantity(scale * single.forward, DURATION),
+        "backward": quantity(scale * single.backward, DURATION),
+        "recomputation": recomputation,
+    }
+    return batch, notes
+
+
+def _model_notes(model: Transformer) -> list[str]:
+    notes = []
+    features = model.features
+    if features.pop("prediction_layers", None):
+        notes.append("The multi-token prediction layers are left out of state, time and memory.")
+    if features.pop("sparse_attention", None):
+        notes.append("Sparse attention is priced as full attention.")
+    if unfitted := [each.phrase for name, each in features.items() if name not in _DENSE_FEATURES]:
+        notes.append(
+            f"Estimates for {', '.join(unfitted)} count the matrices that a token passes, with "
+            "constants fitted to dense models; real steps are likely slower. A measured "
+            "`job.step_time` replaces the time."
+        )
+    return notes

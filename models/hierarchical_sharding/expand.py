@@ -1,0 +1,143 @@
+"""The fields of this problem from the shared `cluster`, `model` and `job`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from pydantic import TypeAdapter, ValidationError
+
+from planner.models.base.quantities import DURATION, RATE, SIZE
+from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    job_value,
+    quantity,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.tiers import Tiers, tiers_of
+from planner.models.descriptions.transformer import Transformer
+from planner.models.hierarchical_sharding.estimate import estimated_batch
+from planner.models.hierarchical_sharding.model import layer_classes
+from planner.models.topologies.hierarchy import Hierarchy, Torus
+
+_BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
+_OWN_STEPS = ("schedules", "microbatches", "activations", "forward", "backward")
+"""Fields of `training` that describe the step in place of `batch`."""
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `topology`, `model`, `training`, `limits` and the `objective`."""
+    expansion = Expansion(fields={"training": {}})
+    recipe = job or Job()
+    tiers = None if cluster is None else tiers_of(cluster)
+    if tiers is not None:
+        _add_machine(expansion, tiers, recipe, given)
+    if model is not None or job is not None:
+        _add_state(expansion, model, recipe)
+    if recipe.overlap_gradients:
+        expansion.fields["training"]["overlap"] = "prefetch"
+        expansion.notes.append(
+            "`job.overlap_gradients` hides the collectives of each micro-batch behind its "
+            "compute. Those at the end of the step (`sync`, `update`) still count in full."
+        )
+    expansion.uses.add("job.overlap_gradients")
+    has_own_step = any(given_at(given, f"training.{name}") is not None for name in _OWN_STEPS)
+    has_own_batch = given_at(given, "training.batch") is not None and recipe.sequence is None
+    if tiers is not None and model is not None and not (has_own_step or has_own_batch):
+        _add_batch(expansion, tiers, model, recipe, given)
+    return expansion
+
+
+def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
+    pool = tiers.pool
+    levels = [
+        {
+            "name": "gpu",
+            "fanout": tiers.gpus_per_domain,
+            "unit_bandwidth": quantity(tiers.link_bandwidth, RATE),
+            "efficiency": pool.fit.link_efficiency,
+        }
+    ]
+    if (network := tiers.network) is not None:
+        levels.append(
+            {
+                "name": tiers.outer_name,
+                "fanout": tiers.domains,
+                "unit_bandwidth": quantity(network.node_bandwidth * tiers.nodes_per_domain, RATE),
+                "latency": quantity(network.nic.one_way_latency, DURATION),
+                "efficiency": network.nic.model_dump(mode="json")["efficiency"],
+            }
+        )
+    expansion.fields["topology"] = {"kind": "hierarchy", "levels": levels}
+    expansion.fields["limits"] = {"memory": quantity(pool.gpu.memory * job.memory_share, SIZE)}
+    if given_at(given, "topology.kind") != "torus":
+        expansion.fields["training"]["collectives"] = "flat_ring"  # As NCCL runs them.
+    expansion.sources |= {"topology": "cluster", "limits": "cluster"}
+    expansion.uses |= {"cluster", "job.memory_share"}
+    expansion.notes += tiers.notes
+
+
+def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> None:
+    fields = job.model_dump(include=set(_BYTES))
+    if model is not None:
+        fields["classes"] = [
+            each.model_dump(mode="json", exclude_defaults=True) for each in layer_classes(model)
+        ]
+        if model.moe_layers:
+            expansion.notes.append(
+                "Experts are sharded and gathered like all other weights: there is no expert "
+                "parallelism. For that, list `model.classes` with `expert_parallel`."
+            )
+    expansion.fields["model"] = fields
+    expansion.sources |= {"model": "model"} | {f"model.{name}": f"job.{name}" for name in _BYTES}
+    expansion.uses |= {"model", *(f"job.{name}" for name in _BYTES)}
+
+
+def _add_batch(
+    expansion: Expansion, tiers: Tiers, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    sequence = job_value(job, "sequence", "4096")
+    sequences = given_at(given, "training.batch.sequences")
+    if not isinstance(sequences, int) or not 0 < sequences < 2**31:
+        sequences = _sequences(expansion, job, _given_devices(given) or tiers.pool.gpus)
+    batch, notes = estimated_batch(model, tiers.pool, job, sequence, sequences)
+    expansion.fields["training"]["batch"] = batch
+    if "objective" not in given:
+        # Communication alone would not see what recomputation costs.
+        expansion.fields["objective"] = "step_time"
+    expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
+    expansion.uses |= {"job.sequence", "job.flash_attention", "job.step_time"}
+    expansion.notes += notes
+
+
+def _sequences(expansion: Expansion, job: Job, gpus: int) -> int:
+    """Return the sequences of one GPU per step."""
+    global_batch: int = job_value(job, "global_batch", str(gpus))
+    sequences = -(-global_batch // gpus)
+    padded = sequences * gpus
+    if padded != global_batch:
+        if not job.pad:
+            raise ExpansionError(
+                "job.global_batch",
+                f"{global_batch:,} sequences cannot be divided evenly among {gpus:,} GPUs",
+                f"Write {padded}, set `job.pad: true`, or select fewer `nodes`. "
+                "`heterogeneous_training` can split a sequence over several GPUs.",
+            )
+        expansion.notes.append(f"The batch is padded from {global_batch:,} to {padded:,}.")
+    expansion.uses |= {"job.global_batch", "job.pad"}
+    return sequences
+
+
+def _given_devices(given: Mapping[str, Any]) -> int | None:
+    """Return the devices of a valid `topology` that the user wrote beside the cluster."""
+    topology = given.get("topology")
+    if not isinstance(topology, Mapping):
+        return None
+    machines: TypeAdapter[Hierarchy | Torus] = TypeAdapter(Hierarchy | Torus)
+    try:
+        return machines.validate_python({"kind": "hierarchy", **topology}).devices
+    except ValidationError:
+        return None  # The loader reports the error.

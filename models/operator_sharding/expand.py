@@ -1,0 +1,127 @@
+"""The fields of this problem from the shared `cluster`, `model` and `job`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from pydantic_core import PydanticCustomError
+
+from planner.models.base.quantities import COMPUTE, DURATION, RATE, SIZE
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    gpu_value,
+    job_value,
+    quantity,
+    uncounted_parameters_notes,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.tiers import Tiers, tiers_of
+from planner.models.descriptions.transformer import Transformer
+from planner.models.operator_sharding.input.fields import transformer_fields
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `topology`, `model`, `training` and `limits`."""
+    expansion = Expansion()
+    if cluster is not None:
+        _add_mesh(expansion, tiers_of(cluster), model, job or Job(), given)
+    if model is not None:
+        _add_transformer(expansion, model, job_value(job, "sequence", "4096"))
+    if job is None:
+        return expansion
+    if model is not None or given_at(given, "model.transformer") is not None:
+        _add_batch(expansion, job, given)
+    # `training: null` asks for one forward pass, and so does a job without a batch.
+    if given.get("training", job.global_batch) is not None:
+        expansion.fields["training"] = job.model_dump(include={"gradient_bytes", "optimizer_bytes"})
+        expansion.sources["training"] = "job"
+        expansion.uses |= {"job.gradient_bytes", "job.optimizer_bytes"}
+    return expansion
+
+
+def _add_mesh(
+    expansion: Expansion,
+    tiers: Tiers,
+    model: Transformer | None,
+    job: Job,
+    given: Mapping[str, Any],
+) -> None:
+    pool = tiers.pool
+    dimensions = []
+    if (network := tiers.network) is not None:
+        dimensions.append(
+            {
+                "name": tiers.outer_name,
+                "size": tiers.domains,
+                "bandwidth": quantity(network.achieved / pool.gpus_per_node, RATE),
+                "latency": quantity(network.nic.one_way_latency, DURATION),
+            }
+        )
+        if tiers.domains > 1 and not isinstance(network.nic.efficiency, float):
+            expansion.notes.append(
+                "Of the NICs' efficiency curves, the value at the largest size is used for all "
+                f"transfers: {network.nic.large_efficiency:.0%}."
+            )
+    inside = quantity(tiers.link_bandwidth * pool.fit.link_efficiency, RATE)
+    dimensions.append({"name": "gpu", "size": tiers.gpus_per_domain, "bandwidth": inside})
+
+    device = {}
+    if given_at(given, "topology.device.compute") is None:
+        narrowness = 1 if model is None else 1 + pool.fit.matrix_width / model.hidden
+        achieved = gpu_value(pool, "peak") * pool.fit.matrix_efficiency / narrowness
+        device["compute"] = quantity(achieved * pool.speed, COMPUTE)
+        expansion.notes.append(
+            "Operators run at the GPU's achieved matrix rate or its memory bandwidth. Kernel "
+            "launches and the optimizer's update are not counted, so real steps take longer."
+        )
+    if pool.gpu.memory_bandwidth is not None:
+        device["memory_bandwidth"] = quantity(pool.gpu.memory_bandwidth * pool.speed, RATE)
+    expansion.fields["topology"] = {"kind": "mesh", "dimensions": dimensions, "device": device}
+    expansion.fields["limits"] = {"memory": quantity(pool.gpu.memory * job.memory_share, SIZE)}
+    expansion.sources |= {"topology": "cluster", "limits": "cluster"}
+    expansion.uses |= {"cluster", "job.memory_share"}
+    expansion.notes += tiers.notes
+
+
+def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) -> None:
+    try:
+        expansion.fields["model"] = {"transformer": transformer_fields(model)}
+    except PydanticCustomError as error:
+        fix = str((error.context or {})["fix"])
+        raise ExpansionError("model", error.message(), fix, code=error.type) from None
+    expansion.sources["model"] = "model"
+    expansion.uses.add("model")
+    if model.tied:
+        expansion.notes.append(
+            "The tied embedding is planned as two matrices, which adds "
+            f"{model.vocabulary * model.hidden / model.parameters:.1%} to the parameters."
+        )
+    expansion.notes += uncounted_parameters_notes(model)
+    if model.window_layers and (model.window or 0) < sequence:
+        expansion.notes.append("Windowed attention is priced as full attention.")
+    if model.moe_layers:
+        expansion.notes.append("Tokens are taken to be routed evenly; the router is left out.")
+
+
+def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
+    if not job.flash_attention:
+        raise ExpansionError(
+            "job.flash_attention",
+            "attention is one fused operator here, which never stores its scores",
+            "Remove `flash_attention: false`, or take `heterogeneous_training`.",
+        )
+    fields = expansion.fields.setdefault("model", {})
+    for own, name, example in (("sequence", "sequence", "4096"), ("batch", "global_batch", "64")):
+        if getattr(job, name) is not None or given_at(given, f"model.{own}") is None:
+            fields[own] = job_value(job, name, example)
+            expansion.sources[f"model.{own}"] = f"job.{name}"
+    if job.parameter_bytes != ACTIVATION_BYTES:
+        fields["bytes"] = {"w_*": job.parameter_bytes}
+        expansion.sources["model.bytes"] = "job.parameter_bytes"
+    names = ("sequence", "global_batch", "flash_attention", "parameter_bytes")
+    expansion.uses |= {f"job.{name}" for name in names}

@@ -1,0 +1,1 @@
+"""The settings of training frameworks for a `Layout`, shared by the exports of all problems."""

@@ -1,0 +1,63 @@
+"""The arguments of Megatron-LM for a layout."""
+
+import shlex
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from planner.models.costs.layout import Layout
+
+
+def megatron_settings(
+    layout: "Layout",
+    *,
+    layers: int | None = None,
+    sequence: int | None = None,
+    is_untied: bool = False,
+    with_precision: bool = False,
+) -> dict[str, object]:
+    """Return the settings by the names of Megatron's arguments; `True` is a flag.
+
+    Parameters
+    ----------
+    layout
+        Shards at most the optimizer state.
+    layers, sequence
+        Transformer layers and tokens of a sample; left to the user if not given.
+    is_untied
+        Whether embedding and output layer are known to be two matrices.
+    with_precision
+        Whether to write the number formats.
+    """
+    if layout.zero_stage > 1:
+        raise ValueError(f"Megatron-LM's distributed optimizer does not shard {layout.sharding}")
+    is_distributed = layout.sharding == "optimizer"
+    is_full = layout.recompute == "full"
+    settings = {
+        "num_layers": layers,
+        "seq_length": sequence,
+        "micro_batch_size": layout.micro_batch,
+        "global_batch_size": layout.global_batch,
+        "tensor_model_parallel_size": layout.tensor,
+        "pipeline_model_parallel_size": layout.pipeline,
+        "sequence_parallel": layout.sequence_parallel,
+        "bf16": with_precision and layout.parameter_bytes == 2,
+        # With `--bf16` alone, gradients are held and reduced in float32.
+        "grad_reduce_in_bf16": with_precision and layout.gradient_bytes == 2,
+        "use_distributed_optimizer": is_distributed,
+        "overlap_grad_reduce": layout.overlap_gradients,
+        "overlap_param_gather": layout.overlap_gradients and is_distributed,
+        "untie_embeddings_and_output_weights": is_untied,
+        "recompute_granularity": layout.recompute != "none" and layout.recompute,
+        "recompute_method": is_full and "uniform",
+        "recompute_num_layers": is_full and 1,
+    }
+    return {name: value for name, value in settings.items() if value}
+
+
+def arguments(settings: dict[str, object]) -> str:
+    """Return settings as one line of arguments, quoted for a shell."""
+    words = []
+    for name, value in settings.items():
+        values = [] if value is True else value if isinstance(value, list) else [value]
+        words += ["--" + name.replace("_", "-"), *map(str, values)]
+    return shlex.join(words) + "\n"
