@@ -9,7 +9,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.descriptions.transformer import Transformer
 from planner.models.operator_sharding.faults import find_faults
-from planner.models.operator_sharding.frameworks import MEGATRON
+from planner.models.operator_sharding.frameworks import MEGATRON, is_for
 from planner.models.operator_sharding.input.fields import Fields
 from planner.models.operator_sharding.tables.costs import Costs, build_costs
 from planner.models.operator_sharding.view import View
@@ -56,7 +56,7 @@ class OperatorSharding(Fields):
             yield f"The windowed attention of `{model.name}` is priced as full attention."
 
     def corrected(self) -> Self:
-        """Send gradients at their own width, and count Megatron-LM's memory under its policy."""
+        """Send gradients at their own width, and count memory as Megatron-LM allocates it."""
         training = self.training
         if training is None or self.pipeline:
             return self
@@ -69,8 +69,9 @@ class OperatorSharding(Fields):
         is_megatron = any(name in MEGATRON for name in policy.frameworks)
         if is_megatron and policy.framework_memory is None:
             policy = changes["policy"] = policy.model_copy(update={"framework_memory": True})
-        is_sequence_parallel = "megatron_sequence" in policy.frameworks
-        if is_sequence_parallel and policy.framework_memory and policy.regather_inputs is None:
+        # Also without the policy, a plan with Megatron-LM's layout reports its memory there.
+        counts_megatron = is_for("megatron", self) and policy.framework_memory is not False
+        if counts_megatron and policy.regather_inputs is None:
             changes["policy"] = policy.model_copy(update={"regather_inputs": True})
         return self.changed(**changes) if changes else self
 

@@ -62,7 +62,7 @@ def settings_of(instance: Fields, sharding: Sharding) -> Layout | None:
 def peak_memory(sharding: Sharding, layout: Layout) -> float:
     """Return the bytes per device in Megatron-LM, however the instance prices the plan."""
     view = sharding.view
-    planned = sharding.memory()
+    planned = sharding.memory(in_megatron=layout.sequence_parallel)
     if view.training is None:
         return sum(planned.values())
     parameters = sum(math.prod(each.shape) for each in view.parameters) / layout.tensor

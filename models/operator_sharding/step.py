@@ -117,11 +117,11 @@ class Sharding:
                     seconds = times * sum(step.seconds for step in path or ())
                     yield Move(tensor, phase, source, target, times, path, seconds, share * seconds)
 
-    def resident(self, tensor: Tensor) -> tuple[float, float, float]:
+    def resident(self, tensor: Tensor, *, in_megatron: bool = False) -> tuple[float, float, float]:
         """Return the bytes that a tensor keeps as parameter, as state, and saved."""
         training, readers = self.view.training, self.readers(tensor)
         saved = {self.at(node, slot) for node, slot in readers if node.saves[slot]}
-        if saved and self.view.is_regathered(tensor):
+        if saved and self.view.is_regathered(tensor, in_megatron=in_megatron):
             saved = {self.home(tensor)}
         if tensor.role != "parameter":
             return 0.0, 0.0, math.fsum(self.held(tensor, each) for each in saved)
@@ -133,9 +133,13 @@ class Sharding:
             state += self.elements(tensor, self.chosen[tensor]) * widths.with_parameter
         return math.fsum(self.held(tensor, each) for each in copies), state, 0.0
 
-    def memory(self) -> dict[str, float]:
-        """Return the bytes of a device by term, at the turn from forward to backward."""
-        terms = zip(*map(self.resident, self.view.tensors.values()), strict=True)
+    def memory(self, *, in_megatron: bool = False) -> dict[str, float]:
+        """Return the bytes of a device by term, at the turn from forward to backward.
+
+        With `in_megatron`, activations are saved as under Megatron-LM's sequence parallelism.
+        """
+        tensors = self.view.tensors.values()
+        terms = zip(*(self.resident(x, in_megatron=in_megatron) for x in tensors), strict=True)
         distinct = {(node.form, self.chosen[node]): node for node in self.view.nodes}
         working = max(self.work(node).working for node in distinct.values())
         return dict(zip(MEMORY_TERMS, (*map(math.fsum, terms), working), strict=True))

@@ -53,15 +53,17 @@ class View:
         """The operators by name."""
         return {node.name: node for node in self.nodes}
 
-    def is_regathered(self, tensor: Tensor) -> bool:
+    def is_regathered(self, tensor: Tensor, *, in_megatron: bool = False) -> bool:
         """Return whether an activation is saved as it is made, not as its readers take it.
 
         Megatron-LM does so with the output of a norm under sequence parallelism (Korthikanti et
-        al., arXiv 2205.05198, section 4.2.2); compute hides the second gather.
+        al., arXiv 2205.05198, section 4.2.2); compute hides the second gather. `in_megatron`
+        asks for that whatever the policy's frameworks.
         """
-        if not (self.policy.regather_inputs and "megatron_sequence" in self.policy.frameworks):
+        applies = in_megatron or "megatron_sequence" in self.policy.frameworks
+        if not (applies and self.policy.regather_inputs) or tensor.producer is None:
             return False
-        return tensor.producer is not None and self.nodes[tensor.producer].form.kind == "norm"
+        return self.nodes[tensor.producer].form.kind == "norm"
 
     def sent_width(self, tensor: Tensor, phase: str) -> float:
         """Return the bytes per element that a tensor is sent with in a phase of the step."""

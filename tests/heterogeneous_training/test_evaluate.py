@@ -70,7 +70,7 @@ def test_warmup_hides_latency_but_not_bandwidth(shipped):
         ),
         (plan("xx", (6, 6)), (), "outside-search"),
         (plan("xxy", (5, 5, 2)), ["links[0].down=true"], "fabric-missing"),
-        (plan("xxy", (5, 5, 2)), ["profiles[0].layers[0].activations=5 GB"], "memory-over-limit"),
+        (plan("xxy", (5, 5, 2)), ["profiles[0].layers[0].activations=6 GB"], "memory-over-limit"),
         (GridPlan(regions=[["x"]]), (), "plan-kind"),
     ],
 )

@@ -160,7 +160,7 @@ def test_settings_say_by_how_much_memory_is_short(shipped, export):
     assert (chosen["verdict"], over["verdict"]) == ("chosen", "out of memory")
     assert "does not divide" in odd["verdict"]
     for more, status in ((1e3, "optimal"), (-1e3, "infeasible")):
-        size = 80e9 + (float(over["bytes_lacking"]) + more) / 0.92
+        size = 80 * 2**30 + (float(over["bytes_lacking"]) + more) / 0.92
         gpu = f"{{peak: 1 PFLOP/s, memory_bandwidth: 1 TB/s, memory: {size} B}}"
         larger = [f"clusters[{at}].gpu={gpu}" for at in (0, 1)]
         assert (

@@ -285,9 +285,9 @@ class Policy(Record):
     """Whether `megatron` and `megatron_sequence` also count memory as Megatron-LM allocates it,
     with unsharded gradients. Loading sets it to true unless it is given."""
     regather_inputs: bool | None = None
-    """Whether under `megatron_sequence` the output of a norm is saved split along the sequence, as
-    in Megatron-LM, which gathers it again beside the backward pass. Loading sets it to
-    `framework_memory` unless it is given."""
+    """Whether `megatron_sequence` and the metric `megatron_memory` count the output of a norm as
+    saved split along the sequence; Megatron-LM gathers it again beside the backward pass. Loading
+    sets it to true for a dense transformer, unless it is given or `framework_memory` is false."""
 
 
 class Fields(Instance):

@@ -94,7 +94,7 @@ def _attach(
     source: Path, measured: Sequence[Measured], note: str, options: Options
 ) -> InstanceData:
     """Return the instance of the option with the curves in one of its levels."""
-    from planner.catalog.registry import problems
+    from planner.catalog.registry import get
     from planner.loading import load_document, load_instance
     from planner.loading.shared.keys import shared_paths
 
@@ -104,7 +104,7 @@ def _attach(
         fix = "Name an instance of hierarchical_sharding."
         raise options.refuse("instance", f"it is one of {instance.problem}", fix)
     # Curves belong to a level, which only the expanded form of shared descriptions has.
-    is_shared = bool(shared_paths(document.data, problems()[instance.problem]))
+    is_shared = bool(shared_paths(document.data, get(instance.problem)))
     written = instance.data() if is_shared else document.data
     data = _with_levels(cast("HierarchicalSharding", instance), written, options)
     machine = cast("HierarchicalSharding", instance).view.machine

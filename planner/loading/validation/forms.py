@@ -101,7 +101,9 @@ class Form:
         graphs = [
             kind
             for kind in self._kinds
-            if {"kind", "nodes"} <= kind.fields.keys() and kind.fields.keys() & set(LINKS)
+            if {"kind", "nodes"} <= kind.fields.keys()
+            and kind.fields.keys() & set(LINKS)
+            and "pools" not in kind.fields  # A cluster has these three fields too.
         ]
         if not graphs:
             return None
