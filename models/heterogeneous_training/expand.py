@@ -67,7 +67,8 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
     for nic in pool.nics:
         network = network_of(cluster, nic)
         efficiency = nic.large_efficiency * network.share
-        plain = nic.model_copy(update={"profile": None, "efficiency": efficiency})
+        # `profile` stays, so that `--set` of another has its effect; results store its figures.
+        plain = nic.model_copy(update={"efficiency": efficiency})
         nics.append(plain.model_dump(mode="json", exclude_defaults=True))
         expansion.notes += [note for note in network.notes if note not in expansion.notes]
         if not isinstance(nic.efficiency, float):

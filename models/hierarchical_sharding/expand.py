@@ -44,11 +44,17 @@ def expand(
             "compute. Those at the end of the step (`sync`, `update`) still count in full."
         )
     expansion.uses.add("job.overlap_gradients")
-    has_own_step = any(given_at(given, f"training.{name}") is not None for name in _OWN_STEPS)
-    has_own_batch = given_at(given, "training.batch") is not None and recipe.sequence is None
-    if tiers is not None and model is not None and not (has_own_step or has_own_batch):
+    if tiers is not None and model is not None and not _has_own_step(given):
         _add_batch(expansion, tiers, model, recipe, given)
     return expansion
+
+
+def _has_own_step(given: Mapping[str, Any]) -> bool:
+    """Return whether the user describes the optimizer step, so that nothing is estimated."""
+    has_other_form = any(given_at(given, f"training.{name}") is not None for name in _OWN_STEPS)
+    required = ("sequences", "activations", "forward", "backward")
+    has_batch = all(given_at(given, f"training.batch.{name}") is not None for name in required)
+    return has_other_form or has_batch
 
 
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:

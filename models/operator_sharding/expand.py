@@ -28,10 +28,13 @@ def expand(
 ) -> Expansion:
     """Return `topology`, `model`, `training` and `limits`."""
     expansion = Expansion()
-    if cluster is not None:
-        _add_mesh(expansion, tiers_of(cluster), model, job or Job(), given)
+    tiers = None if cluster is None else tiers_of(cluster)
+    if tiers is not None:
+        _add_mesh(expansion, tiers, model, job or Job(), given)
     if model is not None:
         _add_transformer(expansion, model, job_value(job, "sequence", "4096"))
+        if tiers is not None and "megatron" in str(given_at(given, "policy.frameworks")):
+            _pad_vocabulary(expansion, model.vocabulary, tiers.gpus_per_domain)
     if job is None:
         return expansion
     if model is not None or given_at(given, "model.transformer") is not None:
@@ -106,6 +109,16 @@ def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) ->
         expansion.notes.append("Windowed attention is priced as full attention.")
     if model.moe_layers:
         expansion.notes.append("Tokens are taken to be routed evenly; the router is left out.")
+
+
+def _pad_vocabulary(expansion: Expansion, vocabulary: int, tensor: int) -> None:
+    """Make the rows of the embedding divisible among a tensor group, as Megatron-LM does."""
+    if missing := -vocabulary % tensor:
+        expansion.fields["model"]["transformer"]["vocabulary"] = vocabulary + missing
+        expansion.notes.append(
+            f"The vocabulary is padded from {vocabulary:,} to {vocabulary + missing:,} rows, so "
+            f"that {tensor} GPUs can split it."
+        )
 
 
 def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:

@@ -36,6 +36,9 @@ def apply_shared_overrides(
     document = in_our_spelling(document, problem)
     own: list[Override] = []
     for path, value in changes:
+        if path == ("model", "architecture") and ("model",) in shared_paths(document.data, problem):
+            # Beside the expanded figures, the problem's own field for a name would have no effect.
+            path = ("model", "base")
         if not _changes_description(document, path, problem):
             own.append((path, value))
             continue

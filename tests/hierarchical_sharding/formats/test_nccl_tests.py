@@ -226,7 +226,7 @@ def test_attached_to_a_named_cluster(tmp_path):
     run.write_text(table())
     data = import_file("nccl-tests", run, {"instance": base, "level": "gpu"})
     before, after = pl.load(base), pl.load(dict(data))
-    assert after.view.memory == before.view.memory == 80e9
+    assert after.view.memory == before.view.memory == 81_559 * 2**20
     assert after.view.machine.fanout == before.view.machine.fanout
     assert after.view.machine.rate.tolist() == before.view.machine.rate.tolist()
 

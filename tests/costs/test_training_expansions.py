@@ -1,0 +1,218 @@
+"""What the three training problems make of `cluster`, `model` and `job`."""
+
+import json
+
+import pytest
+
+import planner as pl
+from planner.formats.launch.deepspeed import deepspeed_config
+from planner.formats.launch.megatron import arguments, megatron_settings
+from planner.formats.registry import export_file
+from planner.models.costs.layout import Layout
+from planner.models.descriptions.hardware import catalog
+
+HIERARCHICAL, OPERATOR = SHARDING = ("hierarchical_sharding", "operator_sharding")
+PIPELINE = "heterogeneous_training"
+MODEL = {
+    "kind": "transformer",
+    "layers": 2,
+    "hidden": 8,
+    "heads": 4,
+    "key_value_heads": 2,
+    "feed_forward": 12,
+    "vocabulary": 20,
+    "gated": True,
+}
+NIC = {"fabric": "ib", "protocol": "ib", "bandwidth": "50 B/s", "count": 2, "efficiency": 0.8}
+POOL = {
+    "name": "a",
+    "nodes": 2,
+    "gpus_per_node": 2,
+    "gpu": {
+        "peak": "1250 FLOP/s",
+        "memory_bandwidth": "100 B/s",
+        "memory": "1 MB",
+        "link_bandwidth": "400 B/s",
+    },
+    "nics": [NIC],
+    "calibration": {"matrix_width": 2, "link_efficiency": 0.5},
+    "speed": 0.5,
+}
+JOB = {"sequence": 10, "global_batch": 8}
+
+
+def load(problem, *changes, pool=None, job=None, **own):
+    data = {"problem": problem, "schema_version": 1, "name": "job", "model": MODEL}
+    data |= {"cluster": {"pools": [POOL | (pool or {})]}, "job": JOB | (job or {})}
+    return pl.load(data | own, overrides=changes)
+
+
+def notes(instance):
+    return " ".join(instance.origin.notes)
+
+
+def test_hierarchical_sharding_equals_the_instance_by_hand():
+    # 10 tokens x (2 x (960 + 160) + 320) FLOP at 1250 / (1 + 2 / 8) FLOP/s and half speed.
+    # A layer keeps 2000 B or its input of 160 B; logits take 800 B and buffers 320 B.
+    full = {"name": "full", "activations": (320 + 1120 + 1840) / 5120, "forward": 2240 / 2560}
+    batch = {"sequences": 2, "activations": "5120 B", "forward": "51.2 s", "backward": "102.4 s"}
+    batch["recomputation"] = [{"name": "none", "activations": 1, "forward": 0}, full]
+    node = {"name": "node", "fanout": 2, "unit_bandwidth": "100 B/s", "efficiency": 0.8}
+    gpu = {"name": "gpu", "fanout": 2, "unit_bandwidth": "400 B/s", "efficiency": 0.5}
+    classes = [
+        {"name": "layer", "count": 2, "parameters": 496},
+        {"name": "embedding", "parameters": 328},
+    ]
+    by_hand = pl.instance(
+        HIERARCHICAL,
+        topology={"kind": "hierarchy", "levels": [gpu, node | {"latency": "2 us"}]},
+        model={"classes": classes, "gradient_bytes": 4},
+        training={"batch": batch, "collectives": "flat_ring"},
+        limits={"memory": "920 kB"},
+        objective="step_time",
+    )
+    shared = load(HIERARCHICAL)
+    for field in ("topology", "model", "limits", "objective"):
+        assert shared.data()[field] == by_hand.data()[field]
+    for own, other in zip(shared.training.options(), by_hand.training.options(), strict=True):
+        assert dict(own) == pytest.approx(dict(other))
+    assert pl.solve(shared).value == pytest.approx(pl.solve(by_hand).value)
+
+
+def test_operator_sharding_equals_the_instance_by_hand():
+    dimensions = [
+        {"name": "node", "size": 2, "bandwidth": "40 B/s", "latency": "2 us"},
+        {"name": "gpu", "size": 2, "bandwidth": "200 B/s"},
+    ]
+    device = {"compute": "500 FLOP/s", "memory_bandwidth": "50 B/s"}
+    shape = {"layers": 2, "hidden": 8, "heads": 4, "kv_heads": 2, "ffn": 12, "vocabulary": 20}
+    by_hand = pl.instance(
+        OPERATOR,
+        name="job",
+        topology={"dimensions": dimensions, "device": device},
+        model={"transformer": shape | {"gated": True}, "batch": 8, "sequence": 10},
+        training={"gradient_bytes": 4},
+        limits={"memory": "920 kB"},
+    )
+    assert load(OPERATOR).data() == by_hand.data()
+    assert load(OPERATOR, training=None).training is None
+    assert load(OPERATOR, job={"parameter_bytes": 1}).view.tensors["w_up_0"].width == 1
+    policy = {"frameworks": ["megatron"]}
+    padded = load(OPERATOR, "model.vocabulary=21", policy=policy)
+    assert (padded.model.transformer.vocabulary, "padded" in notes(padded)) == (22, True)
+
+
+def test_nvlink_domains_and_blocking_fabrics():
+    pool = POOL | {"nodes": 4, "nodes_per_domain": 2}
+    # Two uplinks of 100 B/s carry half of what four nodes send.
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "link_rate": "100 B/s"}
+    cluster = {"pools": [pool], "fabrics": {"ib": fabric}}
+    levels = load(HIERARCHICAL, cluster=cluster).topology.levels
+    assert [(x.name, x.fanout, x.unit_bandwidth) for x in levels] == [
+        ("gpu", 4, 400),
+        ("domain", 2, 100),
+    ]
+    mesh = load(OPERATOR, cluster=cluster)
+    assert [(x.size, x.bandwidth) for x in mesh.topology.dimensions] == [(2, 20), (4, 200)]
+    assert "oversubscribed 2:1" in notes(mesh)
+
+
+def test_efficiency_curves():
+    points = [{"size": "1 B", "efficiency": 0.1}, {"size": "1 kB", "efficiency": 0.6}]
+    pool = {"nics": [NIC | {"efficiency": [{"points": points}]}]}
+    (curve,) = load(HIERARCHICAL, pool=pool).topology.levels[1].efficiency
+    assert [point.efficiency for point in curve.points] == [0.1, 0.6]
+    mesh = load(OPERATOR, pool=pool)
+    assert (mesh.topology.dimensions[0].bandwidth, "curves" in notes(mesh)) == (30, True)
+
+
+@pytest.mark.parametrize("problem", [*SHARDING, PIPELINE])
+def test_one_gpu_needs_no_network(problem):
+    gpu = {key: value for key, value in POOL["gpu"].items() if key != "link_bandwidth"}
+    alone = load(problem, pool={"nodes": 1, "gpus_per_node": 1, "nics": [], "gpu": gpu})
+    assert pl.solve(alone).status == "optimal"
+
+
+def test_the_users_figures_replace_the_estimates():
+    measured = load(HIERARCHICAL, job={"step_time": "6 s"}).training.batch
+    assert (measured.forward, measured.backward) == pytest.approx((1, 2))
+    assert load(HIERARCHICAL, training={"microbatches": 3}).training.batch is None
+    assert load(HIERARCHICAL, job={"global_batch": 9, "pad": True}).training.batch.sequences == 3
+    topology = {"levels": [{"name": "all", "fanout": 8, "unit_bandwidth": "1 B/s"}]}
+    assert load(HIERARCHICAL, topology=topology).training.batch.sequences == 1
+    no_peak = {"gpu": {"memory": "1 MB", "link_bandwidth": "400 B/s"}}
+    batch = {"sequences": 1, "activations": "1 B", "forward": "1 s", "backward": "2 s"}
+    assert load(HIERARCHICAL, pool=no_peak, training={"batch": batch}).training.batch.forward == 1
+
+
+@pytest.mark.parametrize(
+    ("problem", "changes", "words"),
+    [
+        *((x, {"cluster": {"pools": [POOL, POOL | {"name": "b"}]}}, "pool: a") for x in SHARDING),
+        *((x, {"pool": {"nics": []}}, "no network") for x in SHARDING),
+        *((x, {"pool": {"gpus_per_node": 1, "gpu": {"memory": "1 GB"}}}, "peak") for x in SHARDING),
+        (OPERATOR, {"pool": {"nodes": 3, "nodes_per_domain": 2}}, "do not fill"),
+        (OPERATOR, {"job": {"flash_attention": False}}, "fused"),
+        (OPERATOR, {"job": {"global_batch": None}}, "job.global_batch"),
+        (OPERATOR, {"model": "deepseek-v3"}, "latent attention"),
+        (HIERARCHICAL, {"job": {"global_batch": 9}}, "Write 12"),
+        (HIERARCHICAL, {"job": {"sequence": None}}, "job.sequence"),
+        (HIERARCHICAL, {"training": {"batch": {"sequences": "many"}}}, "whole number"),
+        (HIERARCHICAL, {"topology": {"levels": 3}}, "topology.levels"),
+    ],
+)
+def test_refusals(problem, changes, words):
+    with pytest.raises(pl.InputError, match=words):
+        load(problem, **changes)
+
+
+@pytest.mark.parametrize(
+    ("problem", "fields", "words"),
+    [
+        (HIERARCHICAL, {"experts": 4, "experts_per_token": 2}, "no expert parallelism"),
+        (HIERARCHICAL, {"key_value_rank": 4, "rope_size": 2}, "fitted to dense models"),
+        (HIERARCHICAL, {"prediction_layers": 1}, "prediction layers are left out"),
+        (OPERATOR, {"window": 4}, "as full attention"),
+        (OPERATOR, {"tied": True}, "adds 13.8%"),
+        (PIPELINE, {"positions": 100}, "left out: 39.6%"),
+    ],
+)
+def test_approximations_are_named(problem, fields, words):
+    assert words in notes(load(problem, model=MODEL | fields))
+
+
+@pytest.mark.parametrize("problem", [*SHARDING, PIPELINE])
+def test_every_gpu_of_the_catalog_expands(problem):
+    for name in catalog("gpus"):
+        instance = load(problem, pool={"gpu": name, "nics": [{"fabric": "ib", "profile": "HDR"}]})
+        assert "cluster" not in instance.expanded_data()
+
+
+def test_a_name_set_in_the_problems_own_field_has_its_effect():
+    changed = load(PIPELINE, "model.architecture=llama-7b", model="gpt2")
+    assert (changed.model.hidden, changed.model.positions) == (4096, None)
+
+
+def test_an_export_has_the_batch_of_the_job(tmp_path):
+    instance = load(HIERARCHICAL)
+    export_file("deepspeed", pl.solve(instance, "zero2"), instance, tmp_path / "config.json", {})
+    config = json.loads((tmp_path / "config.json").read_text())
+    assert config["gradient_accumulation_steps"] * config["train_micro_batch_size_per_gpu"] == 2
+
+
+def test_launch_settings_of_a_layout():
+    layout = Layout(tensor=2, data=4, micro_batch=3, micro_batches=5, sharding="optimizer")
+    assert arguments(megatron_settings(layout, with_precision=True)) == (
+        "--micro-batch-size 3 --global-batch-size 60 --tensor-model-parallel-size 2 "
+        "--pipeline-model-parallel-size 1 --sequence-parallel --bf16 --use-distributed-optimizer\n"
+    )
+    assert deepspeed_config(layout) == {
+        "gradient_accumulation_steps": 5,
+        "train_micro_batch_size_per_gpu": 3,
+        "bf16": {"enabled": True},
+        "data_types": {"grad_accum_dtype": "fp32"},
+        "communication_data_type": "fp32",
+        "zero_optimization": {"stage": 1},
+    }
+    with pytest.raises(ValueError, match="does not shard gradients"):
+        megatron_settings(Layout(sharding="gradients"))
