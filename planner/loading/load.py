@@ -110,6 +110,10 @@ def _changed(
         document = apply_overrides(document, head, Instance, label)
     problem = problem_of(document)
     document = migrate(document, problem)
+    if problem.expand is not None and isinstance(document.data.get("models"), dict):
+        from planner.loading.shared.model_rows import with_model_rows
+
+        document = with_model_rows(document, problem)
     if rest and (shared_paths(document.data, problem) or sets_description(rest, problem)):
         from planner.loading.shared.overrides import apply_shared_overrides
 

@@ -23,7 +23,7 @@ def api_lines(problems: Sequence[Problem]) -> Iterator[str]:
     public = {name: getattr(planner, name) for name in planner.__all__ if name[0] != "_"}
     classes = {name: value for name, value in public.items() if inspect.isclass(value)}
     errors = {name: value for name, value in classes.items() if issubclass(value, Exception)}
-    groups = {
+    groups: dict[str, dict[str, Any]] = {
         "Functions": {name: value for name, value in public.items() if inspect.isfunction(value)},
         "Classes": {name: value for name, value in classes.items() if name not in errors},
         "Errors": errors,

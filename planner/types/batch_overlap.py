@@ -34,6 +34,9 @@ else:
         def __init__(
             self,
             *,
+            cluster: _shared.Cluster | str | _input.Fields = ...,
+            model: _shared.Transformer | str | _input.Fields = ...,
+            job: _shared.Job | _input.Fields = ...,
             problem: _typing.Literal["batch_overlap"] = ...,
             schema_version: int = ...,
             name: str = ...,

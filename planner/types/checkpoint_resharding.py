@@ -39,15 +39,18 @@ else:
         def __init__(
             self,
             *,
+            cluster: _shared.Cluster | str | _input.Fields = ...,
+            model: _shared.Transformer | str | _input.Fields = ...,
+            job: _shared.Job | _input.Fields = ...,
             problem: _typing.Literal["checkpoint_resharding"] = ...,
             schema_version: _typing.Literal[1] = ...,
             name: str = ...,
             description: str | None = ...,
             source: str | None = ...,
             units: _typing.Literal["physical", "normalised"] = ...,
-            state: _State | _input.Fields,
-            layout: _Layouts | _input.Fields,
-            devices: _Devices | _input.Fields,
+            state: _State | _input.Fields = ...,
+            layout: _Layouts | _input.Fields = ...,
+            devices: _Devices | _input.Fields = ...,
             rates: _Rates | _input.Fields = ...,
         ) -> None: ...
 

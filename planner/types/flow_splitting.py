@@ -54,14 +54,17 @@ else:
         def __init__(
             self,
             *,
+            cluster: _shared.Cluster | str | _input.Fields = ...,
+            model: _shared.Transformer | str | _input.Fields = ...,
+            job: _shared.Job | _input.Fields = ...,
             problem: _typing.Literal["flow_splitting"] = ...,
             schema_version: _typing.Literal[1] = ...,
             name: str = ...,
             description: str | None = ...,
             source: str | None = ...,
             units: _typing.Literal["physical", "normalised"] = ...,
-            topology: _LeafSpine | _input.Fields | _FatTree | _Graph | _input.Network,
-            workload: _Workload | _input.Fields,
+            topology: _LeafSpine | _input.Fields | _FatTree | _Graph | _input.Network = ...,
+            workload: _Workload | _input.Fields = ...,
             limits: _Limits | _input.Fields = ...,
         ) -> None: ...
 

@@ -43,14 +43,16 @@ else:
         def __init__(
             self,
             *,
+            cluster: _shared.Cluster | str | _input.Fields = ...,
+            model: _shared.Transformer | str | _input.Fields | _Model = ...,
+            job: _shared.Job | _input.Fields = ...,
             problem: _typing.Literal["operator_sharding"] = ...,
             schema_version: _typing.Literal[1] = ...,
             name: str = ...,
             description: str | None = ...,
             source: str | None = ...,
             units: _typing.Literal["physical", "normalised"] = ...,
-            topology: _Mesh | _input.Fields,
-            model: _Model | _input.Fields,
+            topology: _Mesh | _input.Fields = ...,
             training: _Training | _input.Fields | None = ...,
             limits: _Limits | _input.Fields = ...,
             pin: _abc.Mapping[_typing.Any, str | _typing.Any] | _input.Array = ...,
@@ -225,6 +227,7 @@ else:
             to_partial: bool = ...,
             frameworks: _abc.Sequence[_typing.Literal["dtensor", "jax", "oneflow", "megatron", "megatron_sequence"]] | _input.Array = ...,
             framework_memory: bool | None = ...,
+            regather_inputs: bool | None = ...,
         ) -> None: ...
 
     class SignaturePlan(_SignaturePlan):

@@ -29,7 +29,7 @@ def test_folder_instead_of_file(tmp_path: Path, refused: Refused) -> None:
 
 @pytest.mark.parametrize("name", ["a\0b.yaml", "x" * 5000, "problem: depot"])
 def test_strange_names(name: str, refused: Refused) -> None:
-    """Names no file can have, and a line of YAML given as a name, are refused without a traceback."""
+    """Names no file can have, and one line of YAML as a name, are refused without a traceback."""
     (found,) = refused(name)
     assert found.code in {"file-unreadable", "file-missing"}
 
