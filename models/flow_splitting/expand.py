@@ -53,10 +53,13 @@ def expand(
             f"NICs and links of `{nic.fabric}` carry {nic.large_efficiency:.0%} of their line "
             "rate: the NICs' `efficiency` for large transfers."
         )
+    if isinstance(rails := given_at(given, "topology.rails"), dict):
+        fabric = fabric.model_copy(update={"rails": rails})
+        topology.setdefault("rails", {})
     if fabric.kind == "graph":
         expansion.notes.append("A `graph` is taken as written: the pools add no hosts to it.")
     else:
-        topology["hosts"] = hosts_by_leaf(cluster, fabric, nic)
+        topology["hosts"] = hosts_by_leaf(cluster, _with_own_leaves(fabric, given), nic)
         topology.pop("hosts_per_leaf", None)
         topology["nic_rate"] = quantity(nic.bandwidth * nic.large_efficiency, RATE)
         _add_servers(expansion, topology, pools, nic)
@@ -106,6 +109,17 @@ def _non_blocking(expansion: Expansion, nic: PoolNic) -> Fabric:
     rails = {"rails": {"count": nic.count}} if nic.count > 1 else {}
     switches = {"leaves": nic.count, "spines": 1, "link_rate": quantity(nic.bandwidth, RATE)}
     return Fabric.model_validate({"kind": "leaf_spine", **switches, **rails})
+
+
+def _with_own_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
+    """Return the fabric with the user's `topology.leaves`, so that the hosts are wired to those."""
+    try:
+        own = Fabric.model_validate(
+            {"kind": fabric.kind, "leaves": given_at(given, "topology.leaves")}
+        )
+    except ValidationError:
+        return fabric  # The validation of `topology` reports it, with its line.
+    return fabric.model_copy(update={"leaves": own.leaves or fabric.leaves})
 
 
 def _achieved(value: Any, efficiency: float, key: str = "") -> Any:
@@ -184,6 +198,12 @@ def _add_ranks(
         f"The collective has {len(ranks):,} ranks, one per NIC of the job, from `{ranks[0]}` to "
         f"`{ranks[-1]}`."
     )
+    if collective.get("algorithm") == "ring" and nic.count > 1:
+        expansion.notes.append(
+            f"This is one ring, which leaves each node through one of its {nic.count} NICs. NCCL "
+            f"runs a ring per NIC and is up to {nic.count} times as fast; `stride: {nic.count}` "
+            f"with 1/{nic.count} of the `size` plans one of its rings."
+        )
     first_nics = ranks[:: nic.count]
     is_first = set(first_nics).__contains__
     if list(filter(is_first, itertools.chain(*wiring.values()))) != first_nics:

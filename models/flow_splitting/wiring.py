@@ -31,7 +31,7 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     for key in sorted(extra.keys() & {"hosts", "nic_rate"}):
         fix = f"Remove it, or write it in the instance as `topology.{key}`."
         raise ExpansionError(f"{place}.{key}", f"`{key}` comes from the pools", fix, code="one-of")
-    if fabric.leaves is None:
+    if not fabric.leaves:
         fix = "Give their number or their names."
         raise ExpansionError(place, "the fabric has no `leaves`", fix, code="missing-key")
     leaves = Naming(fabric.leaves, "leaf")

@@ -52,6 +52,11 @@ def test_a_job_keeps_its_place_in_the_fabric_and_its_rank_order():
     assert strided.view.steps[0].flows.source_host.tolist() == [0, 0, 2, 2, 4, 4]
 
 
+def test_a_ring_says_that_it_uses_one_nic_of_a_node():
+    ring = {"operation": "all_gather", "algorithm": "ring", "size": "8 MB"}
+    assert any("`stride: 2`" in note for note in load(collective=ring).origin.notes)
+
+
 def test_without_rails_a_node_is_under_one_leaf_and_other_pools_take_their_ports():
     pools = [pool("other", "o[1-3]", count=1), pool()]
     job = load(FABRIC | {"hosts_per_leaf": 4}, pools=pools, pool="p", nodes=3)
@@ -85,6 +90,12 @@ def test_a_graph_is_taken_as_written():
     assert pl.solve(HEAD | {"cluster": site, "workload": workload}).value == pytest.approx(0.5)
 
 
+def test_hosts_follow_the_users_leaves_and_rails():
+    topology = load(FABRIC, own={"topology": {"leaves": ["a", "b"], "rails": {}}}).topology
+    assert topology.hosts["b"] == ("n1/1", "n2/1", "n3/1", "n4/1")
+    assert (topology.rails.count, topology.rails.scale_up_rate) == (2, 100e9)
+
+
 def test_own_hosts_replace_those_of_the_pools():
     assert len(load(own={"topology": {"hosts_per_leaf": 3}}).topology.host_names()) == 12
 
@@ -93,6 +104,7 @@ def test_own_hosts_replace_those_of_the_pools():
     ("changes", "path", "words"),
     [
         ({"fabric": FABRIC | {"rails": {"count": 4}}}, "cluster.fabrics.ib.rails", "count: 2"),
+        ({"fabric": RAILS | {"leaves": []}}, "cluster.fabrics.ib", "no `leaves`"),
         ({"fabric": RAILS | {"leaves": 3}}, "cluster.fabrics.ib.leaves", "all rails"),
         ({"fabric": RAILS | {"hosts_per_leaf": 1}}, "cluster.fabrics.ib.hosts_per_leaf", "`n3`"),
         ({"fabric": RAILS | {"hosts_per_leaf": "x"}}, "cluster.fabrics.ib.hosts_per_leaf", "whole"),
