@@ -6,7 +6,6 @@ name: three_pools
 source: worked example
 
 cluster:
-  kind: cluster
   pools:
     - {name: ams, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}
     - {name: par, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}

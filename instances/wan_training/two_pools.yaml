@@ -6,7 +6,6 @@ name: two_pools
 source: Worked example of this project
 
 cluster:
-  kind: cluster
   pools:
     - {name: east, nodes: 4, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}
     - {name: west, nodes: 8, gpu: A100-80G, nics: [{fabric: wan, profile: TCP-25}]}

@@ -8,7 +8,6 @@ name: two_sites
 description: GPT-2 XL trained at two sites over a link of 10 Gbit/s.
 
 cluster:                      # or {file: sites.yaml}; every pool is a site
-  kind: cluster
   pools:
     - {name: east, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}
     - {name: west, nodes: 2, gpu: H100-80G, nics: [{fabric: wan, profile: TCP-25}]}

@@ -1,7 +1,7 @@
 """Reads the fabrics of a cluster in every spelling that a `flow_splitting` topology may have."""
 
 import functools
-from typing import Annotated
+from typing import Annotated, Any, cast
 
 from pydantic import BaseModel, create_model
 
@@ -29,7 +29,8 @@ def _holder(path: Path) -> type[BaseModel]:
     """Return a record whose only content is topologies by name, at `fabrics` below `path`."""
     field = get("flow_splitting").model_room().Instance.model_fields["topology"]
     topologies = dict[str, Annotated[field.annotation, field]]  # type: ignore[name-defined]
-    holder = create_model("Fabrics", fabrics=(topologies, ...))
-    for key in reversed(path):
-        holder = create_model("Holder", **{str(key): (holder, ...)})  # type: ignore[call-overload]
-    return holder
+    holder: Any = topologies
+    for key in ("fabrics", *reversed(path)):
+        fields: dict[str, Any] = {str(key): (holder, ...)}
+        holder = create_model("Holder", **fields)
+    return cast("type[BaseModel]", holder)
