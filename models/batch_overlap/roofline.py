@@ -34,7 +34,9 @@ class Gpus(Preset):
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the figures of the `preset`."""
-        figures = {} if values.get("preset") is None else look_up("gpus", values["preset"])
+        if values.get("preset") is None:
+            return {}
+        figures = look_up("gpus", values["preset"], code="not-one-of")
         return {field: each for field, each in figures.items() if field in cls.model_fields}
 
 

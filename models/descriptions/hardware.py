@@ -57,12 +57,12 @@ def _aliases(key: str, entry: Mapping[str, Any]) -> list[str]:
     return [*entry.get("aliases", ()), *in_bytes, *family]
 
 
-def look_up(section: Section, name: object, edition: Edition | None = None) -> dict[str, Any]:
-    """Return the figures behind a name; raises the validator error `profile-unknown`."""
+def look_up(
+    section: Section, name: object, edition: Edition | None = None, code: str = "profile-unknown"
+) -> dict[str, Any]:
+    """Return the figures behind a name; an unknown name is a validation error with `code`."""
     known = catalog(section, edition)
-    key = names.find(
-        name, known, code="profile-unknown", what=_ENTRY[section], otherwise="give the figures"
-    )
+    key = names.find(name, known, code=code, what=_ENTRY[section], otherwise="give the figures")
     return {field: value for field, value in known[key].items() if field not in _ABOUT}
 
 

@@ -4,14 +4,17 @@ import itertools
 import math
 import typing
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 
 import yaml
 from pydantic import BaseModel
 
+from planner.catalog import get
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, exists
+from planner.loading.shared.expand import descriptions_in
+from planner.loading.shared.sources import Descriptions
 from planner.loading.validation.schema import kinds_at
 from planner.models.base.instance import Instance
 from planner.service.bodies import Setting
@@ -21,12 +24,21 @@ MOST = 3000
 """Fields that are listed, those nearest to the top first."""
 LONGEST = 16
 """Entries of a list of plain values that is one field."""
+_ABOUT = {key: {"schema_version", "source", "file", "base"} for key in ("cluster", "model")}
 
 
 def settings_of(instance: Instance, written: Any) -> list[Setting]:
     """Return the fields that `written`, the data of the file, gives; then those left out."""
-    found = itertools.islice(_walk(instance, written), MOST)
-    return sorted(found, key=lambda setting: setting.is_default)
+    shared = descriptions_in(written, get(instance.problem))
+    keys = [key for key in type(shared).model_fields if key in shared.model_fields_set - {"models"}]
+    context = {"normalised": instance.is_normalised}
+    whole = instance.model_dump(mode="json", by_alias=True, context=context)
+    own = [key for key in whole if key not in Instance.model_fields and key not in keys]
+    found = itertools.chain(
+        _walk(type(shared), shared.model_dump(mode="json", exclude=_ABOUT), written, keys),
+        _walk(type(instance), whole, written, own),
+    )
+    return sorted(itertools.islice(found, MOST), key=lambda setting: setting.is_default)
 
 
 def text_of(value: Any) -> str:
@@ -36,10 +48,11 @@ def text_of(value: Any) -> str:
     ).strip()[1:-1]
 
 
-def _walk(instance: Instance, written: Any) -> Iterator[Setting]:
-    context = {"normalised": instance.is_normalised}
-    whole = instance.model_dump(mode="json", by_alias=True, context=context)
-    waiting: deque[Path] = deque((key,) for key in whole if key not in Instance.model_fields)
+def _walk(
+    model: type[BaseModel], whole: dict[str, Any], written: Any, roots: Sequence[str]
+) -> Iterator[Setting]:
+    """Yield the fields under `roots`; `whole` is the data of a `model` with its defaults."""
+    waiting: deque[Path] = deque((key,) for key in roots)
     while waiting:
         path = waiting.popleft()
         is_given, full = exists(written, path), at(whole, path)
@@ -47,10 +60,12 @@ def _walk(instance: Instance, written: Any) -> Iterator[Setting]:
         if isinstance(value, dict) and value:
             keys = value | full if isinstance(full, dict) else value
             waiting += [(*path, key) for key in itertools.islice(keys, MOST)]
+        elif len(path) == 1 and isinstance(value, str) and model is Descriptions:
+            waiting += [(*path, key) for key in full]
         elif isinstance(value, list) and not _is_plain(value):
             waiting += [(*path, place) for place in range(min(len(value), MOST) if is_given else 0)]
         if _is_typed_whole(value) and path[-1] != "name":
-            meaning, choices = _described(type(instance), path, whole)
+            meaning, choices = _described(model, path, whole)
             if choices == [value]:  # A `kind` cannot change without the fields beside it.
                 continue
             yield Setting(

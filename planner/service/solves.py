@@ -156,11 +156,16 @@ def _is_only_outdated(path: Path, violations: "Iterable[Violation]") -> bool:
     return "warnings" not in result.model_fields_set and is_outdated(warnings_of(result))
 
 
+def _written(result: Result, body: SolveBody) -> dict[str, Any]:
+    """Return what the user wrote, with the changes; only an older result does not hold it."""
+    if result.instance.written is not None:
+        return unabridged(result.instance.written, result.instance.data)
+    return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
+
+
 def view(solved: Solved) -> View:
     """Return a result in words."""
-    result, body = solved.result(), solved.body
-    written = document_of(body.instance, body.file_name, body.files).data
-    changes = list(body.changes.items()) if isinstance(body.changes, dict) else body.changes
+    result = solved.result()
     bound, timing = result.bound, result.provenance.timing
     explanation = explain(result)
     holds = not is_outdated(explanation.warnings)
@@ -175,7 +180,7 @@ def view(solved: Solved) -> View:
         gap=None if result.gap is None else shown.percent(result.gap),
         figures=list(_figures(result)),
         plan=_plan(result) if holds else None,
-        fields=settings_of(instance_of(result), override(written, changes)),
+        fields=settings_of(instance_of(result), _written(result, solved.body)),
         sidecars=list(result.instance.sidecars),
     )
 

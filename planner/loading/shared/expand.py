@@ -5,6 +5,8 @@ import functools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from pydantic import ValidationError
+
 from planner.catalog import Problem
 from planner.catalog.problem import resolve
 from planner.loading.changes.written import abridged
@@ -12,7 +14,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.documents.tree import at, exists, put
 from planner.loading.shared.fabrics import with_fabrics_respelled
-from planner.loading.shared.keys import shared_paths
+from planner.loading.shared.keys import is_shared, shared_paths
 from planner.loading.shared.sources import Descriptions, check_cluster, with_file_inlined
 from planner.loading.validation.records import validate_record
 from planner.loading.validation.spelling import respelled
@@ -62,6 +64,15 @@ def expanded(
     # These are kept whatever their size, since the data does not hold them as they were written.
     changed = {key: value for key, value in written.items() if data.get(key) is not value}
     return document, abridged(written) | changed
+
+
+def descriptions_in(written: Mapping[str, Any], problem: Problem) -> Descriptions:
+    """Return the top-level descriptions in `instance.written` of a result."""
+    shared = {key: value for key, value in written.items() if is_shared(key, value, problem)}
+    try:
+        return Descriptions.model_validate(shared)
+    except ValidationError:
+        return Descriptions()  # A result outlives the names in the catalog.
 
 
 def in_our_spelling(document: Document, problem: Problem) -> Document:
