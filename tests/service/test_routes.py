@@ -48,6 +48,12 @@ def test_a_faulty_solve_is_not_queued(client, body, code):
     assert refused(client.post("/v1/solves", json={"instance": CHAIN} | body)) == (422, code)
 
 
+def test_changes_select_entries(client):
+    body = {"instance": CHAIN, "changes": {"activities[*].duration": -1}}
+    found = client.post("/v1/check", json=body).json()["findings"]
+    assert [each["path"] for each in found][:2] == [f"activities[{at}].duration" for at in (0, 1)]
+
+
 def test_a_solve_from_start_to_deletion(client, tmp_path):
     job = client.start(instance=CHAIN, changes={FIRST: 7, "name": '<b>"Köln"</b>'})
     events = list(client.events(job))
