@@ -11,7 +11,11 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.models.hierarchical_sharding.view import TIE, View
-from planner.models.hierarchical_sharding.warnings import framework_costs, missing_inputs
+from planner.models.hierarchical_sharding.warnings import (
+    framework_costs,
+    missing_inputs,
+    recomputation_notes,
+)
 
 VIOLATIONS = {
     "memory-over-limit": (
@@ -58,6 +62,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         objectives=_objectives(view, time, used),
         metrics=metrics,
         violations=tuple(violations),
+        notes=recomputation_notes(instance, plan.schedule),
         warnings=(*missing_inputs(instance, plan.schedule), *framework_costs(view, shares, memory)),
     )
 

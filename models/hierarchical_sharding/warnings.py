@@ -70,6 +70,22 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
         )
 
 
+def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[str, ...]:
+    """Return a note if the schedule with this number recomputes activations."""
+    batch = instance.training.batch
+    if batch is None:
+        return ()
+    divisions = len(instance.view.schedules) // len(batch.recomputation)
+    chosen = batch.recomputation[number // divisions]
+    if chosen.activations == 1:
+        return ()
+    return (
+        f"The plan counts on the recomputation `{chosen.name}`, which keeps "
+        f"{chosen.activations:.0%} of the activations. Turn on activation checkpointing in your "
+        "training code; exports do not.",
+    )
+
+
 def framework_costs(
     view: View, shares: Sequence[Share], terms: Mapping[str, float]
 ) -> Iterator[PlanWarning]:

@@ -200,6 +200,25 @@ def test_an_export_has_the_batch_of_the_job(tmp_path):
     assert config["gradient_accumulation_steps"] * config["train_micro_batch_size_per_gpu"] == 2
 
 
+def test_a_plan_that_recomputes_says_so(tmp_path, caplog):
+    assert "checkpointing" not in str(pl.solve(load(HIERARCHICAL), "zero1").provenance.notes)
+    # 1320 parameters x (6 + 12 / 4) B, and activations of 5120 B or, recomputed, 3280 B.
+    instance = load(HIERARCHICAL, limits={"memory": "16 kB"})
+    result = pl.solve(instance, "zero1")
+    assert result.metrics["memory"] == pytest.approx(11_880 + 3280)
+    assert "`full`, which keeps 64%" in str(result.provenance.notes)
+    export_file("deepspeed", result, instance, tmp_path / "config.json")
+    assert "activation checkpointing" in caplog.text
+
+
+def test_a_gpu_has_the_memory_that_its_driver_reports():
+    """The job does not fit in 92 % of 80 GB."""
+    pool = {"name": "a", "nodes": 1, "gpus_per_node": 1, "gpu": "H100-80G"}
+    question = {"model": {"base": "llama-3-8b", "layers": 14}, "cluster": {"pools": [pool]}}
+    result = pl.solve(load(PIPELINE, job={"sequence": 1024, "global_batch": 1}, **question))
+    assert 0.92 * 80e9 < result.metrics["peak_memory"] < 0.92 * 81_559 * 2**20
+
+
 def test_launch_settings_of_a_layout():
     layout = Layout(tensor=2, data=4, micro_batch=3, micro_batches=5, sharding="optimizer")
     assert arguments(megatron_settings(layout, with_precision=True)) == (
@@ -216,3 +235,12 @@ def test_launch_settings_of_a_layout():
     }
     with pytest.raises(ValueError, match="does not shard gradients"):
         megatron_settings(Layout(sharding="gradients"))
+
+
+def test_nvlink_is_never_assumed_silently():
+    gpu = {key: value for key, value in POOL["gpu"].items() if key != "link_bandwidth"}
+    with pytest.raises(pl.InputError, match="NVLink is not assumed"):
+        load(PIPELINE, pool={"gpu": gpu})
+    # The problem's own `clusters` keep their default, with a warning.
+    own = load(PIPELINE, cluster=None, clusters=[POOL | {"gpu": gpu}], search={"tensor": 2})
+    assert "gpu-link-assumed" in [warning.code for warning in pl.solve(own).warnings]

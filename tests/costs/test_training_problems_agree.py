@@ -136,7 +136,7 @@ def test_parameters_agree_or_a_note_says_why(name):
     assert question("hierarchical_sharding", name).view.parameters == model.parameters
     for problem in PROBLEMS[1:]:
         try:
-            instance = question(problem, name)
+            instance = question(problem, name, recipe={"sequence": 5120})  # For 160 experts.
         except pl.InputError as error:
             assert not is_dense(model)
             assert "model-unsupported" in str(error)  # noqa: PT017

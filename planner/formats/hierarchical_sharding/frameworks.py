@@ -29,7 +29,7 @@ def choose(
     Raises `CapabilityError` when there is no plan, or none the framework can run, or when the
     nearest one was not asked for; the message names it and what it loses.
     """
-    from planner.models.hierarchical_sharding.warnings import out_of_memory
+    from planner.models.hierarchical_sharding.warnings import out_of_memory, recomputation_notes
     from planner.solvers.hierarchical_sharding.report.verdict import verdict
 
     plan = plan_of(result, instance)
@@ -42,6 +42,8 @@ def choose(
         if nearest.overhead is not None and not nearest.fits:
             warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
             logging.getLogger(__name__).warning("warning: %s", warning)
+        for note in recomputation_notes(instance, nearest.plan.schedule):
+            logging.getLogger(__name__).warning("%s", note)
         return nearest
     near = describe(found.nearest.plan, instance.view)
     message = f"{found.refusal}. The nearest plan it can run is {near}: {losses(found.nearest)}"

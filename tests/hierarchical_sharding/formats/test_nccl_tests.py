@@ -305,3 +305,19 @@ def test_missing_file():
     with pytest.raises(InputError) as caught:
         import_file("nccl-tests", Path("/nowhere/run.txt"), {"rate": "450 GB/s"})
     assert caught.value.findings[0].code == "import-missing"
+
+
+def test_attached_to_shared_descriptions(tmp_path):
+    """The descriptions are written out, so that the new file needs no other."""
+    base = tmp_path / "job.yaml"
+    base.write_text(
+        "problem: hierarchical_sharding\nschema_version: 1\nname: job\n"
+        "cluster: {base: dgx_h100, nodes: 2}\nmodel: llama-7b\n"
+        "job: {sequence: 2048, global_batch: 32}\n"
+    )
+    run = tmp_path / "run.txt"
+    run.write_text(table())
+    data = import_file("nccl-tests", run, {"instance": base, "level": "gpu"})
+    before, after = pl.load(base), pl.load(yaml.safe_load(instance_text(data)))
+    assert after.view.machine.has_curves
+    assert (after.training, after.limits) == (before.training, before.limits)
