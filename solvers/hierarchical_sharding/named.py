@@ -1,11 +1,13 @@
 """The plans that users know by name."""
 
 import functools
+import math
 
 from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
-from planner.models.hierarchical_sharding.view import COLLECTIVES, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.answers import answer_with
 from planner.solvers.hierarchical_sharding.search.exhaustive import has_uniform_plans
@@ -53,10 +55,32 @@ def plan_of(view: View, name: str) -> UniformPlan:
     return UniformPlan(sharding=sharding.model_copy(update={"bits": bits}), schedule=schedule)
 
 
+def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> UniformPlan:
+    """Return the plan with the fastest schedule that fits, if its own does not and another does."""
+    schedules = instance.view.schedules
+    headroom = evaluate(instance, plan).metrics["memory_headroom"] if len(schedules) > 1 else None
+    if not isinstance(headroom, float) or headroom >= 0:
+        return plan
+    room = schedules[plan.schedule].activations + headroom
+    fitting = sorted(
+        (each.microbatches, each.microbatches * (each.forward + each.backward), number)
+        for number, each in enumerate(schedules)
+        if each.activations <= room
+    )
+    candidates = []
+    least_compute = math.inf
+    for _, compute, number in fitting:
+        # More micro-batches never send less, so they pay only by computing less.
+        if compute < least_compute * (1 - TIE):
+            least_compute = compute
+            candidates.append(plan.model_copy(update={"schedule": number}))
+    return min(candidates, key=lambda x: evaluate(instance, x).objective.value or 0, default=plan)
+
+
 def _solve(name: str, instance: HierarchicalSharding, run: Run) -> Answer:
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    return answer_with(instance, run, plan_of(instance.view, name))
+    return answer_with(instance, run, _within_memory(instance, plan_of(instance.view, name)))
 
 
 # The entries of `METHODS`, which says what each of them is.

@@ -205,7 +205,10 @@ def test_a_plan_that_recomputes_says_so(tmp_path, caplog):
     # 1320 parameters x (6 + 12 / 4) B, and activations of 5120 B or, recomputed, 3280 B.
     instance = load(HIERARCHICAL, limits={"memory": "16 kB"})
     result = pl.solve(instance, "zero1")
-    assert result.metrics["memory"] == pytest.approx(11_880 + 3280)
+    assert (result.metrics["memory"], result.status) == (pytest.approx(11_880 + 3280), "feasible")
+    # With room for one sequence, two micro-batches are faster than recomputing.
+    roomier = pl.solve(load(HIERARCHICAL, limits={"memory": "20 kB"}), "zero1")
+    assert roomier.metrics["schedule"] == "2x1-none"
     assert "`full`, which keeps 64%" in str(result.provenance.notes)
     export_file("deepspeed", result, instance, tmp_path / "config.json")
     assert "activation checkpointing" in caplog.text
