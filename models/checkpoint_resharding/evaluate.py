@@ -179,7 +179,8 @@ def _stride_faults(view: View, plan: StridedPlan) -> Iterator[Violation]:
         & (plan.repeats > 0)
         & (plan.repeats <= rows.remaining)
     )
-    for row in np.flatnonzero(~is_inside | ((plan.repeats != 1) & ~follows_rows)).tolist():
+    is_plain = (plan.repeats == 1) & (plan.stride == 0)
+    for row in np.flatnonzero(~is_inside | ~(is_plain | follows_rows)).tolist():
         where = (
             f"transfer {row}: {int(plan.repeats[row])} x {int(plan.length[row])} parameters from "
             f"{int(plan.start[row])}, stride {int(plan.stride[row])}"

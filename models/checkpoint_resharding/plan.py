@@ -48,7 +48,7 @@ class StridedPlan(Plan):
     repeats: Integers
     """Consecutive rows of one tensor; 1 for a plain range."""
     stride: Integers
-    """Parameters of a row (of one of its `parts`); not read where `repeats` is 1."""
+    """Parameters of a row (of one of its `parts`); 0 for a plain range."""
 
     @property
     def amount(self) -> IntArray:

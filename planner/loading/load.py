@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from planner.catalog import Problem
+from planner.catalog import Problem, get
 from planner.loading.changes.overrides import Override, Overrides, apply_overrides, parse_overrides
 from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import KnownReader
@@ -81,9 +81,11 @@ def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Inst
     changes = parse_overrides(given, "replace")
     known = {format_path(changed): new for changed, new in changes}
     overrides = {**instance.origin.overrides, **known}
-    origin = Origin(source=instance.origin.source, overrides=overrides)
     reader = KnownReader(instance, folder_reader(folder))
     written = for_change(instance, *(path for path, _ in changes))
+    # Descriptions are expanded again, which makes their notes anew.
+    notes = () if shared_paths(written, get(instance.problem)) else instance.origin.notes
+    origin = Origin(source=instance.origin.source, overrides=overrides, notes=notes)
     return build_instance(from_data(written), changes, reader, origin, "replace")
 
 

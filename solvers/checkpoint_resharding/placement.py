@@ -168,5 +168,5 @@ def _strided_plan(view: View, device: IntArray, transfers: Strided) -> StridedPl
         start=transfers.start,
         length=transfers.length,
         repeats=transfers.repeats,
-        stride=transfers.stride,
+        stride=np.where(transfers.repeats > 1, transfers.stride, 0),
     )

@@ -93,7 +93,9 @@ def validate_document(
         notes += tuple(instance._notes_on_names(document.data))
     for note in notes:
         log.warning("%s", note)
-    instance._origin = origin.model_copy(update={"notes": (*origin.notes, *notes)})
+    instance._origin = origin.model_copy(
+        update={"notes": tuple(dict.fromkeys(origin.notes + notes))}
+    )
     instance._written = written or abridged(document.data)
     return instance
 
