@@ -34,7 +34,7 @@ def anchors(page: Path) -> set[str]:
 @pytest.fixture
 def fabric(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The instance of the tour, in a folder of its own that is the current one."""
-    (text,) = blocks(TOUR, "yaml")
+    text, _ = blocks(TOUR, "yaml")
     path = tmp_path / text.splitlines()[0].removeprefix("# ")
     path.write_text(text, encoding="utf-8")
     monkeypatch.chdir(tmp_path)
@@ -47,6 +47,14 @@ def test_instance_of_the_tour_is_what_it_is_called(fabric: Path) -> None:
     topology = instance.data()["topology"]
     assert (topology["leaves"], len(topology["failed_links"])) == (16, 1)
     assert instance.name == "sixteen racks, one link down"
+
+
+@pytest.mark.parametrize(
+    "problem", ["heterogeneous_training", "hierarchical_sharding", "operator_sharding"]
+)
+def test_question_of_the_tour_needs_only_another_problem(problem: str) -> None:
+    _, text = blocks(TOUR, "yaml")
+    assert pl.load(text, overrides={"problem": problem}).problem == problem
 
 
 def test_commands_of_the_tour_work(fabric: Path) -> None:
