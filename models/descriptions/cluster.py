@@ -3,15 +3,16 @@
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal, Self
 
-from pydantic import ConfigDict, Field, model_validator
+from pydantic import Field, model_validator
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.faults import fault
-from planner.models.base.quantities import LinkRate, Rate
+from planner.models.base.quantities import Rate
 from planner.models.base.readable import counted
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions import names
 from planner.models.descriptions.curves import Curve
+from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.hardware import (
     LATENCY,
     Amount,
@@ -118,40 +119,6 @@ class Pool(Record):
         return self.calibration or default_calibration(self.gpu.peak)
 
 
-class Fabric(Record):
-    """A topology of `flow_splitting` without its hosts, which come from the pools."""
-
-    model_config = ConfigDict(extra="allow")
-
-    kind: Literal["leaf_spine", "fat_tree", "graph"]
-    """The other fields are those that `flow_splitting` has for this kind."""
-    leaves: Count | tuple[Name, ...] | None = None
-    """Number or names of the leaves of a `leaf_spine`."""
-    spines: Count | tuple[Name, ...] | None = None
-    """Number or names of its spines."""
-    link_rate: LinkRate | None = None
-    """Rate of one link between switches, per direction."""
-    parallel_links: Count = 1
-    """Links between each leaf and each spine."""
-
-    @property
-    def uplink_bandwidth(self) -> float | None:
-        """Bytes per second from all leaves to the spines; `None` unless it is a plain fabric."""
-        is_plain = self.kind == "leaf_spine" and set(self.model_extra or ()) <= PLAIN_FABRIC
-        if not is_plain or self.leaves is None or self.spines is None or self.link_rate is None:
-            return None
-        links = _count(self.leaves) * _count(self.spines) * self.parallel_links
-        return links * self.link_rate
-
-
-PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
-"""Fields of a leaf-spine fabric that leave the bandwidth of its uplinks as it is."""
-
-
-def _count(nodes: int | tuple[str, ...]) -> int:
-    return nodes if isinstance(nodes, int) else len(nodes)
-
-
 class Storage(Record):
     """The file system that holds checkpoints and weights."""
 
@@ -216,18 +183,22 @@ class Cluster(Record):
     def uplink_share(self, fabric: str) -> float | None:
         """Return the share of the NICs' rate that a fabric's uplinks carry when all nodes send.
 
-        It is 1 for a fabric that does not block, and `None` where it is no single figure.
+        It is 1 for a fabric that does not block or a job below one leaf, and `None` where it is no
+        single figure.
         """
-        if fabric not in self.fabrics or self.fabrics[fabric].leaves == 1:
+        if fabric not in self.fabrics:
             return 1.0
-        uplinks = self.fabrics[fabric].uplink_bandwidth
-        offered = sum(
-            pool.nodes * nic.node_bandwidth
-            for pool in self.pools
-            for nic in pool.nics
-            if nic.fabric == fabric
-        )
-        return None if uplinks is None else uplinks / max(offered, uplinks)
+        if (switches := self.fabrics[fabric].switches) is None:
+            return None
+        wired = [(pool, nic) for pool in self.pools for nic in pool.nics if nic.fabric == fabric]
+        working = [nic for pool, nic in wired if pool.nodes and nic.count]
+        if not working:
+            return 1.0
+        fastest = max(working, key=lambda nic: nic.node_bandwidth)
+        hosts = [host for pool, _ in wired for host in pool.host_names]
+        own = {host for pool in self.selected for host in pool.host_names}
+        job = [position for position, host in enumerate(hosts) if host in own]
+        return switches.uplink_share(job, len(hosts), fastest.count, fastest.bandwidth)
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors that concern several fields."""
@@ -235,6 +206,15 @@ class Cluster(Record):
         seen: set[str] = set()
         for at, pool in enumerate(self.pools):
             yield from _pool_issues(pool, ("pools", at), seen)
+        for name, fabric in self.fabrics.items():
+            if missing := ", ".join(f"`{field}`" for field in fabric.missing):
+                message = f"the `{fabric.kind}` has no {missing}"
+                fix = "Describe its switches, or leave out a fabric that does not block."
+                yield Issue(code="missing-key", loc=("fabrics", name), message=message, fix=fix)
+        for at, link in enumerate(self.links):
+            if link.a == link.b:
+                message = f"the link joins `{link.a}` to itself"
+                yield Issue(code="loop", loc=("links", at), message=message, fix="Name two pools.")
         yield from self._unknown_names()
         yield from self._selection_issues()
 

@@ -157,6 +157,13 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
             f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
             f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
         )
+    fabric = cluster.fabrics.get(nic.fabric)
+    if share is not None and fabric is not None and fabric.irregular:
+        left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
+        notes.append(
+            f"The fabric `{nic.fabric}` is priced without its {left_out}. "
+            "`flow_splitting` plans on single links."
+        )
     return Network(nic, share or 1.0, notes)
 
 

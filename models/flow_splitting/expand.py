@@ -7,7 +7,7 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from planner.models.base.quantities import RATE, LinkRate
-from planner.models.descriptions.cluster import Cluster, Fabric, Pool, PoolNic
+from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
@@ -15,6 +15,7 @@ from planner.models.descriptions.expansion import (
     link_notes,
     quantity,
 )
+from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import (
     device_names,

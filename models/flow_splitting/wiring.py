@@ -5,8 +5,9 @@ from collections import defaultdict
 from pydantic import TypeAdapter, ValidationError
 
 from planner.models.base.record import Count
-from planner.models.descriptions.cluster import Cluster, Fabric, Pool, PoolNic
+from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.expansion import ExpansionError, given_at
+from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.routes import device_names
 from planner.models.topologies.naming import Naming
 
@@ -31,10 +32,7 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     for key in sorted(extra.keys() & {"hosts", "nic_rate"}):
         fix = f"Remove it, or write it in the instance as `topology.{key}`."
         raise ExpansionError(f"{place}.{key}", f"`{key}` comes from the pools", fix, code="one-of")
-    if not fabric.leaves:
-        fix = "Give their number or their names."
-        raise ExpansionError(place, "the fabric has no `leaves`", fix, code="missing-key")
-    leaves = Naming(fabric.leaves, "leaf")
+    leaves = Naming(fabric.leaves or 0, "leaf")
     has_rails = extra.get("rails") is not None
     rails = nic.count if has_rails else 1
     if _count(extra, "rails.count", place) not in (None, rails):

@@ -47,7 +47,7 @@ class Cluster(cluster.Cluster, _Checked):
             pools: Sequence[Mapping[str, Any] | cluster.Pool],
             name: str | None = ...,
             source: str | None = ...,
-            fabrics: Mapping[str, Mapping[str, Any] | cluster.Fabric] = ...,
+            fabrics: Mapping[str, Mapping[str, Any] | Record] = ...,
             links: Sequence[Mapping[str, Any] | Record] = ...,
             storage: Mapping[str, Any] | cluster.Storage | None = ...,
             pool: str | None = ...,

@@ -4,6 +4,7 @@ import pytest
 
 import planner as pl
 from planner.models.base.quantities import RATE, parse
+from planner.models.descriptions.expansion import fastest_network
 from planner.models.descriptions.hardware import catalog
 from planner.models.descriptions.tables import table
 
@@ -62,6 +63,7 @@ def test_a_job_selects_by_pool_count_or_host():
         ({"pools": [pool(hosts="h[1-4]")], "hosts": "h9"}, "selection-invalid", "hosts"),
         ({"pools": [pool()], "pool": "b"}, "unknown-node", "pool"),
         ({"pools": [pool()], "links": [{"a": "a", "b": "c"}]}, "unknown-node", "links[0].b"),
+        ({"pools": [pool()], "links": [{"a": "a", "b": "a"}]}, "loop", "links[0]"),
         ({"pools": [pool(hosts="h[1-3]")]}, "missing-key", "pools[0].hosts"),
         ({"pools": [pool(hosts="h[1-3],h1")]}, "name-repeated", "pools[0].hosts"),
         ({"pools": [pool(gpu={"memory": "24 GB"})]}, "missing-key", "pools[0].gpu"),
@@ -116,10 +118,44 @@ def test_named_clusters_are_the_machines_that_their_levels_describe():
         assert offered == parse(outside["unit_bandwidth"], RATE)
 
 
-def test_oversubscription_is_uplinks_over_nics():
-    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 4, "link_rate": "400 Gbit/s"}
-    site = pl.Cluster(pools=[pool()], fabrics={"ib": fabric})
-    assert site.uplink_share("ib") == 8 / 32
-    assert site.select(nodes=1).uplink_share("ib") == 8 / 32  # The other nodes send too.
-    failed = fabric | {"failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}
-    assert pl.Cluster(pools=[pool()], fabrics={"ib": failed}).uplink_share("ib") is None
+TWO_LEAVES = {"kind": "leaf_spine", "leaves": 2, "spines": 4, "link_rate": "400 Gbit/s"}
+CORE = {"kind": "fat_tree", "leaves": 4, "pods": 2, "cores_per_spine": 1, "core_rate": "200 Gbit/s"}
+GROUPS = [{"count": 2, "link_rate": "400 Gbit/s"}, {"count": 2, "link_rate": "200 Gbit/s"}]
+
+
+@pytest.mark.parametrize(
+    ("fields", "part", "share"),
+    # Four nodes of eight NICs; a share is uplinks over NICs, in units of 400 Gbit/s.
+    [
+        ({}, {}, 4 / 16),
+        ({}, {"hosts": "a-[1-2]"}, 4 / 16),  # The other nodes send too.
+        ({}, {"nodes": 2}, 1),  # Both are below the first leaf.
+        ({"leaves": 16}, {}, 4 / 8),  # The uplinks of empty leaves carry nothing.
+        ({"leaves": 16, "hosts_per_leaf": 16}, {}, 4 / 16),
+        ({"leaves": 8, "spines": 1, "rails": {"count": 8}}, {}, 1),  # A rail is one switch.
+        ({"leaves": 16, "spines": 1, "rails": {"count": 8}}, {}, 1 / 2),
+        ({"planes": {"count": 2}}, {}, 8 / 16),
+        ({"spines": None, "link_rate": None, "spine_groups": GROUPS}, {}, 3 / 16),
+        (CORE, {}, 2 / 16),
+        (CORE, {"nodes": 2}, 4 / 8),  # One pod.
+    ],
+)
+def test_oversubscription_is_that_of_the_fullest_leaf_or_pod(fields, part, share):
+    site = pl.Cluster(pools=[pool()], fabrics={"ib": TWO_LEAVES | fields}, **part)
+    assert site.uplink_share("ib") == share
+
+
+def test_a_failed_link_does_not_make_a_fabric_faster():
+    failed = TWO_LEAVES | {"failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}
+    site = pl.Cluster(pools=[pool()], fabrics={"ib": failed})
+    network = fastest_network(site, site.pools[0])
+    assert network.share == 4 / 16
+    assert "without its `failed_links`" in network.notes[-1]
+
+
+@pytest.mark.parametrize("field", ["leaves", "spines", "link_rate"])
+def test_an_incomplete_fabric_is_refused(field):
+    fabric = TWO_LEAVES | {field: None if field == "link_rate" else []}
+    finding = refusal(pools=[pool()], fabrics={"ib": fabric})
+    assert (finding.code, finding.path) == ("missing-key", "fabrics.ib")
+    assert field in finding.message

@@ -10,7 +10,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at
 from planner.loading.validation.spelling import respelled
-from planner.models.descriptions.cluster import PLAIN_FABRIC, Fabric
+from planner.models.descriptions.fabric import PLAIN_FABRIC, Fabric
 
 
 def with_fabrics_respelled(document: Document, path: Path) -> Document:

@@ -22,7 +22,8 @@ from planner.models.base.errors import InputError, Issue
 from planner.models.base.faults import fault
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import SidecarReader, is_document
-from planner.models.descriptions.cluster import PLAIN_FABRIC, Cluster, cluster_fields_of
+from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.fabric import PLAIN_FABRIC
 from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -141,9 +142,12 @@ def read_any_description(document: Document, overrides: Overrides) -> Cluster | 
 
 def check_cluster(cluster: Cluster, document: Document, path: Path) -> None:
     """Raise `InputError` with the errors between the fields of the cluster at `path`."""
+    misspelt = list(_unknown_fabric_fields(cluster))
+    explained = {each.loc[:-1] for each in misspelt}  # A misspelt field is also missing.
     findings = [
         document.finding(each.code, (*path, *each.loc), each.message, each.fix)
-        for each in (*cluster.cross_check(), *_unknown_fabric_fields(cluster))
+        for each in (*cluster.cross_check(), *misspelt)
+        if each.loc not in explained
     ]
     if findings:
         raise InputError(document.report(findings))

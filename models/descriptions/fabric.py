@@ -1,0 +1,147 @@
+"""The switches of a fabric, and how much of the NICs' rate their uplinks carry."""
+
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from planner.models.base.quantities import LinkRate
+from planner.models.base.record import Count, Name, Record
+
+PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
+"""Further fields of a fabric that are accepted without importing `flow_splitting`."""
+
+_IRREGULAR = ("failed_links", "failed_core_links", "link_overrides", "planes.failed_ports")
+"""Fields that make single links differ from the rest."""
+
+
+class Fabric(Record):
+    """A topology of `flow_splitting` without its hosts, which come from the pools."""
+
+    model_config = ConfigDict(extra="allow")
+
+    kind: Literal["leaf_spine", "fat_tree", "graph"]
+    """The other fields are those that `flow_splitting` has for this kind."""
+    leaves: Count | tuple[Name, ...] | None = None
+    """Number or names of the leaves of a `leaf_spine`."""
+    spines: Count | tuple[Name, ...] | None = None
+    """Number or names of its spines."""
+    link_rate: LinkRate | None = None
+    """Rate of one link between switches, per direction."""
+    parallel_links: Count = 1
+    """Links between each leaf and each spine."""
+
+    @property
+    def missing(self) -> list[str]:
+        """The fields that a fabric of this kind needs and does not have."""
+        if self.kind == "graph":
+            return []
+        needed = ["leaves"]
+        if not getattr(self, "spine_groups", None):
+            needed += ["spines", "link_rate"]
+        if self.kind == "fat_tree":
+            needed += ["pods", "cores_per_spine", "core_rate"]
+        return [name for name in needed if not getattr(self, name, None)]
+
+    @property
+    def irregular(self) -> list[str]:
+        """The fields that are given and that `switches` leaves out."""
+        planes = getattr(self, "planes", None)
+        given = dict(self.model_extra or {})
+        if isinstance(planes, dict):
+            given["planes.failed_ports"] = planes.get("failed_ports")
+        return [name for name in _IRREGULAR if given.get(name)]
+
+    @property
+    def switches(self) -> "Switches | None":
+        """The fabric with all links intact; `None` for a graph, or where a field is invalid."""
+        if self.kind == "graph" or self.missing:
+            return None
+        extra = self.model_extra or {}
+        spines = {
+            "count": _count(self.spines or 0),
+            "link_rate": f"{self.link_rate!r} B/s",
+            "parallel_links": self.parallel_links,
+        }
+        groups = extra.get("spine_groups") or [spines]
+        try:
+            return Switches.model_validate(
+                extra | {"leaves": _count(self.leaves or 0), "spine_groups": groups}
+            )
+        except ValidationError:
+            return None
+
+
+def _count(nodes: int | tuple[str, ...]) -> int:
+    return nodes if isinstance(nodes, int) else len(nodes)
+
+
+class _SpineGroup(BaseModel):
+    count: Count
+    link_rate: LinkRate
+    parallel_links: Count = 1
+
+
+class _Planes(BaseModel):
+    count: Count
+    joined: bool = False
+
+
+class _Rails(BaseModel):
+    forward: bool = True
+
+
+class Switches(BaseModel):
+    """The fields of a leaf-spine fabric or fat tree that decide how much it blocks.
+
+    With rails, the leaves that the NICs of one node are cabled to count as one.
+    """
+
+    leaves: int
+    spine_groups: tuple[_SpineGroup, ...]
+    hosts_per_leaf: Count | None = None
+    planes: _Planes | None = None
+    rails: _Rails | None = None
+    pods: Count = 1
+    cores_per_spine: Count | None = None
+    core_rate: LinkRate | None = None
+
+    def uplink_share(self, job: list[int], nodes: int, nics: int, nic_rate: float) -> float:
+        """Return the share of the NICs' rate that the uplinks carry when all nodes send.
+
+        Parameters
+        ----------
+        job
+            The positions of the job's nodes among all, which fill the leaves in order.
+        nodes
+            All nodes on the fabric.
+        nics, nic_rate
+            NICs of a node, and the bytes per second of each.
+        """
+        rails = nics if self.rails else 1
+        ports = nics // rails  # Of one node on one leaf.
+        groups = max(1, self.leaves // rails)
+        if self.hosts_per_leaf is None:
+            nodes_per_leaf = -(-nodes // groups)
+        else:
+            nodes_per_leaf = min(nodes, max(1, self.hosts_per_leaf // ports))
+        changes_rail = self.rails is not None and not self.rails.forward
+        if _spanned(job, nodes_per_leaf) <= 1 and not changes_rail:
+            return 1.0
+
+        planes = self.planes.count if self.planes else 1
+        uplinks = planes * sum(
+            group.count * group.parallel_links * group.link_rate for group in self.spine_groups
+        )
+        share = min(1.0, uplinks / (nodes_per_leaf * ports * nic_rate))
+        nodes_per_pod = min(nodes, nodes_per_leaf * max(1, groups // self.pods))
+        if self.cores_per_spine and self.core_rate and _spanned(job, nodes_per_pod) > 1:
+            copies = 1 if self.planes and self.planes.joined else planes
+            spines = copies * sum(group.count for group in self.spine_groups)
+            to_core = spines * self.cores_per_spine * self.core_rate
+            share = min(share, to_core / (nodes_per_pod * nics * nic_rate))
+        return share
+
+
+def _spanned(positions: list[int], size: int) -> int:
+    """Return in how many blocks of `size` consecutive nodes some positions lie."""
+    return len({position // size for position in positions})
