@@ -1,5 +1,7 @@
 """A cluster: pools of identical nodes, the fabrics between them, and the part that a job has."""
 
+import itertools
+import math
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal, Self
 
@@ -162,9 +164,11 @@ class Cluster(Record):
             return tuple(pools)
         parts = []
         for each in pools:
-            own = set(each.host_names)
-            if hosts := tuple(host for host in self.hosts if host in own):
-                parts.append(_resized(each, len(hosts), hosts))
+            positions = {host: at for at, host in enumerate(each.host_names)}
+            if hosts := tuple(host for host in self.hosts if host in positions):
+                domain = _domain_of([positions[host] for host in hosts], each.nodes_per_domain)
+                part = _resized(each, len(hosts), hosts)
+                parts.append(part.model_copy(update={"nodes_per_domain": domain}))
         return tuple(parts)
 
     @property
@@ -261,6 +265,16 @@ class Cluster(Record):
 
 def _resized(pool: Pool, nodes: int, hosts: tuple[str, ...]) -> Pool:
     return pool.model_copy(update={"nodes": nodes, "hosts": hosts})
+
+
+def _domain_of(positions: list[int], nodes_per_domain: int) -> int:
+    """Return how many consecutive ones of some nodes of a pool always share an NVLink domain."""
+    by_domain = itertools.groupby(positions, lambda position: position // nodes_per_domain)
+    *runs, last = (len(list(run)) for _, run in by_domain)
+    if not runs:
+        return nodes_per_domain
+    is_regular = len(set(runs)) == 1 and last <= runs[0]
+    return runs[0] if is_regular else math.gcd(*runs, last)
 
 
 def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iterator[Issue]:

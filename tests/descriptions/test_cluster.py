@@ -159,3 +159,24 @@ def test_an_incomplete_fabric_is_refused(field):
     finding = refusal(pools=[pool()], fabrics={"ib": fabric})
     assert (finding.code, finding.path) == ("missing-key", "fabrics.ib")
     assert field in finding.message
+
+
+@pytest.mark.parametrize(
+    ("hosts", "gpus_per_domain"),
+    [
+        ("r1n[03-10]", 32),
+        ("r[1-2]n[01-18]", 72),
+        ("r[1-2]n[01-16]", 64),
+        ("r1n[10-18],r2n[01-09]", 36),
+        ("r1n[01-04],r2n[01-06]", 8),
+        ("r1n01,r2n01,r1n02,r2n02", 4),
+    ],
+)
+def test_hosts_of_different_racks_share_no_nvlink(hosts, gpus_per_domain):
+    racks = pool(nodes=36, hosts="r[1-2]n[01-18]", gpus_per_node=4, nodes_per_domain=18)
+    site = pl.Cluster(pools=[racks], hosts=hosts)
+    job = {"sequence": 128, "global_batch": site.gpus}
+    instance = pl.instance("hierarchical_sharding", cluster=site, model="gpt2", job=job)
+    assert instance.topology.levels[0].fanout == gpus_per_domain
+    is_noted = any("several NVLink domains" in note for note in instance.origin.notes)
+    assert is_noted == (gpus_per_domain not in (32, 72))

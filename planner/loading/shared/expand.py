@@ -56,7 +56,12 @@ def expanded(
 
     replaced: list[Path] = []
     data = _merged(expansion.fields, own, (), replaced) | expansion.rewritten
-    notes = (*expansion.notes, *_unused(described, expansion, problem), *_overruled(replaced))
+    notes = (
+        *_split_domains(described, expansion),
+        *expansion.notes,
+        *_unused(described, expansion, problem),
+        *_overruled(replaced),
+    )
     document = dataclasses.replace(
         document.changed(data, notes=notes),
         source_of=functools.partial(_source_of, expansion.sources, own, written),
@@ -120,6 +125,18 @@ def _merged(derived: Any, own: Any, path: Path, replaced: list[Path]) -> Any:
         if key in own:
             merged[key] = _merged(derived[key], own[key], (*path, key), replaced)
     return merged
+
+
+def _split_domains(described: Descriptions, expansion: Expansion) -> Iterator[str]:
+    if described.cluster is None or "cluster" not in expansion.uses:
+        return
+    whole = {pool.name: pool.nodes_per_domain for pool in described.cluster.pools}
+    for pool in described.cluster.selected:
+        if pool.nodes_per_domain < whole[pool.name]:
+            yield (
+                f"The job's hosts of `{pool.name}` lie in several NVLink domains. They are planned "
+                f"with `nodes_per_domain: {pool.nodes_per_domain}`."
+            )
 
 
 def _overruled(replaced: list[Path]) -> Iterator[str]:
