@@ -1,5 +1,6 @@
 """The `topology` and `model` of this problem from the shared `cluster`, `model` and `job`."""
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any
 
@@ -98,8 +99,9 @@ def _add_model(expansion: Expansion, model: Transformer) -> None:
     # Exports need to know that no layer is dense.
     fields = {**sizes, "dense_layers": list(sizes.get("dense_layers", ()))}
     # With the name they also warn of models that an engine treats differently.
-    if named_sizes(model.name) == sizes:
-        fields["name"] = model.name
+    with contextlib.suppress(PydanticCustomError):  # The name may be that of a dense `base`.
+        if named_sizes(model.name) == sizes:
+            fields["name"] = model.name
     expansion.fields["model"] = fields
     expansion.sources["model"] = "model"
     expansion.uses.add("model")

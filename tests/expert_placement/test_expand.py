@@ -113,3 +113,15 @@ def test_one_node_needs_neither_nics_nor_a_peak():
 def test_refusals(fields, words):
     with pytest.raises(pl.InputError, match=words):
         pl.load(SMALL | fields)
+
+
+def test_a_dense_base_can_be_given_experts():
+    upcycled = {"base": "llama-3-8b", "layers": 1, "experts": 32, "experts_per_token": 2}
+    model = pl.load(SMALL | {"topology": {"gpus": 2}, "model": upcycled}).model
+    assert (model.name, model.experts, model.intermediate) == (None, 32, 14336)
+
+
+def test_setting_the_name_changes_a_shared_model():
+    loads = {"workload": {"loads": [list(range(1, 9))]}, "topology": {"gpus": 2}}
+    written = HEAD | loads | {"model": {"base": "mixtral-8x7b", "layers": 1}}
+    assert pl.load(written, overrides={"model.name": "mixtral-8x22b"}).model.hidden == 6144
