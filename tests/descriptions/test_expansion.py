@@ -81,6 +81,20 @@ def test_overrides_reach_into_names_and_files(question):
     assert pl.replace(named, "cluster.nodes", 2).view.gpus == 8
 
 
+def test_changing_one_figure_of_a_gpu_or_calibration_keeps_the_others(question):
+    before = pl.load(question).clusters[0]
+    changes = {
+        "cluster.pools[*].gpu.memory": "60 GB",
+        "cluster.pools[hopper].calibration.matrix_efficiency": 0.5,
+    }
+    after = pl.load(question, overrides=changes).clusters[0]
+    assert (after.gpu.memory, after.gpu.peak) == (60e9, 989e12)
+    expected = before.default_calibration().model_copy(update={"matrix_efficiency": 0.5})
+    assert after.calibration == expected
+    (finding,) = pl.check(question, overrides={"cluster.pools[other].gpu.memory": "60 GB"})
+    assert finding.code == "override-path"
+
+
 def test_derived_fields_can_be_changed_as_if_they_were_written(question):
     loaded = pl.load(question, overrides={"clusters[0].nodes": 2, "model.sequence": 512})
     assert (loaded.view.gpus, loaded.model.sequence, loaded.model.hidden) == (16, 512, 4096)

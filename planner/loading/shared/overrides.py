@@ -1,12 +1,16 @@
 """Applies overrides to an instance that has shared descriptions, or gets some."""
 
+import contextlib
 from collections.abc import Sequence
 
+from pydantic import ValidationError
+
 from planner.catalog import Problem
+from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.changes.overrides import Override, apply_overrides
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
-from planner.loading.documents.tree import exists
+from planner.loading.documents.tree import at, exists, put
 from planner.loading.shared.expand import expanded, in_our_spelling
 from planner.loading.shared.keys import is_shared, shared_paths
 from planner.loading.shared.sources import (
@@ -17,7 +21,7 @@ from planner.loading.shared.sources import (
 )
 from planner.loading.validation.schema import field_names, kinds_at
 from planner.models.base.sidecar import SidecarReader
-from planner.models.descriptions.cluster import SELECTORS
+from planner.models.descriptions.cluster import SELECTORS, Pool
 
 
 def apply_shared_overrides(
@@ -36,7 +40,7 @@ def apply_shared_overrides(
     document = in_our_spelling(document, problem)
     own: list[Override] = []
     for path, value in changes:
-        if path == ("model", "architecture") and ("model",) in shared_paths(document.data, problem):
+        if _names_model(path, problem) and ("model",) in shared_paths(document.data, problem):
             # Beside the expanded figures, the problem's own field for a name would have no effect.
             path = ("model", "base")
         if not _changes_description(document, path, problem):
@@ -50,6 +54,12 @@ def apply_shared_overrides(
             document, _ = expanded(document, problem, sidecars)
         document = apply_overrides(document, [(path, value)], instance, label)
     return document
+
+
+def _names_model(path: Path, problem: Problem) -> bool:
+    """Return whether `path` is the field in which the problem's own `model` takes a name."""
+    is_name = path == ("model", "name") and problem.takes_model_name
+    return is_name or path == ("model", "architecture")
 
 
 def _changes_description(document: Document, path: Path, problem: Problem) -> bool:
@@ -90,7 +100,26 @@ def _opened(document: Document, path: Path, sidecars: SidecarReader | None) -> D
         document = document.changed(document.data | {key: {"base": value}})
     if key == "cluster" and path[1] not in SELECTORS:
         document = with_base_inlined(with_file_inlined(document, (key,), sidecars), (key,))
+    if path[:2] == ("cluster", "pools") and len(path) > 4 and path[3] in ("gpu", "calibration"):
+        document = _with_figures_opened(document, path[:3], str(path[3]))
     return document
+
+
+def _with_figures_opened(document: Document, pools: Path, field: str) -> Document:
+    """Return the document with `gpu` or `calibration` of some pools as mappings.
+
+    Changing one figure then keeps the others of the name, or of the default calibration.
+    """
+    data = document.data
+    with contextlib.suppress(NoEntryError, ValidationError):  # Later steps report these.
+        for path in selected_paths(document.data, pools):
+            value = at(data, (*path, field))
+            if isinstance(value, str):
+                data = put(data, (*path, field), {"base": value})
+            elif value is None and field == "calibration":
+                default = Pool.model_validate(at(data, path)).fit
+                data = put(data, (*path, field), default.model_dump(mode="json"))
+    return document.changed(data)
 
 
 def _needs_expansion(document: Document, path: Path, problem: Problem) -> bool:
