@@ -87,8 +87,8 @@ class Pool(Record):
     nodes_per_domain: Degree = 1
     """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
-    """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `h100` above
-    500 TFLOP/s, else `a100`."""
+    """`a100`, `a100_one_node`, `h100` or `ideal`, all constants, or some as in
+    `{base: h100, matrix_efficiency: 0.6}`. If not given: `h100` above 500 TFLOP/s, else `a100`."""
     speed: Factor = 1.0
     """Layers take their time divided by this: 0.8 for stragglers."""
 
@@ -118,7 +118,7 @@ class Pool(Record):
     @property
     def fit(self) -> Calibration:
         """`calibration`, or the default for the GPU."""
-        return self.calibration or default_calibration(self.gpu.peak)
+        return self.calibration or default_calibration(self.gpu.peak, self.gpu.link)
 
 
 class Storage(Record):
@@ -297,7 +297,10 @@ def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iter
         yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
     if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
         message = "the rate between the GPUs of a node is missing; NVLink is not assumed"
-        fix = "Add `link_bandwidth`, one way: the bus bandwidth of nccl-tests, or NVLink's rate."
+        fix = (
+            "Add `link_bandwidth`, one way: NVLink's rate, or the bus bandwidth of nccl-tests "
+            "with `link: measured`."
+        )
         yield Issue(code="missing-key", loc=(*loc, "gpu"), message=message, fix=fix)
 
 

@@ -101,7 +101,7 @@ def gpu_value(pool: Pool, name: str) -> float:
 
 def link_notes(pool: Pool) -> list[str]:
     """Return a note if the rate between the GPUs of a node is only an upper limit."""
-    if pool.gpu.link == "switch" or pool.gpus_per_node == 1:
+    if pool.gpu.link not in LINK_LIMITS or pool.gpus_per_node == 1:
         return []
     return [
         f"The GPUs of `{pool.name}` are taken to reach their `link_bandwidth`. "

@@ -28,6 +28,7 @@ Factor = Annotated[float, Field(ge=1e-3, le=1e9), NUMBER]
 Constant = Annotated[float, Field(ge=0, le=1e9), NUMBER]
 
 Section = Literal["gpus", "nics", "calibrations"]
+LinkKind = Literal["switch", "mesh", "pcie", "measured"]
 
 LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6}
 """Seconds one way of a NIC whose `latency` is not given. Stored results depend on these."""
@@ -76,8 +77,8 @@ def named(section: Section, record: type[Record]) -> BeforeValidator:
             return value
         figures = look_up(section, value["base"])
         own = {field: each for field, each in value.items() if field != "base"}
-        if "link_bandwidth" in own:
-            figures.pop("link", None)  # The user's rate is an achieved one, not an upper limit.
+        if "link_bandwidth" in own and figures.get("link") in LINK_LIMITS:
+            figures["link"] = "measured"  # The notes on these links ask for a measurement.
         known = {field: each for field, each in figures.items() if field in record.model_fields}
         return {"name": value["base"], **known, **own}
 
@@ -102,9 +103,10 @@ class Gpu(Record):
     """Bandwidth of its memory."""
     link_bandwidth: Rate | None = None
     """What it sends to the other GPUs of its node, one way. Required where a node has several."""
-    link: Literal["switch", "mesh", "pcie"] = "switch"
+    link: LinkKind = "switch"
     """How these GPUs are connected. With `mesh`, a group of j of a node's n GPUs reaches
-    (j - 1) / (n - 1) of `link_bandwidth`; with `pcie` it is the line rate, an upper limit."""
+    (j - 1) / (n - 1) of `link_bandwidth`; with `pcie` it is the line rate, an upper limit. With
+    `measured` it is the bus bandwidth of nccl-tests, and the default `link_efficiency` is 1."""
 
 
 class Calibration(Record):
@@ -140,10 +142,15 @@ class Calibration(Record):
     """Delay between stages beside that of the wire, per GB that a GPU sends."""
 
 
-def default_calibration(peak: float | None, edition: Edition | None = None) -> Calibration:
+def default_calibration(
+    peak: float | None, link: LinkKind, edition: Edition | None = None
+) -> Calibration:
     """Return the constants for a GPU of `peak` FLOP/s for which no calibration is given."""
     name = "h100" if (peak or 0) > 500e12 else "a100"
-    return Calibration.model_validate({"name": name, **look_up("calibrations", name, edition)})
+    constants = {"name": name, **look_up("calibrations", name, edition)}
+    if link == "measured":
+        constants["link_efficiency"] = 1.0  # The measurement includes the losses.
+    return Calibration.model_validate(constants)
 
 
 class Preset(Record):

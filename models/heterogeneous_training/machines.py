@@ -1,6 +1,6 @@
 """What a user writes of the hardware: clusters, GPUs, network cards, links, scattered devices."""
 
-from typing import Annotated, Literal
+from typing import Annotated
 
 from pydantic import Field
 
@@ -14,6 +14,7 @@ from planner.models.descriptions.hardware import (
     Factor,
     GpusPerNode,
     Link,
+    LinkKind,
     Nic,
     Preset,
     default_calibration,
@@ -49,8 +50,9 @@ class Gpu(Record):
     """Not needed where layers are profiled."""
     link_bandwidth: Rate = 300e9
     """What it sends to the other GPUs of its node."""
-    link: Literal["switch", "mesh", "pcie"] = "switch"
-    """With `mesh` and `pcie`, `link_bandwidth` is an upper limit, and results warn of that."""
+    link: LinkKind = "switch"
+    """With `mesh` and `pcie`, `link_bandwidth` is an upper limit, and results warn of that. With
+    `measured` it is the bus bandwidth of nccl-tests, and the default `link_efficiency` is 1."""
 
 
 class Cluster(NamedRecord):
@@ -81,7 +83,7 @@ class Cluster(NamedRecord):
 
     def default_calibration(self) -> Calibration:
         """Return the constants that price a `model` where `calibration` is not given."""
-        return default_calibration(self.gpu.peak, self.edition)
+        return default_calibration(self.gpu.peak, self.gpu.link, self.edition)
 
 
 class Region(Record):

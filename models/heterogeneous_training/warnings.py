@@ -112,7 +112,9 @@ def _assumed_links(played: Iteration) -> Iterator[PlanWarning]:
     for at in sorted(_clusters_using_gpu_links(played)):
         cluster = played.view.clusters[at]
         field = f"clusters[{at}].gpu.link_bandwidth"
-        if cluster.gpu.link != "switch":
+        if cluster.gpu.link == "measured":
+            continue
+        if cluster.gpu.link in LINK_LIMITS:
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,

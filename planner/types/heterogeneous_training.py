@@ -96,7 +96,7 @@ else:
             peak: _input.Quantity | None = ...,
             memory_bandwidth: _input.Quantity | None = ...,
             link_bandwidth: _input.Quantity = ...,
-            link: _typing.Literal["switch", "mesh", "pcie"] = ...,
+            link: _typing.Literal["switch", "mesh", "pcie", "measured"] = ...,
         ) -> None: ...
 
     class Nic(_Nic):

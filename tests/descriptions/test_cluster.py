@@ -102,7 +102,21 @@ def test_a_measured_rate_replaces_the_line_rate_of_pcie():
         for gpu in ("RTX 4090", {"base": "RTX 4090", "link_bandwidth": "12 GB/s"})
     )
     assert (nominal.link, nominal.link_bandwidth) == ("pcie", 31.5e9)
-    assert (measured.link, measured.link_bandwidth, measured.peak) == ("switch", 12e9, 165.2e12)
+    assert (measured.link, measured.link_bandwidth, measured.peak) == ("measured", 12e9, 165.2e12)
+
+
+def test_no_efficiency_is_taken_off_a_measured_rate():
+    gpu = {"base": "RTX 4090", "link_bandwidth": "12 GB/s"}
+    shared = {"cluster": {"pools": [pool(gpu=gpu, nodes=1, gpus_per_node=4, nics=[])]}}
+    dense = {"layer": "a", "choice": "dense", "size": "1 GB", "error": 0}
+    link = pl.instance("gradient_compression", **shared, choices=[dense], budget=0).link
+    assert link.bandwidth == pytest.approx(12e9 / (2 * 3 / 4))  # Algorithm against bus bandwidth.
+    shared |= {"model": "gpt2", "job": {"sequence": 128, "global_batch": 4}}
+    level = pl.instance("hierarchical_sharding", **shared).topology.levels[0]
+    assert (level.unit_bandwidth, level.efficiency) == (12e9, 1)
+    stored = pl.instance("heterogeneous_training", **shared).expanded_data()["clusters"][0]
+    assert stored["calibration"]["name"] == "a100"
+    assert "link_efficiency" not in stored["calibration"]
 
 
 def test_named_clusters_are_the_machines_that_their_levels_describe():
