@@ -115,6 +115,14 @@ def test_an_error_in_a_named_file_has_the_line_of_that_file(question):
     assert (finding.file, finding.line, finding.path) == ("site.yaml", 7, "pools[0].gpus_per_node")
 
 
+def test_an_error_in_a_field_derived_from_a_file_has_the_line_of_that_file(question):
+    edit(Path("site.yaml"), "gpu: H100-80G", "gpu: {memory: 80 GB, link_bandwidth: 1 GB/s}")
+    finding, *_ = pl.check(question)
+    assert (finding.file, finding.line, finding.path) == ("site.yaml", 8, "pools[0].gpu")
+    (finding,) = pl.check(question, overrides={"cluster.nodes": 9})
+    assert (finding.file, finding.path) == ("--set", "cluster.nodes")
+
+
 def test_an_error_in_a_derived_field_has_the_line_that_it_came_from(question):
     edit(question, "{file: site.yaml}", "\n  pools:\n    - {name: a, nodes: 2, gpu: H100}")
     (finding,) = pl.check(question)

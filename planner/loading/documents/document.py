@@ -70,6 +70,8 @@ class Document:
     """What was approximated or left out in making the data from what was written."""
     source_of: Callable[[Path], Path | None] | None = None
     """Finds where a value that is not in the file was derived from."""
+    inlined: tuple[tuple[Path, "Document"], ...] = ()
+    """Paths of values that are top-level fields of other files, and those files."""
 
     @functools.cached_property
     def _root(self) -> Spot | None:
@@ -98,6 +100,9 @@ class Document:
             message = f"{message} (in `{format_path(path)}`, which is derived from this)"
             path = source
         is_touched = any(path[: len(prefix)] == prefix for prefix in self.touched)
+        for prefix, other in () if is_touched else self.inlined:
+            if path[: len(prefix)] == prefix:
+                return other.finding(code, path[len(prefix) - 1 :], message, fix, at_key=at_key)
         place = None if is_touched else self.place(path, at_key=at_key)
         return Finding(
             code=code,

@@ -190,6 +190,9 @@ def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | 
     else:
         file, _ = read_description(file, Transformer)
     beside = {key: value for key, value in own.items() if key != "file"}
+    if file.scan is not None:  # The fields made from a `config.json` have no lines.
+        inlined = tuple(((*path, key), file) for key in file.data if key not in beside)
+        document = dataclasses.replace(document, inlined=document.inlined + inlined)
     return document.changed(put(document.data, path, file.data | beside), notes=file.notes)
 
 
