@@ -5,7 +5,7 @@ import pytest
 import planner as pl
 from planner.models.base.quantities import RATE, parse
 from planner.models.descriptions.expansion import fastest_network
-from planner.models.descriptions.hardware import catalog
+from planner.models.descriptions.hardware import catalog, look_up
 from planner.models.descriptions.tables import table
 
 NDR = [{"fabric": "ib", "profile": "NDR", "count": 8}]
@@ -87,6 +87,19 @@ def test_errors_name_their_field(fields, code, path):
 )
 def test_gpus_have_the_memory_that_the_driver_reports(name, mebibytes):
     assert pl.Cluster(pools=[pool(gpu=name)]).pools[0].gpu.memory == mebibytes * MIB
+
+
+@pytest.mark.parametrize(
+    ("reported", "name"),
+    [
+        ("NVIDIA H100 80GB HBM3", "H100-80G"),
+        ("NVIDIA A800-SXM4-80GB", "A800-80G"),
+        ("Tesla V100-SXM2-32GB", "V100-32G"),
+        ("AMD Instinct MI300X", "MI300X-192G"),
+    ],
+)
+def test_gpus_are_found_by_the_name_that_the_driver_reports(reported, name):
+    assert look_up("gpus", reported) == look_up("gpus", name)
 
 
 def test_every_gpu_is_found_by_its_own_name_and_has_a_source():
