@@ -42,7 +42,7 @@ def expand(
         estimate["workload"] = _workload(expansion, job, given)
     job = job or Job()
     if cluster is not None and given_at(given, "estimate.gpu.preset") is None:
-        estimate["gpu"] = _gpus(expansion, cluster, job)
+        estimate["gpu"] = _gpus(expansion, cluster, model, job, given)
     if model is not None:
         estimate["model"] = _served(expansion, model, job)
         count = given_at(given, "estimate.gpu.count") or given_at(estimate, "gpu.count")
@@ -66,13 +66,24 @@ def _workload(expansion: Expansion, job: Job | None, given: Mapping[str, Any]) -
     return workload
 
 
-def _gpus(expansion: Expansion, cluster: Cluster, job: Job) -> dict[str, Any]:
+def _gpus(
+    expansion: Expansion,
+    cluster: Cluster,
+    model: Transformer | None,
+    job: Job,
+    given: Mapping[str, Any],
+) -> dict[str, Any]:
     """Return one NVLink domain with the rates of the data sheet, as the roofline takes them."""
     pool = single_pool(cluster)
-    if pool.gpus > pool.gpus_per_domain:
+    count = pool.gpus_per_domain
+    group = "one NVLink domain"
+    # Engines serve experts with data-parallel attention, which takes any number of GPUs.
+    if model is not None and not model.moe_layers and model.heads % count:
+        count = _largest_tensor_group(model, count)
+        group = f"the most of an NVLink domain that can split {model.heads} heads"
+    if pool.gpus > count and given_at(given, "estimate.gpu.count") is None:
         expansion.notes.append(
-            f"The estimate is for one replica on {pool.gpus_per_domain} of the {pool.gpus:,} "
-            "GPUs: one NVLink domain."
+            f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {group}."
         )
     expansion.notes += link_notes(pool)
     expansion.uses |= {"cluster", "job.memory_share"}
@@ -80,12 +91,22 @@ def _gpus(expansion: Expansion, cluster: Cluster, job: Job) -> dict[str, Any]:
     # A single GPU may have no link. It sends nothing, so any rate gives the same times.
     link_bandwidth = pool.gpu.link_bandwidth or memory_bandwidth
     return {
-        "count": pool.gpus_per_domain,
+        "count": count,
         "peak": quantity(gpu_value(pool, "peak") * pool.speed, COMPUTE),
         "memory": quantity(round(pool.gpu.memory * job.memory_share), SIZE),
         "memory_bandwidth": quantity(memory_bandwidth * pool.speed, RATE),
         "link_bandwidth": quantity(link_bandwidth, RATE),
     }
+
+
+def _largest_tensor_group(model: Transformer, gpus: int) -> int:
+    """Return the most GPUs that get equally many heads, with key heads split or copied evenly."""
+    key_heads = model.effective_key_value_heads
+    return max(
+        count
+        for count in range(1, min(gpus, model.heads) + 1)
+        if model.heads % count == 0 and (key_heads % count == 0 or count % key_heads == 0)
+    )
 
 
 def _served(expansion: Expansion, model: Transformer, job: Job) -> dict[str, Any]:

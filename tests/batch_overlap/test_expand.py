@@ -31,6 +31,18 @@ def test_latent_attention_and_windows_shrink_the_cache(model, kv_per_token, word
     assert words in " ".join(instance.origin.notes)
 
 
+@pytest.mark.parametrize(
+    ("cluster", "model", "count"),
+    [("gb200_nvl72", "llama-3-70b", 64), ("dgx_a100", "qwen2.5-7b", 4)],  # 64 and 28 heads
+)
+def test_a_dense_model_gets_a_group_that_can_split_its_heads(cluster, model, count):
+    instance = pl.load(SHARED | {"cluster": cluster, "model": model})
+    assert instance.estimate.gpu.count == count
+    assert f"one replica on {count} of" in instance.origin.notes[0]
+    own = pl.replace(instance, "estimate.gpu.count", 2)
+    assert not any("one replica" in note for note in own.origin.notes)
+
+
 def test_one_slow_gpu_without_a_link():
     gpu = {"memory": "10 GB", "peak": "100 TFLOP/s", "memory_bandwidth": "1000 GB/s"}
     pool = {"name": "p", "nodes": 1, "gpus_per_node": 1, "gpu": gpu, "speed": 0.5}
