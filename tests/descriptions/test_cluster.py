@@ -207,3 +207,10 @@ def test_hosts_of_different_racks_share_no_nvlink(hosts, gpus_per_domain):
     assert instance.topology.levels[0].fanout == gpus_per_domain
     is_noted = any("several NVLink domains" in note for note in instance.origin.notes)
     assert is_noted == (gpus_per_domain not in (32, 72))
+
+
+@pytest.mark.parametrize(("bandwidth", "is_noted"), [("400 GB/s", True), ("800 Gbit/s", False)])
+def test_a_nic_rate_in_bytes_for_bits_is_noted(bandwidth, is_noted):
+    nics = [{"fabric": "ib", "protocol": "ib", "bandwidth": bandwidth}]
+    instance = pl.instance("gossip_rates", cluster={"pools": [pool(nics=nics)]}, model="gpt2")
+    assert any("Check that `bandwidth`" in note for note in instance.origin.notes) == is_noted

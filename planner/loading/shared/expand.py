@@ -25,6 +25,9 @@ from planner.models.descriptions.expansion import Expansion, ExpansionError
 OWN_CLUSTERS: tuple[Path, ...] = (("clusters",), ("topology", "cluster"))
 """Fields of problems that describe the machines whole, and so exclude `cluster`."""
 
+FASTEST_NIC = 100e9
+"""Bytes per second of XDR; a higher rate gets a note."""
+
 
 def expanded(
     document: Document, problem: Problem, sidecars: SidecarReader | None
@@ -57,7 +60,7 @@ def expanded(
     replaced: list[Path] = []
     data = _merged(expansion.fields, own, (), replaced) | expansion.rewritten
     notes = (
-        *_split_domains(described, expansion),
+        *_cluster_notes(described, expansion),
         *expansion.notes,
         *_unused(described, expansion, problem),
         *_overruled(replaced),
@@ -127,7 +130,7 @@ def _merged(derived: Any, own: Any, path: Path, replaced: list[Path]) -> Any:
     return merged
 
 
-def _split_domains(described: Descriptions, expansion: Expansion) -> Iterator[str]:
+def _cluster_notes(described: Descriptions, expansion: Expansion) -> Iterator[str]:
     if described.cluster is None or "cluster" not in expansion.uses:
         return
     whole = {pool.name: pool.nodes_per_domain for pool in described.cluster.pools}
@@ -137,6 +140,12 @@ def _split_domains(described: Descriptions, expansion: Expansion) -> Iterator[st
                 f"The job's hosts of `{pool.name}` lie in several NVLink domains. They are planned "
                 f"with `nodes_per_domain: {pool.nodes_per_domain}`."
             )
+        for nic in pool.nics:
+            if nic.bandwidth > FASTEST_NIC:
+                yield (
+                    f"One NIC of `{pool.name}` on `{nic.fabric}` has {nic.bandwidth * 8e-9:,.0f} "
+                    "Gbit/s. Check that `bandwidth` is per NIC, and that GB/s does not mean Gbit/s."
+                )
 
 
 def _overruled(replaced: list[Path]) -> Iterator[str]:
