@@ -69,12 +69,13 @@ def _add_nodes(
         if needs_bandwidth and "load_bandwidth" not in change:
             figures["load_bandwidth"] = quantity(LOAD_BANDWIDTH, RATE)
             expansion.notes.append(
-                f"The GPUs of `{pool.name}` are assumed to load {LOAD_BANDWIDTH / 1e9:g} GB/s from "
-                f"host memory. Give yours: `nodes: [{{name: {pool.name}, load_bandwidth: ...}}]`."
+                f"GPUs are assumed to load {LOAD_BANDWIDTH / 1e9:g} GB/s from host memory, unless "
+                "you give the rate: `nodes: [{name: POOL, load_bandwidth: ...}]`."
             )
         if pool.speed != 1:
             expansion.notes.append(f"The `speed` of `{pool.name}` does not change `run_time`.")
         nodes += [{**group, **figures, **change} for group in _groups(pool, change)]
+    expansion.notes = list(dict.fromkeys(expansion.notes))
     expansion.rewritten["nodes"] = nodes
     expansion.sources["nodes"] = "cluster"
     expansion.uses.add("cluster")
@@ -106,8 +107,8 @@ def _figures(expansion: Expansion, pool: Pool, job: Job, change: dict[str, Any])
         expansion.uses.add("job.memory_share")
         if "memory_share" not in job.model_fields_set:
             expansion.notes.append(
-                f"Weights may fill {job.memory_share:.0%} of a GPU of `{pool.name}`, which leaves "
-                "nothing for KV cache. Lower `job.memory_share`, or give `reserved`."
+                f"Weights may fill {job.memory_share:.0%} of a GPU, which leaves nothing for KV "
+                "cache. Lower `job.memory_share`, or give `reserved`."
             )
     return figures
 

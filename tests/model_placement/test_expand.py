@@ -33,6 +33,13 @@ def test_an_entry_for_a_pool_adds_figures_or_groups_its_gpus():
     assert (grouped.node_names(), grouped.nodes[0].memory) == (["p0", "p1"], 40e9)
 
 
+def test_notes_are_not_repeated_for_each_pool():
+    pools = [POOL, POOL | {"name": "q", "hosts": "m1"}]
+    assert pl.load(SHARED | {"cluster": {"pools": pools}}).origin.notes == (
+        pl.load(SHARED).origin.notes
+    )
+
+
 def test_own_sizes_and_nodes_win_with_a_note():
     own = {"nodes": [{"name": "mine", "memory": "5 GB", "load_bandwidth": "1 GB/s"}]}
     instance = pl.load(SHARED | own, overrides={"models[0].size": "1 GB"})
