@@ -175,6 +175,7 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
         "model": {"dense_layers": []},
         "topology": {"gpus": 2},
         "workload": {"loads": [[4, 3, 2, 1]]},
+        "job": {"prompt": 8},
     }
     page = tab.page
     page.set_default_timeout(60_000)
@@ -188,6 +189,7 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
     assert page.query_selector(".badge.optimal.warned")
     solve(experts)
     page.wait_for_selector("h2:has-text('experts')")
+    assert "job.prompt" in page.wait_for_selector(".answer .note").text_content()
     page.select_option(".export select", "sglang")
     page.get_by_role("button", name="Export", exact=True).click()
     assert page.wait_for_selector("form .warning:has-text('--ep-size')")

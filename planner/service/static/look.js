@@ -28,6 +28,9 @@ const STOPS = {
 };
 const REASONS = { infeasible: "Why there is no plan", violates_limits: "What the plan breaks" };
 
+// Other notes say what the answer assumes, so they are shown beside it.
+const isOfMethod = (note) => note.startsWith("auto picked");
+
 export function Look({ job, path, problem, draft, points, view: { data: view, error }, against }) {
   const other = against && `solves/${against}`;
   const [earlier, before] = [useOnce(other), useOnce(other && `${other}/view`)];
@@ -36,6 +39,7 @@ export function Look({ job, path, problem, draft, points, view: { data: view, er
       <${Trouble} error=${error ?? before.error} />
       ${view && before.data && earlier.data && html`<${Comparison} jobs=${[earlier.data, job]} view=${view} before=${before.data} />`}
       ${view && job.status in REASONS && html`<${Reasons} job=${job} view=${view} />`}
+      ${view?.notes.filter((note) => !isOfMethod(note)).map((note) => html`<p class="faint note">${words(note)}</p>`)}
       <div class="buttons">
         <button class="narrow" onClick=${() => document.querySelector("[type=search]")?.focus()}>Change a value</button>
         <a class="button" href="v1/${path}/report" target="_blank">Open the report</a>
@@ -66,7 +70,7 @@ export function Look({ job, path, problem, draft, points, view: { data: view, er
       }
       <details>
         <summary>How it was found: ${view.method}${view.seconds > 0 && `, ${duration(view.seconds)}`}</summary>
-        ${view.notes.map((note) => html`<p>${words(note)}</p>`)}
+        ${view.notes.filter(isOfMethod).map((note) => html`<p>${words(note)}</p>`)}
         ${points.filter((point) => point.objective != null).length > 1 && html`<${Curves} points=${points} />`}
       </details>
       <${Downloads} path=${path} formats=${problem?.exports ?? []} view=${view} />
