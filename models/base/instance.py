@@ -65,6 +65,13 @@ class Instance(Record):
         # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
         __init__.__pydantic_base_init__ = True
 
+    def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
+        """Return a copy; `update` is not validated, unlike the changes of `planner.replace`."""
+        copy = super().model_copy(update=update, deep=deep)
+        if update:
+            copy._written = None
+        return copy
+
     @property
     def origin(self) -> Origin:
         """Where this instance was read from."""
@@ -78,7 +85,7 @@ class Instance(Record):
         yield from ()
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield what was approximated where a name in the `given` data became figures."""
+        """Yield what was approximated or assumed in reading the names in the `given` data."""
         yield from ()
 
     def corrected(self) -> Self:

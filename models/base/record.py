@@ -1,6 +1,8 @@
 """The base class of everything a user writes or a plan stores."""
 
-from typing import Annotated
+import functools
+from collections.abc import Mapping
+from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
 
@@ -18,6 +20,21 @@ class Record(BaseModel):
         arbitrary_types_allowed=True,
         ser_json_inf_nan="constants",
     )
+
+    def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
+        """Return a copy; `update` is not validated, unlike the changes of `planner.replace`."""
+        copy = super().model_copy(update=update, deep=deep)
+        if update:
+            # pydantic copies cached properties too, which were computed from the old fields.
+            for name in _cached_properties(type(self)) - update.keys():
+                vars(copy).pop(name, None)
+        return copy
+
+
+@functools.cache
+def _cached_properties(model: type) -> set[str]:
+    members = (member for base in model.__mro__ for member in vars(base).items())
+    return {name for name, value in members if isinstance(value, functools.cached_property)}
 
 
 def _spelled(name: object) -> object:

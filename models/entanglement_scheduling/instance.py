@@ -43,10 +43,7 @@ class EntanglementScheduling(Fields):
         if self.limits.rates is not None or not has_fractional_periods(self):
             return self
         limits = self.limits.model_copy(update={"rates": "scheduled"})
-        corrected = self.model_copy(update={"limits": limits})
-        for cached in ("view", "fingerprint"):
-            vars(corrected).pop(cached, None)
-        return corrected
+        return self.model_copy(update={"limits": limits})
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults that concern several entities; see `faults`."""

@@ -49,7 +49,6 @@ class PassingOrder(Fields):
         if all(place.robots == 1 for place in self.places.values()):
             return self
         exempt = self.model_copy(update={"own_clearance": False})
-        vars(exempt).pop("view", None)
         return exempt if View(exempt).re_entry else self
 
     def summary(self) -> str:
