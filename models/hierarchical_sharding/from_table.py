@@ -1,5 +1,7 @@
 """Reads a sharding back from its table."""
 
+from collections.abc import Iterable
+
 from planner.models.base.edited_table import EditedTable
 from planner.models.base.errors import refuse
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -17,20 +19,26 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES
 def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPlan:
     """Return the plan in the columns `state`, `over <level>` and, if present, the optional ones.
 
-    A row of `parameters` begins each share of a mixed plan, and holds what applies to all of it.
+    The rows of a share of a mixed plan have the same `layers`, and must agree on their bits.
     """
     view = instance.view
     groups = _groups(table)
-    schedule = int(table.integers("schedule")[0]) if "schedule" in table else 0
+    schedule = 0
+    if "schedule" in table:
+        schedule = _shared(table, "schedule", range(len(table)), "every row")
     degrees = [table.integers(f"over {level}").tolist() for level in view.machine.names]
-    bits = {name: table.integers(f"{name} bits") for name in COLLECTIVES if f"{name} bits" in table}
+    quantised = [name for name in COLLECTIVES if f"{name} bits" in table]
     is_kept = table.flags("kept for backward")
 
     def sharding(rows: dict[str, int]) -> Sharding:
         first = rows["parameters"]
         shards = {state: [level[rows.get(state, first)] for level in degrees] for state in STATES}
-        precisions = {name: int(column[first]) for name, column in bits.items()}
-        return Sharding.model_validate({**shards, "keep": is_kept[first], "bits": precisions})
+        bits = {
+            name: _shared(table, f"{name} bits", rows.values(), "the rows of all states")
+            for name in quantised
+        }
+        keep = any(is_kept[row] for row in rows.values())
+        return Sharding.model_validate({**shards, "keep": keep, "bits": bits})
 
     if "layers" not in table:
         if len(groups) > 1:
@@ -47,14 +55,29 @@ def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPl
     return MixedPlan(shares=tuple(shares), schedule=schedule)
 
 
+def _shared(table: EditedTable, column: str, rows: Iterable[int], where: str) -> int:
+    """Return the one integer that some rows have in a column."""
+    values = table.integers(column)
+    first, *others = rows
+    for row in others:
+        if values[row] != values[first]:
+            message = f"this is {values[row]}, but {values[first]} in row {first}"
+            raise table.error(row, column, message, f"Write the same value in {where}.")
+    return int(values[first])
+
+
 def _groups(table: EditedTable) -> list[dict[str, int]]:
-    """Return the row of each state, for each run of rows in which no state repeats."""
-    groups: list[dict[str, int]] = [{}]
+    """Return the row of each state, for each share; a state that repeats begins another share."""
+    labels = table.texts("layers") if "layers" in table else [""] * len(table)
+    groups: list[dict[str, int]] = []
+    latest: dict[str, dict[str, int]] = {}
     for row, position in enumerate(table.positions("state", STATES)):
-        if STATES[position] in groups[-1]:
-            groups.append({})
-        groups[-1][STATES[position]] = row
-    for rows in groups:
+        label = labels[row]
+        if label not in latest or STATES[position] in latest[label]:
+            latest[label] = {}
+            groups.append(latest[label])
+        latest[label][STATES[position]] = row
+    for rows in groups or [{}]:
         for state in ("parameters", "gradients", "optimizer"):
             if state not in rows:
                 fix = "Give one row each for `parameters`, `gradients` and `optimizer`."

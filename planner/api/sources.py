@@ -117,9 +117,11 @@ def _plan_in_table(source: object, instance: Instance) -> Plan:
         fix = "Give a result, a plan, its data, its table as a DataFrame, or the path of a file."
         raise refuse("plan-malformed", f"{show(source)} is no plan", fix)
     headings, rows = list(map(str, frame["columns"])), frame["data"]
-    if len(frame["index_names"]) == 1 and frame["index_names"] != [None]:  # After set_index.
-        headings = [str(frame["index_names"][0]), *headings]
-        rows = [[label, *row] for label, row in zip(frame["index"], rows, strict=True)]
+    levels = frame.get("index_names", [None])
+    if None not in levels:  # After set_index; a column of the same name comes first.
+        labels = frame["index"] if len(levels) > 1 else zip(frame["index"])
+        headings += map(str, levels)
+        rows = [[*row, *label] for label, row in zip(labels, rows, strict=True)]
     return read_plan_table(instance, EditedTable(headings, rows))
 
 

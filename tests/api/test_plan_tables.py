@@ -1,6 +1,7 @@
 """An edited plan table is evaluated as the plan that it now shows."""
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pandas as pd
@@ -17,6 +18,7 @@ PROJECT = {
     ],
 }
 START = "start [periods]"
+INSTANCES = Path(__file__).parents[2] / "instances"
 
 
 def test_edited_start_moves_the_makespan() -> None:
@@ -63,3 +65,24 @@ def test_broken_table_is_one_error(edit: Callable[[Any], Any], said: str) -> Non
         pl.evaluate(PROJECT, edit(pl.solve(PROJECT, "sgs").to_frame()))
     (found,) = caught.value.findings
     assert said in str(found)
+
+
+def test_index_of_several_columns() -> None:
+    table = pl.solve(PROJECT, "sgs").to_frame().set_index(["activity", START])
+    assert pl.evaluate(PROJECT, table).value == 5
+
+
+def test_shares_of_a_mixed_sharding_are_found_by_their_layers() -> None:
+    instance = pl.load(INSTANCES / "hierarchical_sharding" / "w5_mixed.yaml")
+    table = pl.solve(instance).to_frame().assign(layers=3 * ["4 x layer"] + 3 * ["6 x layer"])
+    by_state = table.sort_values("state", kind="stable")
+    assert pl.evaluate(instance, by_state).plan == pl.evaluate(instance, table).plan
+
+
+def test_bits_that_differ_between_states_are_refused() -> None:
+    instance = pl.load(INSTANCES / "hierarchical_sharding" / "frontier_20b_quantised.yaml")
+    table = pl.solve(instance).to_frame()
+    column = next(name for name in table if name.endswith(" bits"))
+    table.loc[table["state"] == "gradients", column] = 2
+    with pytest.raises(pl.InputError, match="the rows of all states"):
+        pl.evaluate(instance, table)
