@@ -1,8 +1,8 @@
 """The instance of flow splitting: a fabric and a workload."""
 
 import functools
-from collections.abc import Iterator
-from typing import Annotated, Literal
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, Literal
 
 from pydantic import Field
 
@@ -63,6 +63,20 @@ class FlowSplitting(Instance):
         flows = sum(step.repeat * len(step.traffic) for step in steps)
         times = counted(sum(step.repeat for step in steps), "step")
         return f"{', '.join(sizes)}; {counted(flows, 'flow')} in {times}"
+
+    def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
+        """Yield a note where row 0 of a demand matrix could be mistaken for the node `0`."""
+        demands = self.workload.demands
+        if not isinstance(self.topology, Graph) or demands is None or demands.matrix is None:
+            return
+        names = list(self.topology.node_names())
+        numbers = [str(number) for number in range(len(names))]
+        if names != numbers and set(names) == set(numbers):
+            order = ", ".join(names[:6]) + (", ..." if names[6:] else "")
+            yield (
+                f"The demand matrix follows the order of the nodes ({order}), not their numbers. "
+                "To go by number, list the nodes in rising order."
+            )
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults that concern the topology and the workload together."""

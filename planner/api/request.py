@@ -88,14 +88,18 @@ def request(
     elif (time_limit, gap, workers) != (None, None, None):
         raise _bad("budget", "there are both a `budget` and single limits", "Give one of the two.")
     _check_budget(budget)
-    if isinstance(seed, bool) or not isinstance(seed, int) or not 0 <= seed < 2**63:
+    if (
+        isinstance(seed, bool)
+        or not isinstance(seed, numbers.Integral)
+        or not 0 <= int(seed) < 2**63
+    ):
         raise _bad("seed", f"{seed!r} is no seed", "Give a whole number of zero or more.")
     reserved = {"method", "time_limit", "gap", "workers"} & (options or {}).keys()
     if reserved:
         name = min(reserved)
         message = f"`{name}` is no option of a method"
         raise _bad("option-name", message, f"Give it as the argument `{name}`.")
-    return Request(budget=budget, seed=seed, options=dict(options or {}), progress=progress)
+    return Request(budget=budget, seed=int(seed), options=dict(options or {}), progress=progress)
 
 
 def find_method(problem: Problem, name: str) -> Method:

@@ -9,7 +9,7 @@ from pydantic import BaseModel
 
 from planner.catalog import get, names
 from planner.loading.documents.document import from_data
-from planner.loading.documents.objects import IS_NORMALISED
+from planner.loading.documents.objects import mark_normalised
 from planner.loading.load import load_instance
 from planner.loading.validation.records import validate_record
 from planner.loading.validation.validate import folder_reader
@@ -52,7 +52,7 @@ def construct_record(model: type[Model], fields: Mapping[str, Any]) -> Model:
         record = validate_record(document, model, folder_reader(Path()), is_normalised=True)[1]
     except InputError:
         raise refusal from None
-    vars(record)[IS_NORMALISED] = True
+    mark_normalised(record)
     return record
 
 

@@ -1,10 +1,11 @@
 """The way in: from a file (or Python data) and overrides to a validated instance."""
 
 import gc
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar, cast, overload
 
 from planner.catalog import Problem, get
 from planner.loading.changes.overrides import Override, Overrides, apply_overrides, parse_overrides
@@ -16,11 +17,26 @@ from planner.loading.shared.keys import sets_description, shared_paths
 from planner.loading.validation.spelling import respelled, respelled_head
 from planner.loading.validation.validate import folder_reader, validate_document
 from planner.loading.validation.versions import migrate, problem_of, with_default_head
-from planner.models.base.errors import InputError
+from planner.loading.words import show
+from planner.models.base.errors import InputError, refuse
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
 
 _HEAD = ("problem", "schema_version")
+
+Typed = TypeVar("Typed", bound=Instance)
+
+
+@overload
+def load_instance(
+    source: Typed, *, overrides: Overrides = ..., folder: Path | None = ...
+) -> Typed: ...
+
+
+@overload
+def load_instance(
+    source: str | Path | Mapping[str, Any], *, overrides: Overrides = ..., folder: Path | None = ...
+) -> Instance: ...
 
 
 def load_instance(
@@ -60,6 +76,9 @@ def load_instance(
             document, name = with_default_head(respelled_head(from_data(source))), None
         elif isinstance(source, str) and "\n" in source:
             document, name = from_text(source, "<text>"), None
+        elif not isinstance(source, str | os.PathLike):
+            fix = "Give a typed instance, a mapping with `problem`, or the path of a file."
+            raise refuse("wrong-type", f"{show(source)} is no instance", fix)
         else:
             document, name = load_document(source), Path(source).name
             folder = folder if folder is not None else Path(source).parent
@@ -68,13 +87,13 @@ def load_instance(
         return build_instance(document, changes, folder_reader(folder), origin, "--set")
 
 
-def replace(instance: Instance, path: str, value: Any, *, folder: Path | None = None) -> Instance:
+def replace(instance: Typed, path: str, value: Any, *, folder: Path | None = None) -> Typed:
     """Return a copy of an instance with another value at `path`, validated anew.
 
     `value` is written as in a file: `"400 Gbit/s"`, `[]`, `None` for a field left out. Side-cars
     keep the content they were read with; new ones are looked for in `folder`. Raises `InputError`.
     """
-    return _replaced(instance, [(path, value)], folder)
+    return cast("Typed", _replaced(instance, [(path, value)], folder))
 
 
 def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Instance:

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import numpy as np
+import pandas as pd
 import pytest
 
 import planner as pl
@@ -86,3 +88,24 @@ def test_study_of_a_loaded_instance_varies_its_cluster() -> None:
     loaded = pl.instance("heterogeneous_training", cluster="dgx_h100", model="llama-3-8b", job=job)
     run = pl.study(loaded, axes={"cluster.nodes": [1, 2]}).run(workers=1)
     assert [entry.result().metrics["gpus"] for entry in run] == [8, 16]
+
+
+def test_override_reaches_into_a_table_that_another_one_gave() -> None:
+    activities = pd.DataFrame({"duration": [3, 2]}, index=["a", "b"])
+    changes = {"activities": activities, "activities[b].duration": 9}
+    assert pl.solve(PROJECT, "sgs", overrides=changes).value == 9
+
+
+def test_copy_with_an_update_forgets_what_was_computed() -> None:
+    project = pl.load(PROJECT)
+    assert pl.solve(project, "sgs").value == 5
+    crews = (pl.types.rcpsp.Resource(name="crew", capacity=2),)
+    copy = project.model_copy(update={"resources": crews})
+    assert copy != project
+    assert pl.solve(copy, "sgs").value == 3
+    assert pl.solve(copy, "sgs", overrides={"name": "renamed"}).value == 3
+
+
+def test_numpy_integer_is_a_seed() -> None:
+    seed: Any = np.int64(2)
+    assert pl.verify(pl.solve(PROJECT, "sgs", seed=seed))

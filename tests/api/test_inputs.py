@@ -208,3 +208,113 @@ def test_plain_data_import_neither_pandas_nor_networkx() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.stdout == "[]\n", done.stderr
+
+
+def seconds(topology: Any, demands: Any) -> float | None:
+    data = {"problem": "flow_splitting", "workload": {"demands": demands}, "topology": topology}
+    return pl.solve(data, "ecmp").value
+
+
+OUT_OF_ORDER = nx.Graph([(2, 0, {"rate": "1 GB/s"}), (0, 1, {"rate": "10 GB/s"})])
+ZERO_TO_ONE = np.array([[0, 10, 0], [0, 0, 0], [0, 0, 0]])
+
+
+def test_numbers_that_label_a_matrix_name_the_nodes() -> None:
+    """10 GB take 1 s from node 0 to node 1, and 10 s from the first node to the second."""
+    assert seconds(OUT_OF_ORDER, {"values": pd.DataFrame(ZERO_TO_ONE), "unit": "GB"}) == 1
+
+
+def test_array_follows_the_order_of_the_nodes_and_says_so(caplog: pytest.LogCaptureFixture) -> None:
+    assert seconds(OUT_OF_ORDER, {"values": ZERO_TO_ONE, "unit": "GB"}) == 10
+    assert "order of the nodes (2, 0, 1), not their numbers" in caplog.text
+
+
+def test_matrix_between_the_nodes_of_a_grid() -> None:
+    grid = nx.grid_2d_graph(1, 2)
+    demands = {"values": nx.to_pandas_adjacency(grid), "unit": "GB"}
+    assert seconds({"links": grid.edges, "rate": "2 GB/s"}, demands) == 0.5
+
+
+def test_list_of_demands_may_have_named_rows() -> None:
+    link = {"links": [("a", "b")], "rate": "2 GB/s"}
+    assert seconds(link, LISTED.set_axis(["first", "second"])) == 2
+
+
+def test_edges_of_a_directed_graph_keep_their_direction() -> None:
+    ring = nx.DiGraph([("a", "b"), ("b", "a")])
+    assert seconds({"links": ring.edges, "rate": "2 GB/s"}, LISTED) == 2
+    with pytest.raises(pl.InputError, match="to_undirected"):
+        network("gossip_rates", {"links": ring.edges(data=True)})
+
+
+def test_numbers_that_label_expert_loads_are_positions() -> None:
+    loads = pd.DataFrame([[4, 1], [3, 2]]).iloc[::-1, ::-1]
+    data = {"problem": "expert_placement", "topology": {"gpus": 2}, "workload": {"loads": loads}}
+    loaded = pl.load(data)
+    assert loaded.data()["workload"]["loads"] == [[4, 1], [3, 2]]
+    assert not loaded.origin.notes
+
+
+def test_unused_columns_and_attributes_may_hold_anything() -> None:
+    odd = {"built": pd.Timestamp("2020-01-01"), "weight": np.inf, "tags": {"x"}, "shape": object()}
+    graph = nx.Graph()
+    graph.add_edges_from(PAIRS, capacity="100G", latency=pd.NA, **odd)
+    for topology in (graph, {"links": nx.to_pandas_edgelist(graph)}):
+        assert network("gossip_rates", topology) == in_full("gossip_rates")
+    graph.add_edge("p", "q", cost=np.inf)
+    with pytest.raises(pl.InputError, match=r"edges\[0\].cost"):
+        network("gossip_rates", graph)
+
+
+def test_precedence_graph_loses_nothing_silently() -> None:
+    tasks = nx.DiGraph()
+    tasks.add_node(1, duration=5, successors=[2])
+    notes = pl.load({"problem": "rcpsp", "activities": tasks}).origin.notes
+    assert notes == ("Not used: node attribute `successors`.",)
+    tasks.add_node("1", duration=1)
+    with pytest.raises(pl.InputError, match="two nodes of the graph have the name `1`"):
+        pl.load({"problem": "rcpsp", "activities": tasks})
+
+
+def test_repeated_label_is_no_mapping() -> None:
+    with pytest.raises(pl.InputError, match="a mapping is expected"):
+        pl.types.rcpsp.Activity(name="a", duration=1, demand=pd.Series([1, 2], ["crew", "crew"]))
+    places = pd.DataFrame({"following": [True, False]}, index=["lane", "lane"])
+    with pytest.raises(pl.InputError, match="repeats a name"):
+        pl.load(pl.new("passing_order"), overrides={"places": places})
+
+
+@pytest.mark.parametrize("column", ["task_time [s]", "task_time_s", "Task time (s)"])
+def test_unit_is_not_part_of_a_name(column: str) -> None:
+    """Without their signs, these headings spell the field `task_times`."""
+    stages = pd.DataFrame({column: [4]}, index=pd.Index(["scan"], name="stage"))
+    job = pl.types.job_scheduling.Job(name="job", stages=stages)
+    assert [(stage.name, stage.task_time) for stage in job.stages] == [("scan", 4)]
+
+
+def test_per_cent_in_a_heading() -> None:
+    rows = pd.DataFrame({"from": ["p"], "to": "q", "rate_Hz": 1, "min_fidelity [%]": 80})
+    assert pl.types.entanglement_scheduling.Demands(demands=rows).demands[0].min_fidelity == 0.8
+
+
+@pytest.mark.parametrize("heading", ["times.64 [ms]", ("times", "64 [ms]")])
+def test_inner_key_with_a_unit(heading: Any) -> None:
+    rows = [[2, {128: "3 ms"}, "compute"]]
+    columns: Any = [heading, "times", "resource"]
+    if isinstance(heading, tuple):
+        columns = pd.MultiIndex.from_tuples([heading, ("times", ""), ("resource", "")])
+    operations = pd.DataFrame(rows, columns=columns, index=["attention"])
+    loaded = pl.types.batch_overlap.BatchOverlap(batch=128, operations=operations)
+    assert loaded.operations[0].times == {64: 0.002, 128: 0.003}
+
+
+def test_arrays_of_durations_keep_their_unit() -> None:
+    times = np.array([1_000_000_000, 5000], dtype="timedelta64[ns]")
+    for given in (times, {"values": times, "unit": "s"}, pd.array(times)):
+        assert pl.types.job_scheduling.Stage(name="s", task_times=given).task_times == (1, 5e-6)
+
+
+@pytest.mark.parametrize("source", [None, LISTED, OUT_OF_ORDER])
+def test_other_object_is_no_instance(source: Any) -> None:
+    with pytest.raises(pl.InputError, match="is no instance"):
+        pl.solve(source)

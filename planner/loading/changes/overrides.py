@@ -8,11 +8,11 @@ from pydantic import BaseModel
 from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
-from planner.loading.documents.tree import exists, has, inside, put_all
+from planner.loading.documents.tree import at, exists, has, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.schema import Kind, field_names, fitting, kinds_at
-from planner.loading.validation.spelling import respelled_path
+from planner.loading.validation.spelling import respelled, respelled_path
 from planner.loading.words import nearest, printable, shorten, show, suggest
 from planner.models.base.errors import Finding, InputError
 
@@ -39,15 +39,15 @@ Overrides = Mapping[str, Any] | Sequence[str | tuple[str, Any]]
 """Changes as a user gives them: values by path, `path=value` texts, or pairs."""
 
 
-def parse_overrides(overrides: Overrides, label: str = "--set") -> list[Override]:
+def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[Override]:
     """Return overrides as paths and plain values; texts are `path=value`, the value YAML 1.2.
 
     Raises `InputError` with every fault found: `override-syntax`, `override-value`.
     """
     parsed: list[Override] = []
     findings: list[Finding] = []
-    if isinstance(overrides, str):
-        overrides = [overrides]
+    if isinstance(overrides, str | None):
+        overrides = [overrides] if overrides is not None else []
     for override in overrides.items() if isinstance(overrides, Mapping) else overrides:
         try:
             parsed.append(_parse(override))
@@ -110,6 +110,8 @@ def apply_overrides(
     Entries can be selected by name or with `[*]`; see `entries.selected_paths`.
     """
     for path, value in overrides:
+        if _leads_into_change(document, path):  # That value may be a table or a graph.
+            document = respelled(document, model)
         try:
             spelled = respelled_path(path, model, document.data)
             targets = list(selected_paths(document.data, spelled))
@@ -128,6 +130,16 @@ def apply_overrides(
         data = put_all(document.data, targets, value)
         document = document.changed(data, touched=touched, touched_by=label)
     return document
+
+
+def _leads_into_change(document: Document, path: Path) -> bool:
+    """Return whether a path may lead into a mapping that an earlier override has set."""
+    return any(
+        len(changed) < len(path)
+        and changed[0] == path[0]
+        and isinstance(at(document.data, changed), dict)
+        for changed in document.touched
+    )
 
 
 def _shape(data: Any, path: Path) -> tuple[object, ...]:

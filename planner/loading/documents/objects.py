@@ -7,12 +7,15 @@ import datetime
 import math
 import sys
 from collections.abc import KeysView, Mapping, ValuesView
+from pathlib import PurePath
 from typing import Any
 
+import numpy as np
 from pydantic import BaseModel
 
 IS_NORMALISED = "_is_normalised"
 """Attribute of a record that was built with bare numbers for its sizes and rates."""
+_PLAIN = (int, str, list, tuple, range, PurePath, np.ndarray, np.generic, type(None))
 
 
 def as_data(value: Any) -> Any:
@@ -29,56 +32,111 @@ def as_data(value: Any) -> Any:
         if isinstance(value, pandas.DataFrame):
             return _frame(value)
         if isinstance(value, pandas.Series):
-            has_names = value.index.inferred_type == "string"
+            has_names = value.index.inferred_type == "string" and value.index.is_unique
             return value.dropna().to_dict() if has_names else value.tolist()
-        if isinstance(value, pandas.Index):
+        if isinstance(value, pandas.Index | pandas.api.extensions.ExtensionArray):
             return value.tolist()
     if networkx := sys.modules.get("networkx"):
         if isinstance(value, networkx.Graph):
             return _node_link(value)
-        if type(value).__module__ == "networkx.classes.reportviews":  # G.nodes, G.edges(data=True)
-            return list(value)
+        if type(value).__module__ == "networkx.classes.reportviews":
+            return _view(value)
     return list(value) if isinstance(value, KeysView | ValuesView) else value
+
+
+def as_list(array: Any) -> Any:
+    """Return a numpy array or scalar as Python values; a `timedelta64` keeps its unit."""
+    if array.dtype.kind == "m":
+        seconds = np.asarray(array / np.timedelta64(1, "s"))
+        array = np.char.add(seconds.astype(str), " s")
+    return array.tolist()
+
+
+def node_name(node: object) -> str:
+    """Return the name of a node; the node `(1, 2)` of a grid is `1_2`."""
+    return "_".join(map(node_name, node)) if isinstance(node, tuple | list) else str(node)
+
+
+def mark_normalised(value: object) -> None:
+    """Mark a record and all records inside it as holding bare sizes and rates."""
+    if isinstance(value, BaseModel):
+        vars(value)[IS_NORMALISED] = True
+        # Defaults are shared with other instances, and are left out.
+        value = tuple(getattr(value, name) for name in value.model_fields_set)
+    if isinstance(value, dict | tuple):
+        for part in value.values() if isinstance(value, dict) else value:
+            if type(part) not in (str, int, float):
+                mark_normalised(part)
 
 
 def _record(record: BaseModel) -> dict[str, Any]:
     """Return the fields of a record that were given, quantities with their units."""
-    is_bare = vars(record).get(IS_NORMALISED) or getattr(record, "units", None) == "normalised"
-    context = {"normalised": bool(is_bare)}
+    is_bare = IS_NORMALISED in vars(record) or getattr(record, "units", None) == "normalised"
+    context = {"normalised": is_bare}
     return record.model_dump(mode="json", by_alias=True, exclude_unset=True, context=context)
 
 
 def _frame(frame: Any) -> dict[str, Any]:
     cells = frame.astype(object).where(frame.notna(), None)
     return {
-        "index": frame.index.tolist(),
+        "index": list(map(_cell, frame.index.tolist())),
         "index_names": list(frame.index.names),
         "columns": frame.columns.tolist(),
-        "data": cells.to_numpy().tolist(),
+        "data": [list(map(_cell, row)) for row in cells.to_numpy().tolist()],
     }
+
+
+def _cell(value: Any) -> Any:
+    """Return a cell or an attribute; as text where no field could hold it.
+
+    A date, a geometry or an infinity is then no error unless its column is used.
+    """
+    if type(value) in (str, int):
+        return value
+    if isinstance(value, float | np.floating):
+        return value if math.isfinite(value) else str(value)
+    data = as_data(value)
+    if isinstance(data, Mapping):
+        is_plain = all(isinstance(key, str | int | np.integer) for key in data)
+        return data if is_plain else str(value)
+    return data if isinstance(data, _PLAIN) else str(value)
 
 
 def _node_link(graph: Any) -> dict[str, Any]:
     return {
         "directed": graph.is_directed(),
         "graph": _known(graph.graph),
-        "nodes": [{**_known(own), "id": _name(node)} for node, own in graph.nodes(data=True)],
-        "edges": [
-            {**_known(own), "source": _name(source), "target": _name(target)}
-            for source, target, own in graph.edges(data=True)
-        ],
+        "nodes": [{**_known(own), "id": node_name(node)} for node, own in graph.nodes(data=True)],
+        "edges": [_edge(*edge) for edge in graph.edges(data=True)],
     }
 
 
-def _name(node: object) -> str:
-    """Return the name of a node; the node `(1, 2)` of a grid is `1_2`."""
-    return "_".join(map(_name, node)) if isinstance(node, tuple) else str(node)
+def _edge(source: object, target: object, attributes: Mapping[Any, Any]) -> dict[str, Any]:
+    return {**_known(attributes), "source": node_name(source), "target": node_name(target)}
+
+
+def _view(view: Any) -> Any:
+    """Return `G.nodes` as names, and `G.edges` as a graph without nodes, which keeps direction."""
+    kind = type(view).__name__
+    items = list(view)
+    if kind == "NodeView":
+        return list(map(node_name, items))
+    has_data = "Data" in kind
+    # With `data="weight"` an edge ends in a value whose name is lost; validation refuses it.
+    is_nameless = has_data and any(len(e) > 2 and not isinstance(e[-1], dict) for e in items)
+    if "Edge" not in kind or is_nameless:
+        return items
+    edges = [_edge(e[0], e[1], e[-1] if has_data and len(e) > 2 else {}) for e in items]
+    return {"directed": kind.startswith(("Out", "In")), "nodes": [], "edges": edges}
 
 
 def _known(attributes: Mapping[Any, Any]) -> dict[str, Any]:
-    """Return the attributes without those that are NaN, pandas' mark of a missing value."""
-    return {
-        str(key): value
-        for key, value in attributes.items()
-        if not (isinstance(value, float) and math.isnan(value))
-    }
+    """Return the attributes without those that pandas marks as missing."""
+    return {str(key): _cell(value) for key, value in attributes.items() if not _is_missing(value)}
+
+
+def _is_missing(value: object) -> bool:
+    if isinstance(value, float | np.floating):
+        return math.isnan(value)
+    pandas = sys.modules.get("pandas")
+    return pandas is not None and (value is pandas.NA or value is pandas.NaT)

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.loading.documents.objects import as_data
+from planner.loading.documents.objects import as_data, as_list
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.limits import DEPTH, DIGITS, VALUES
 from planner.loading.words import show
@@ -120,7 +120,7 @@ class _Copier:
         if type(value) in (str, float, int):
             return value
         if isinstance(value, np.ndarray | np.generic):
-            value = value.tolist()
+            value = as_list(value)
         if type(value) not in (dict, list):
             value = as_data(value)
         if isinstance(value, Mapping | list | tuple | range):

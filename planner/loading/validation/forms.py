@@ -14,7 +14,7 @@ from planner.loading.words import LINKS, RATES, nearest, quote, same_word, synon
 from planner.models.base.errors import PicklableError
 from planner.models.base.quantities import Dimension, factor_of
 
-_UNIT_IN_BRACKETS = re.compile(r"(.{1,80}?) ?[\[(]([^\[\]()]{1,30})[\])]")
+UNIT_IN_BRACKETS = re.compile(r"(.{1,80}?) ?[\[(]([^\[\]()]{1,30})[\])]")
 _MISSPELT = 0.8
 """Likeness from which an unknown column is taken for a misspelt field, which is an error."""
 
@@ -111,16 +111,17 @@ class Form:
 
     def _field_for(self, key: str) -> Key | None:
         """Return the field that a key stands for, or `None`; called as `field_for`."""
-        if found := self._spelled(key):
-            return found
-        if match := _UNIT_IN_BRACKETS.fullmatch(key):
-            found = self._spelled(match[1])
-            return found and Key(found.name, match[2])
-        name, _, unit = key.rpartition("_")
+        if key in self.fields:
+            return Key(key)
+        in_brackets = UNIT_IN_BRACKETS.fullmatch(key)
+        name, unit = in_brackets.groups() if in_brackets else key.rpartition("_")[::2]
         found = self._spelled(name)
-        if found and _measures(unit, self.at(found.name).dimension):
+        # A unit comes first: without its signs, `task_time [s]` would spell `task_times`.
+        if found and (unit == "%" or _measures(unit, self.at(found.name).dimension)):
             return Key(found.name, unit)
-        return None
+        if spelled := self._spelled(key):
+            return spelled
+        return Key(found.name, unit) if found and in_brackets else None
 
     def _spelled(self, key: str) -> Key | None:
         if key in self.fields:
@@ -157,10 +158,13 @@ def form_of(model: type[BaseModel]) -> Form:
 
 
 class Reading:
-    """What was left out of tables and graphs, for the note that says so."""
+    """What the readers of tables and graphs have found so far."""
 
     def __init__(self) -> None:
         self.unused: dict[str, None] = {}
+        """What was left out, for the note that says so."""
+        self.nodes: set[str] = set()
+        """Names of the topology's nodes, which the labels of a demand matrix may be."""
 
     def used_keys(self, keys: Iterable[str], form: Form, what: str) -> set[str]:
         """Return the columns or attributes that are fields, or look like misspelt ones."""

@@ -5,12 +5,13 @@ implied by the links. A networkx graph arrives in its node-link layout.
 """
 
 import graphlib
+from collections import Counter
 from typing import Any
 
 from planner.loading.data_files.tables import same_end
 from planner.loading.validation.forms import Form, Reading, ShapeError
 from planner.loading.validation.tables import is_table, read_nodes, read_table
-from planner.loading.words import LINKS, same_word
+from planner.loading.words import LINKS, quote, same_word
 
 _MOST_NODES = 100_000
 """Nodes given by a number that are written out."""
@@ -67,18 +68,29 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
             continue
         if is_node_link(graph[key]):
             network = graph.pop(key)
-            target = "arcs" if network["directed"] and "arcs" in form.fields else field.name
-            if target in graph:
-                raise ShapeError(f"`{target}` is given twice", "Keep the graph or the list.")
-            graph[target] = _links(network, form.at(target).entry, reading)
-            graph.setdefault("nodes", _network_nodes(network, form, reading))
+            graph = _with_network(graph, network, field.name, form, reading)
         elif is_table(graph[key]):
             graph[key] = read_table(graph[key], form.at(field.name), reading)
     if "nodes" not in graph and (implied := _implied_nodes(graph)):
         graph["nodes"] = implied
     if "nodes" in graph:
         graph |= _nodes(graph, form, reading)
+    if isinstance(graph.get("nodes"), list):
+        reading.nodes = {str(node) for node in graph["nodes"] if isinstance(node, str | int)}
     return data if graph == data else graph
+
+
+def _with_network(
+    graph: dict[str, Any], network: dict[str, Any], field: str, form: Form, reading: Reading
+) -> dict[str, Any]:
+    """Return a topology with the links of a networkx graph, and its nodes if none are given."""
+    target = "arcs" if network["directed"] and "arcs" in form.fields else field
+    if target in graph:
+        raise ShapeError(f"`{target}` is given twice", "Keep the graph or the list.")
+    graph = {**graph, target: _links(network, form.at(target).entry, reading)}
+    if network["nodes"]:  # A view of edges has none.
+        graph.setdefault("nodes", _network_nodes(network, form, reading))
+    return graph
 
 
 def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
@@ -93,9 +105,18 @@ def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[di
     rows = _used(network["nodes"], entry, reading, "node attribute", ("id",))
     key = "name" if "name" in entry.fields else "layer"
     predecessors: dict[str, dict[str, Any]] = {str(node["id"]): {} for node in network["nodes"]}
+    if len(predecessors) < len(network["nodes"]):
+        [(name, _)] = Counter(str(node["id"]) for node in network["nodes"]).most_common(1)
+        fix = "Rename one with `networkx.relabel_nodes`."
+        raise ShapeError(f"two nodes of the graph have the name {quote(name)}", fix)
+    replaced = (name for name in (key, field) if any(name in row for row in rows))
+    reading.unused |= {f"node attribute `{name}`": None for name in replaced}
     successors: dict[str, list[str]] = {name: [] for name in predecessors}
     for edge in _edges(network):
         source, target = (str(edge[end]) for end in _ENDS)
+        if field == "inputs" and source in predecessors.get(target, ()):
+            message = f"two edges lead from {quote(source)} to {quote(target)}"
+            raise ShapeError(message, "Give one edge with the sum of their sizes.")
         predecessors.setdefault(target, {})[source] = edge.get("size")
         successors.setdefault(source, []).append(target)
         for unused in edge.keys() - {*_ENDS, *(["size"] if field == "inputs" else [])}:

@@ -9,7 +9,7 @@ from planner.loading.validation.forms import Form, Reading
 def reshaped(data: list[Any] | dict[str, Any], form: Form, reading: Reading) -> Any:
     """Return a value in the shape of `form`, one level deep; raises `ShapeError`."""
     if form.is_demands:
-        data = tables.read_demands(data)
+        data = tables.read_demands(data, form, reading)
     if isinstance(data, list):
         return graphs.read_pair(data, form) if form.ends else data
     if tables.has_unit(data) and (form.entries or form.is_free):

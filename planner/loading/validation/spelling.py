@@ -139,6 +139,8 @@ class _Speller:
             data = {**data, **words}
         form = form.fitted(data)
         steps = [key for key in data if form.is_free or key in form.deep]
+        if "topology" in steps:  # Demands refer to its nodes.
+            steps.sort(key=lambda key: key != "topology")
         found = {key: self.value(data[key], form.at(key), (*path, key)) for key in steps}
         changed = {key: value for key, value in found.items() if value is not data[key]}
         return {**data, **changed} if changed else data

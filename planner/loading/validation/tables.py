@@ -6,12 +6,13 @@ unit is `{values: [...], unit: GB}`.
 
 from typing import Any
 
-from planner.loading.data_files.tables import same_end
-from planner.loading.validation.forms import Form, Reading, ShapeError, with_unit
+from planner.loading.documents.objects import node_name
+from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
 from planner.loading.words import choices
 from planner.models.base.quantities import RATE, SIZE, dimension_of
 
 _TABLE_KEYS = {"index", "columns", "data"}
+_NAME_COLUMNS = ("name", "node", "layer")
 _LIST_OF_FILE = {"flow_table": ("flows",), "edge_table": ("edges",), "table": ("pairs", "ranges")}
 """Fields that name a data file, and the fields that hold the same rows inline."""
 
@@ -48,7 +49,7 @@ def _values(array: dict[str, Any]) -> Any:
 def read_array(data: dict[str, Any], form: Form) -> Any:
     """Return an array with one unit as quantities; a table of records cannot have one unit."""
     values = data["values"]
-    if is_table(values) and (form.entry.fields or _has_ends(values)):
+    if is_table(values) and form.entry.fields:
         fix = f"Put the unit in the column's name, as in `size [{data['unit']}]`."
         raise ShapeError("one unit cannot apply to all columns of this table", fix)
     return _values(data)
@@ -61,8 +62,10 @@ def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
     if form.entries:
         return _matrix(table, reading)
     if form.is_free and form.at("").fields:
-        rows = _records(table, form.at(""), reading, has_index=False)
-        return dict(zip(map(str, table["index"]), rows, strict=True))
+        names = list(map(str, table["index"]))
+        if len(set(names)) < len(names):
+            raise ShapeError("the table's index repeats a name", "Give one row per name.")
+        return dict(zip(names, _records(table, form.at(""), reading, has_index=False), strict=True))
     if "file" in form.fields:
         fix = 'Save it with `to_csv("table.csv", index=False)` and give `{"file": "table.csv"}`.'
         raise ShapeError("this field takes a data file, not a table in memory", fix)
@@ -70,14 +73,13 @@ def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
 
 
 def read_nodes(table: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:
-    """Return a table of nodes, named by the column `name` or else by the index, as mappings."""
-    columns = table["columns"]
-    names = table["index"]
-    if "name" in columns:
-        names = [row[columns.index("name")] for row in table["data"]]
-    used = reading.used_keys([str(each) for each in columns if each != "name"], form, "column")
+    """Return a table of nodes, named by a column or else by the index, as mappings."""
+    columns = _headings(table)
+    key = next((each for each in _NAME_COLUMNS if each in columns), None)
+    names = [row[columns.index(key)] for row in table["data"]] if key else table["index"]
+    used = reading.used_keys([each for each in columns if each != key], form, "column")
     return [
-        {"name": name, **_record(list(map(str, columns)), row, used)}
+        {"name": name, **_record(columns, row, used)}
         for name, row in zip(names, table["data"], strict=True)
     ]
 
@@ -91,15 +93,17 @@ def inline_tables(data: dict[str, Any], form: Form) -> dict[str, Any]:
     return data
 
 
-def read_demands(data: Any) -> Any:
+def read_demands(data: Any, form: Form, reading: Reading) -> Any:
     """Return demands that are given as a bare list, table, graph or matrix as `pairs` or `matrix`.
 
     A matrix with labelled rows and columns becomes pairs, so that its order does not matter.
     """
     given = data["matrix"] if isinstance(data, dict) and data.keys() == {"matrix"} else data
     values = _values(given) if has_unit(given) else given
-    if is_table(values) and not _has_ends(values):
-        return {"pairs": _pairs(values)} if _has_labels(values) else {"matrix": given}
+    if is_table(values) and not _lists_pairs(values, form.at("pairs").entry):
+        # The default labels 0, 1, ... are names too where the nodes have these, in any order.
+        is_labelled = _has_labels(values) or set(map(str, values["index"])) == reading.nodes
+        return {"pairs": _pairs(values)} if is_labelled else {"matrix": given}
     if given is not data:
         return data
     if isinstance(values, list):
@@ -114,13 +118,13 @@ def _is_matrix_row(row: Any, length: int) -> bool:
     return isinstance(row, list) and len(row) == length and not isinstance(row[-1], dict)
 
 
-def _has_ends(table: dict[str, Any]) -> bool:
+def _lists_pairs(table: dict[str, Any], pair: Form) -> bool:
     """Return whether a table lists pairs; a matrix may have the nodes `a` and `b` as columns."""
-    index_names = table.get("index_names", [])
-    if len(index_names) < 2 and any(isinstance(label, str) for label in table["index"]):
-        return False
-    columns = [str(name) for name in (*table["columns"], *index_names)]
-    return None not in (same_end("from", columns), same_end("to", columns))
+    columns = [str(name) for name in (*table["columns"], *table.get("index_names", []))]
+    fields = {field.name for field in map(pair.field_for, columns) if field}
+    has_amount = bool(fields - {*pair.ends, "name"})
+    has_named_rows = any(isinstance(label, str) for label in table["index"])
+    return fields >= set(pair.ends) and (has_amount or not has_named_rows)
 
 
 def _has_labels(table: dict[str, Any]) -> bool:
@@ -130,8 +134,9 @@ def _has_labels(table: dict[str, Any]) -> bool:
 def _pairs(table: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the cells of a labelled matrix that hold a demand; the diagonal holds none."""
     pairs = []
-    for source, row in zip(table["index"], table["data"], strict=True):
-        for target, cell in zip(table["columns"], row, strict=True):
+    targets = list(map(node_name, table["columns"]))
+    for source, row in zip(map(node_name, table["index"]), table["data"], strict=True):
+        for target, cell in zip(targets, row, strict=True):
             is_zero = cell is None or str(cell).partition(" ")[0] in ("0", "0.0")
             if source != target and not is_zero:
                 dimension = dimension_of(cell) if isinstance(cell, str) else SIZE
@@ -141,21 +146,40 @@ def _pairs(table: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _matrix(table: dict[str, Any], reading: Reading) -> list[Any]:
-    """Return the rows; where both axes have the same labels, columns follow the rows' order."""
+    """Return the rows. The labels 0, 1, ... in any order are positions; other labels are not read.
+
+    Where both axes have the same labels, the columns follow the order of the rows.
+    """
     index, columns = (list(map(str, table[axis])) for axis in ("index", "columns"))
-    if _has_labels(table):
-        reading.unused[f"the labels of a matrix ({choices(index, 3)}); its order counts"] = None
-    if index != columns and sorted(index) == sorted(columns):
+    row_order, column_order = _order_by_number(index), _order_by_number(columns)
+    if row_order is None or column_order is None:
+        labels = choices(index if row_order is None else columns, 3)
+        reading.unused[f"the labels of a matrix ({labels}); its order counts"] = None
+    if column_order is None and len(set(index)) == len(index) and sorted(index) == sorted(columns):
         position = {label: at for at, label in enumerate(columns)}
-        return [[row[position[label]] for label in index] for row in table["data"]]
-    return list(table["data"])
+        column_order = [position[label] for label in index]
+    rows = [table["data"][at] for at in row_order or range(len(index))]
+    return [[row[at] for at in column_order] for row in rows] if column_order else rows
+
+
+def _order_by_number(labels: list[str]) -> list[int] | None:
+    """Return where the labels 0, 1, ... stand; `None` unless these are all the labels."""
+    position = {label: at for at, label in enumerate(labels)}
+    numbers = [str(number) for number in range(len(labels))]
+    return [position[number] for number in numbers] if position.keys() == set(numbers) else None
+
+
+def _headings(table: dict[str, Any]) -> list[str]:
+    """Return the names of the columns; the two levels `demand` and `crew` are `demand.crew`."""
+    levels = (name if isinstance(name, list) else [name] for name in table["columns"])
+    return [".".join(str(level) for level in each if level != "") for each in levels]
 
 
 def _records(
     table: dict[str, Any], form: Form, reading: Reading, *, has_index: bool = True
 ) -> list[dict[str, Any]]:
     """Return a mapping per row, with the columns that are fields of `form`."""
-    columns = [str(name) for name in table["columns"]]
+    columns = _headings(table)
     rows = table["data"]
     index_names = _index_names(table, columns, form) if has_index else []
     if index_names:
@@ -174,21 +198,33 @@ def _records(
 def _record(columns: list[str], row: list[Any], used: set[str]) -> dict[str, Any]:
     """Return the cells of a row that are not empty; `demand.crew` is a key inside `demand`."""
     record: dict[str, Any] = {}
+    inner = []
     for name, cell in zip(columns, row, strict=True):
         field, is_nested, key = name.partition(".")
         if cell is None or field not in used:
             continue
-        if is_nested and isinstance(record.setdefault(field, {}), dict):
+        if not is_nested:
+            record[name] = cell
+        elif in_brackets := UNIT_IN_BRACKETS.fullmatch(key):
+            inner.append((name, field, in_brackets[1], with_unit(cell, in_brackets[2])))
+        else:
+            inner.append((name, field, key, cell))
+    for name, field, key, cell in inner:
+        if isinstance(record.setdefault(field, {}), dict):
             record[field] = {**record[field], key: cell}
         else:
-            record[name] = cell
+            record[name] = cell  # Validation reports it as an unknown key.
     return record
 
 
 def _index_names(table: dict[str, Any], columns: list[str], form: Form) -> list[str]:
-    """Return the columns that the index stands for: its own names, or `name` if it holds text."""
+    """Return the columns that the index stands for: its own names, or else the rows' `name`."""
     names = table.get("index_names", [None])
-    if None not in names:
-        return [] if set(map(str, names)) <= set(columns) else list(map(str, names))
+    headings = [] if None in names else list(map(str, names))
+    if headings and set(headings) <= set(columns):
+        return []
+    key = next((each for each in _NAME_COLUMNS if each in form.fields), None)
+    given = {field.name for field in map(form.field_for, [*headings, *columns]) if field}
     is_text = all(isinstance(label, str) for label in table["index"])
-    return ["name"] if is_text and "name" in form.fields and "name" not in columns else []
+    is_field = any(map(form.field_for, headings))
+    return [key] if key and key not in given and is_text and not is_field else headings

@@ -11,6 +11,7 @@ from planner.loading.changes.written import abridged
 from planner.loading.data_files.columns import Columns
 from planner.loading.data_files.sidecars import FolderReader
 from planner.loading.documents.document import Document, from_data
+from planner.loading.documents.objects import mark_normalised
 from planner.loading.limits import FINDINGS
 from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import build_record, log
@@ -93,6 +94,8 @@ def validate_document(
         notes += tuple(instance._notes_on_names(document.data))
     for note in notes:
         log.warning("%s", note)
+    if instance.is_normalised:  # Its parts may be given to a constructor or an override.
+        mark_normalised(instance)
     instance._origin = origin.model_copy(
         update={"notes": tuple(dict.fromkeys(origin.notes + notes))}
     )
