@@ -40,7 +40,10 @@ class _Constructor(type):
 
     _model: type[BaseModel]
 
-    def __call__(cls, /, **fields: Any) -> BaseModel:
+    def __call__(cls, /, *positional: Any, **fields: Any) -> BaseModel:
+        if positional:
+            names = ", ".join(keywords(cls._model))
+            raise TypeError(f"{cls.__name__}() takes keyword arguments only: {names}")
         if issubclass(cls._model, Instance):
             return cls._model(**fields)
         return construct_record(cls._model, fields)

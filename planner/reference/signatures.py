@@ -124,11 +124,30 @@ def _class(model: type[BaseModel]) -> Iterator[str]:
     summary = inspect.cleandoc(model.__doc__ or model.__name__).partition("\n\n")[0]
     yield f"\n    class {model.__name__}(_{model.__name__}):"
     yield f'        """{" ".join(summary.split())}"""\n'
+    # So that `project.activities[0]` is a public `Activity` too.
+    parts = {name: _held(info.annotation) for name, info in model.model_fields.items()}
+    if declared := [f"        {name}: {held}" for name, held in parts.items() if held]:
+        yield "\n".join([*declared, ""])
     yield "        def __init__(\n            self,\n            *,"
     for name, is_required in keywords(model).items():
         accepted = _union(_argument(model, name))
         yield f"            {name}: {accepted}{'' if is_required else ' = ...'},"
     yield "        ) -> None: ..."
+
+
+def _held(annotation: Any) -> str | None:
+    """Return the type of a field in public classes; `None` unless it holds only records."""
+    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    if origin is Annotated:
+        return _held(arguments[0])
+    if origin is tuple and Ellipsis in arguments:
+        entry = _held(arguments[0])
+        return entry and f"tuple[{entry}, ...]"
+    if origin in (typing.Union, UnionType):
+        members = ["None" if each is NoneType else _held(each) for each in arguments]
+        return " | ".join(filter(None, members)) if all(members) else None
+    is_record = isinstance(annotation, type) and issubclass(annotation, BaseModel)
+    return annotation.__name__ if is_record else None
 
 
 def _argument(model: type[BaseModel], name: str) -> Iterator[str]:

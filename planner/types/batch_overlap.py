@@ -31,6 +31,10 @@ else:
     class BatchOverlap(_BatchOverlap):
         """Split a batch so that one part computes while another communicates."""
 
+        operations: tuple[Operation, ...]
+        estimate: Estimate | None
+        choices: Choices
+
         def __init__(
             self,
             *,
@@ -65,6 +69,10 @@ else:
 
     class Estimate(_Estimate):
         """Hardware, model and requests, from which the times of a layer are estimated."""
+
+        gpu: Gpus
+        model: ServedModel
+        workload: Requests
 
         def __init__(
             self,
@@ -124,6 +132,8 @@ else:
 
     class RhythmPlan(_RhythmPlan):
         """A schedule that repeats with every layer."""
+
+        rhythms: tuple[Rhythm, ...]
 
         def __init__(
             self,

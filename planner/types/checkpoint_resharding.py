@@ -36,6 +36,11 @@ else:
     class CheckpointResharding(_CheckpointResharding):
         """Bring `state` from `layout.old` on the old devices to `layout.new` on the new ones."""
 
+        state: State
+        layout: Layouts
+        devices: Devices
+        rates: Rates
+
         def __init__(
             self,
             *,
@@ -56,6 +61,8 @@ else:
 
     class State(_State):
         """Training state; exactly one of `parameters`, `size` and `tensors` is given."""
+
+        tensors: tuple[Tensor, ...]
 
         def __init__(
             self,
@@ -83,6 +90,9 @@ else:
     class Layouts(_Layouts):
         """How the state is cut now, and how it shall be cut."""
 
+        old: FlatLayout | RangesLayout | ParallelLayout
+        new: FlatLayout | RangesLayout | ParallelLayout
+
         def __init__(
             self,
             *,
@@ -103,6 +113,9 @@ else:
 
     class RangesLayout(_RangesLayout):
         """Shards as lists of ranges; exactly one of `ranges` and `table` is given."""
+
+        ranges: tuple[Range, ...]
+        table: Sidecar | None
 
         def __init__(
             self,

@@ -44,6 +44,12 @@ else:
     class EntanglementScheduling(_EntanglementScheduling):
         """Admit demands for entangled pairs, choose a repeater protocol for each, and schedule them."""
 
+        topology: Graph | Generated
+        hardware: Hardware
+        protocols: Protocols
+        workload: Demands | Random | Tasks
+        limits: Limits
+
         def __init__(
             self,
             *,
@@ -63,6 +69,9 @@ else:
 
     class Graph(_Graph):
         """Any network; parallel links are allowed."""
+
+        nodes: tuple[Node, ...]
+        links: tuple[QuantumLink, ...]
 
         def __init__(
             self,
@@ -89,6 +98,8 @@ else:
 
     class QuantumLink(_QuantumLink):
         """A fibre between two nodes."""
+
+        capabilities: tuple[Capability, ...] | None
 
         def __init__(
             self,
@@ -125,6 +136,10 @@ else:
 
     class Hardware(_Hardware):
         """Times, memories and links; operations last whole slots."""
+
+        capabilities: tuple[Capability, ...] | None
+        nv_profile: LinkProfile | None
+        single_click: SingleClick
 
         def __init__(
             self,
@@ -185,6 +200,8 @@ else:
     class Demands(_Demands):
         """A list of demands."""
 
+        demands: tuple[Demand, ...]
+
         def __init__(
             self,
             *,
@@ -222,6 +239,8 @@ else:
 
     class Tasks(_Tasks):
         """A list of tasks of rigid shape."""
+
+        tasks: tuple[Task, ...]
 
         def __init__(
             self,
@@ -264,6 +283,8 @@ else:
     class SchedulePlan(_SchedulePlan):
         """Which demands are admitted, the protocol of each, and every start within a hyperperiod."""
 
+        protocols: tuple[Protocol, ...]
+
         def __init__(
             self,
             *,
@@ -276,6 +297,8 @@ else:
 
     class Protocol(_Protocol):
         """How one end-to-end pair is made: every pair but the last operation's is used exactly once."""
+
+        operations: tuple[Link | Swap | Distil, ...]
 
         def __init__(
             self,
@@ -324,6 +347,8 @@ else:
 
     class PreemptedPlan(_PreemptedPlan):
         """A schedule whose protocols may pause; qubits that are held across a pause stay held."""
+
+        protocols: tuple[Protocol, ...]
 
         def __init__(
             self,

@@ -30,6 +30,12 @@ else:
     class ExpertPlacement(_ExpertPlacement):
         """Put the experts of every layer of a mixture-of-experts model, and copies of them, on GPUs."""
 
+        model: Model
+        topology: Topology
+        workload: Workload
+        migration: Migration | None
+        limits: Limits
+
         def __init__(
             self,
             *,

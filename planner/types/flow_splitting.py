@@ -51,6 +51,10 @@ else:
     class FlowSplitting(_FlowSplitting):
         """Split and pin the flows of `workload` on the network of `topology`."""
 
+        topology: LeafSpine | FatTree | Graph
+        workload: Workload
+        limits: Limits
+
         def __init__(
             self,
             *,
@@ -70,6 +74,12 @@ else:
 
     class LeafSpine(_LeafSpine):
         """A two-tier fabric: every leaf is linked to every spine, hosts hang off leaves."""
+
+        spine_groups: tuple[SpineGroup, ...]
+        link_overrides: tuple[LinkOverride, ...]
+        failed_links: tuple[FailedLink, ...]
+        planes: Planes | None
+        rails: Rails | None
 
         def __init__(
             self,
@@ -129,6 +139,8 @@ else:
     class Planes(_Planes):
         """NICs with several ports, each on its own copy of the leaf; they share `nic_rate` equally."""
 
+        failed_ports: tuple[FailedPort, ...]
+
         def __init__(
             self,
             *,
@@ -160,6 +172,13 @@ else:
 
     class FatTree(_FatTree):
         """Three tiers: pods are leaf-spine fabrics, and spine k of all pods shares core switches."""
+
+        spine_groups: tuple[SpineGroup, ...]
+        link_overrides: tuple[LinkOverride, ...]
+        failed_links: tuple[FailedLink, ...]
+        planes: Planes | None
+        rails: Rails | None
+        failed_core_links: tuple[FailedCoreLink, ...]
 
         def __init__(
             self,
@@ -198,6 +217,10 @@ else:
 
     class Graph(_Graph):
         """A directed capacitated graph; parallel links and arcs are kept apart."""
+
+        links: tuple[Link, ...]
+        arcs: tuple[Arc, ...]
+        failed_links: tuple[FailedEdge, ...]
 
         def __init__(
             self,
@@ -247,6 +270,12 @@ else:
     class Workload(_Workload):
         """Exactly one of `flows`, `flow_table`, `demands`, `collective` and `jobs`."""
 
+        flows: tuple[Flow, ...]
+        flow_table: Sidecar | None
+        demands: Demands | None
+        collective: Collective | None
+        jobs: tuple[Job, ...]
+
         def __init__(
             self,
             *,
@@ -284,6 +313,9 @@ else:
 
     class Demands(_Demands):
         """A demand matrix between leaves (without a NIC limit) or between nodes of a graph."""
+
+        pairs: tuple[Demand, ...]
+        table: Sidecar | None
 
         def __init__(
             self,
@@ -324,6 +356,10 @@ else:
 
     class Job(_Job):
         """One of several jobs that send at once: one of `flows`, `flow_table` and `collective`."""
+
+        flows: tuple[Flow, ...]
+        flow_table: Sidecar | None
+        collective: Collective | None
 
         def __init__(
             self,
@@ -376,6 +412,8 @@ else:
 
     class RulePlan(_RulePlan):
         """One rule per step; whole flows only."""
+
+        rules: tuple[Rule, ...]
 
         def __init__(
             self,

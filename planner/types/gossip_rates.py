@@ -31,6 +31,9 @@ else:
     class GossipRates(_GossipRates):
         """Choose how often each edge of `topology` averages the states of its two workers."""
 
+        topology: EdgeList | Family
+        budget: Budget
+
         def __init__(
             self,
             *,
@@ -53,6 +56,10 @@ else:
 
     class EdgeList(_EdgeList):
         """Any connected network."""
+
+        edges: tuple[Edge, ...]
+        edge_table: Sidecar | None
+        workers: tuple[Worker, ...]
 
         def __init__(
             self,

@@ -27,6 +27,9 @@ else:
     class GradientCompression(_GradientCompression):
         """Choose a compression for every layer, with a sum of errors within the budget."""
 
+        choices: tuple[Choice, ...] | Sidecar
+        link: Link | None
+
         def __init__(
             self,
             *,

@@ -46,6 +46,17 @@ else:
     class HeterogeneousTraining(_HeterogeneousTraining):
         """Choose degrees of parallelism, the layers of each stage and the GPUs that run it."""
 
+        clusters: tuple[Cluster, ...]
+        links: tuple[Link, ...]
+        model: Model | None
+        profiles: tuple[Profile, ...]
+        training: Training | None
+        search: Search
+        limits: Limits
+        sailor_network: tuple[BandwidthFit, ...]
+        scattered: Scattered | None
+        graph: LayerGraph | None
+
         def __init__(
             self,
             *,
@@ -71,6 +82,10 @@ else:
 
     class Cluster(_Cluster):
         """Nodes that are alike. Nodes with a dead card, or slow ones, are a cluster of their own."""
+
+        gpu: Gpu
+        nics: tuple[Nic, ...]
+        calibration: Calibration | None
 
         def __init__(
             self,
@@ -201,6 +216,8 @@ else:
     class Profile(_Profile):
         """All layers of a model, embedding and loss among them, measured in one configuration."""
 
+        layers: tuple[ProfiledLayer, ...]
+
         def __init__(
             self,
             *,
@@ -286,6 +303,8 @@ else:
     class Scattered(_Scattered):
         """Devices on slow networks, to be arranged in stages and replicas (DT-FM, Yuan et al. 2022)."""
 
+        regions: tuple[Region, ...]
+
         def __init__(
             self,
             *,
@@ -311,6 +330,8 @@ else:
     class LayerGraph(_LayerGraph):
         """Layers on equal devices, with degrees per stage (Piper, Tarnawski et al. 2021)."""
 
+        layers: tuple[GraphLayer, ...]
+
         def __init__(
             self,
             *,
@@ -323,6 +344,8 @@ else:
 
     class GraphLayer(_GraphLayer):
         """A node of the graph."""
+
+        variants: tuple[Variant, ...]
 
         def __init__(
             self,
@@ -350,6 +373,8 @@ else:
     class PipelinePlan(_PipelinePlan):
         """Stages in the order of the forward pass."""
 
+        stages: tuple[Stage, ...]
+
         def __init__(
             self,
             *,
@@ -363,6 +388,8 @@ else:
 
     class Stage(_Stage):
         """One stage of the pipeline with all its replicas."""
+
+        hosts: tuple[Host, ...]
 
         def __init__(
             self,
@@ -397,6 +424,8 @@ else:
 
     class GraphPlan(_GraphPlan):
         """Stages in the order of the forward pass, each with its own degrees."""
+
+        stages: tuple[GraphStage, ...]
 
         def __init__(
             self,

@@ -44,6 +44,13 @@ else:
     class HierarchicalSharding(_HierarchicalSharding):
         """Split and replicate the training state of `model` over the levels of `topology`."""
 
+        topology: Hierarchy | NamedCluster | Torus
+        model: Model
+        training: Training
+        precision: Precision
+        policy: Policy
+        limits: Limits
+
         def __init__(
             self,
             *,
@@ -66,6 +73,8 @@ else:
 
     class Hierarchy(_Hierarchy):
         """Levels of a machine, innermost first; the devices are the leaves of the tree."""
+
+        levels: tuple[Level, ...]
 
         def __init__(
             self,
@@ -91,6 +100,8 @@ else:
 
     class Curve(_Curve):
         """Measured efficiency over buffer size, interpolated in the logarithm of the size."""
+
+        points: tuple[CurvePoint, ...]
 
         def __init__(
             self,
@@ -136,6 +147,8 @@ else:
     class Model(_Model):
         """A model; exactly one of `parameters`, `classes` and `architecture` is given."""
 
+        classes: tuple[LayerClass, ...]
+
         def __init__(
             self,
             *,
@@ -166,6 +179,9 @@ else:
     class Training(_Training):
         """The optimizer step, by single values; or `schedules` or `batch`, to choose among several."""
 
+        schedules: tuple[Schedule, ...]
+        batch: Batch | None
+
         def __init__(
             self,
             *,
@@ -195,6 +211,8 @@ else:
     class Batch(_Batch):
         """What one device processes per optimizer step; the planner chooses the micro-batches."""
 
+        recomputation: tuple[Recomputation, ...]
+
         def __init__(
             self,
             *,
@@ -218,6 +236,8 @@ else:
 
     class Precision(_Precision):
         """Bits of each collective: a policy, since accuracy is not modelled."""
+
+        kernel: KernelCost
 
         def __init__(
             self,
@@ -271,6 +291,8 @@ else:
     class UniformPlan(_UniformPlan):
         """One sharding for the whole model."""
 
+        sharding: Sharding
+
         def __init__(
             self,
             *,
@@ -281,6 +303,8 @@ else:
 
     class Sharding(_Sharding):
         """How the state of some layers is split."""
+
+        bits: Precisions
 
         def __init__(
             self,
@@ -309,6 +333,8 @@ else:
     class MixedPlan(_MixedPlan):
         """Layers with shardings of their own."""
 
+        shares: tuple[Share, ...]
+
         def __init__(
             self,
             *,
@@ -319,6 +345,8 @@ else:
 
     class Share(_Share):
         """Some layers of a class and their sharding."""
+
+        sharding: Sharding
 
         def __init__(
             self,

@@ -27,6 +27,9 @@ else:
     class JobScheduling(_JobScheduling):
         """Give the cores of `executors` to the tasks of `jobs`, so that jobs end soon after arrival."""
 
+        jobs: tuple[Job, ...]
+        limits: Limits
+
         def __init__(
             self,
             *,
@@ -47,6 +50,8 @@ else:
 
     class Job(_Job):
         """A directed acyclic graph of stages; it is complete when all have ended."""
+
+        stages: tuple[Stage, ...]
 
         def __init__(
             self,

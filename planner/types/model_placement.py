@@ -28,6 +28,11 @@ else:
     class ModelPlacement(_ModelPlacement):
         """Keep `models` resident on `nodes` so that requests wait least for loading."""
 
+        models: tuple[Model, ...]
+        nodes: tuple[Node, ...]
+        limits: Limits
+        trace: Sidecar | None
+
         def __init__(
             self,
             *,

@@ -27,6 +27,9 @@ else:
     class NetworkSplit(_NetworkSplit):
         """Run the first layers of a neural network on the device and the others in the cloud."""
 
+        layers: tuple[Layer, ...] | Sidecar
+        uplink: Uplink
+
         def __init__(
             self,
             *,

@@ -40,6 +40,12 @@ else:
     class OperatorSharding(_OperatorSharding):
         """Give every operator a signature on a device mesh so that one step takes the least time."""
 
+        topology: Mesh
+        model: Model
+        training: Training | None
+        limits: Limits
+        policy: Policy
+
         def __init__(
             self,
             *,
@@ -61,6 +67,9 @@ else:
 
     class Mesh(_Mesh):
         """Equal devices on a grid; ranks count along the last dimension first."""
+
+        dimensions: tuple[MeshDimension, ...]
+        device: Device
 
         def __init__(
             self,
@@ -94,6 +103,11 @@ else:
 
     class Model(_Model):
         """Exactly one of `operators`, `transformer`, `moe` and `gnn` is given."""
+
+        operators: tuple[Operator, ...]
+        transformer: Transformer | None
+        moe: Moe | None
+        gnn: Gnn | None
 
         def __init__(
             self,
@@ -165,6 +179,8 @@ else:
     class Gnn(_Gnn):
         """A graph neural network on a whole graph: aggregate, matmul and activation per layer."""
 
+        pipeline: Pipeline | None
+
         def __init__(
             self,
             *,
@@ -177,6 +193,8 @@ else:
 
     class Pipeline(_Pipeline):
         """Layer-level parallelism after GNNPipe (Chen et al., arXiv 2308.10087)."""
+
+        partitions: tuple[Partition, ...]
 
         def __init__(
             self,
@@ -232,6 +250,9 @@ else:
 
     class SignaturePlan(_SignaturePlan):
         """Every operator and parameter once, in any order; re-shardings take their fastest path."""
+
+        operators: tuple[OperatorChoice, ...]
+        parameters: tuple[ParameterChoice, ...]
 
         def __init__(
             self,

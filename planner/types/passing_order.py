@@ -27,6 +27,8 @@ else:
     class PassingOrder(_PassingOrder):
         """Order the robots at every place that they share, so that none locks and all arrive early."""
 
+        robots: tuple[Robot, ...]
+
         def __init__(
             self,
             *,
@@ -48,6 +50,8 @@ else:
 
     class Robot(_Robot):
         """A robot and its fixed path."""
+
+        path: tuple[Visit, ...]
 
         def __init__(
             self,

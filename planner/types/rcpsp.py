@@ -31,6 +31,11 @@ else:
     class Rcpsp(_Rcpsp):
         """Start every activity so that the last one ends earliest."""
 
+        resources: tuple[Resource, ...]
+        activities: tuple[Activity, ...]
+        time_lags: tuple[TimeLag, ...]
+        calendar: Calendar | None
+
         def __init__(
             self,
             *,
@@ -48,6 +53,8 @@ else:
 
     class Resource(_Resource):
         """As many units in every period, or a budget for the whole project."""
+
+        breaks: tuple[Break, ...]
 
         def __init__(
             self,
@@ -72,6 +79,8 @@ else:
 
     class Activity(_Activity):
         """Something that runs once; only a break of one of its resources interrupts it."""
+
+        modes: tuple[Mode, ...]
 
         def __init__(
             self,

@@ -31,6 +31,12 @@ else:
     class WanTraining(_WanTraining):
         """Choose how often, in which pieces and with how many bits sites synchronise their models."""
 
+        model: TrainedModel
+        link: Link
+        choices: Choices
+        search: Search
+        limits: Limits
+
         def __init__(
             self,
             *,
@@ -68,6 +74,8 @@ else:
 
     class Link(_Link):
         """The slow link between sites; one all-reduce after the other travels over it."""
+
+        between: tuple[Pair, ...]
 
         def __init__(
             self,

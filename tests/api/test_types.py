@@ -82,6 +82,22 @@ def test_bare_numbers_need_a_normalised_instance() -> None:
         flow_splitting.FlowSplitting(**fields)
 
 
+def test_parts_of_a_normalised_instance_stay_bare() -> None:
+    topology = {"links": [(0, 1)], "rate": 4}
+    first = flow_splitting.FlowSplitting(
+        units="normalised", topology=topology, workload={"demands": {"uniform": 2}}
+    )
+    parts: dict[str, Any] = {"topology": first.topology, "workload": first.workload}
+    assert flow_splitting.FlowSplitting(units="normalised", **parts) == first
+    with pytest.raises(pl.InputError, match="quantity-unit-missing"):
+        flow_splitting.FlowSplitting(**parts)
+
+
+def test_positional_argument_names_the_keywords() -> None:
+    with pytest.raises(TypeError, match=r"Resource\(\) takes keyword arguments only: name, capa"):
+        rcpsp.Resource("crew", 1)  # type: ignore[misc]
+
+
 def test_constructed_plan_is_evaluated() -> None:
     project = rcpsp.Rcpsp(activities=[rcpsp.Activity(name="a", duration=2)])
     assert pl.evaluate(project, rcpsp.SchedulePlan(start=[5])).value == 7
@@ -100,6 +116,8 @@ demands = flows.Demands(matrix={"values": np.ones((2, 2)), "unit": "GB"})
 instance = flows.FlowSplitting(topology=fabric, workload=flows.Workload(demands=demands))
 result = pl.solve(instance, overrides={"topology.spines": 4})
 pl.evaluate(instance, result.to_frame())
+workload: flows.Workload = pl.replace(instance, "topology.spines", 4).workload
+listed: tuple[flows.Flow, ...] | None = pl.load(instance, overrides=["name=x"]).workload.flows
 rate: float | None = fabric.link_rate
 flows.Graph(links=[("a", "b")], link_rate="100G")
 pl.types.gossip_rates.GossipRates(topology=nx.path_graph(3))
