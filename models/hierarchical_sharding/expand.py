@@ -46,6 +46,11 @@ def expand(
     expansion.uses.add("job.overlap_gradients")
     if tiers is not None and model is not None and not _has_own_step(given):
         _add_batch(expansion, tiers, model, recipe, given)
+    elif model is not None and given_at(given, "training.batch.forward") is not None:
+        expansion.notes.append(
+            "Compute times and activations are those of `training.batch`; they do not follow "
+            "`model`."
+        )
     return expansion
 
 

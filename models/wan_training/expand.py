@@ -46,12 +46,12 @@ def expand(
         expansion.fields["model"] = trained
     if cluster is not None and len(pools := working_pools(cluster)) > 1:
         expansion.fields["link"] = _link(expansion, cluster, pools, given)
+        expansion.sources["link"] = "cluster.links"
         expansion.uses.add("cluster")
     expansion.sources |= {
         "model": "model",
         "model.step_time": "job.step_time",
         "model.gradient_bits": "job.gradient_bytes",
-        "link": "cluster.links",
     }
     return expansion
 

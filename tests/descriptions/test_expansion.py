@@ -100,6 +100,19 @@ def test_derived_fields_can_be_changed_as_if_they_were_written(question):
     assert (loaded.view.gpus, loaded.model.sequence, loaded.model.hidden) == (16, 512, 4096)
 
 
+def test_times_that_no_longer_follow_the_model_are_noted(question):
+    changes = {"problem": "hierarchical_sharding", "topology.levels[1].efficiency": 0.5}
+    written_out = pl.load(question, overrides=changes)
+    (note,) = pl.replace(written_out, "model", "qwen3-0.6b").origin.notes
+    assert "do not follow `model`" in note
+
+
+def test_a_missing_link_of_one_site_is_not_said_to_be_derived(question):
+    changes = {"problem": "wan_training", "objective": "utilisation"}
+    (finding,) = pl.check(question, overrides=changes)
+    assert finding.path == "link.bandwidth"
+
+
 def test_own_values_win_and_unused_ones_are_named(question):
     loaded = pl.load(question, overrides={"training.global_batch": 8, "job.prompt": 100})
     assert loaded.training.global_batch == 8
