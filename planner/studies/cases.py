@@ -237,6 +237,13 @@ def _check_effect(variant: Variant) -> None:
     """Refuse a variant that would stand in the table under a value which it does not have."""
     later: dict[Path, str] = {}
     for name, level in reversed(list(variant.levels.items())):
+        # A scenario's values were computed for the cluster as it was, and they win over it.
+        resizes = next((axis for path, axis in later.items() if path[0] == "cluster"), None)
+        if level.builds_on_earlier and level.changes and resizes is not None:
+            message = f"the axis {quote(resizes)} changes the cluster after {quote(name)} read it"
+            raise refuse(
+                "axis-overwritten", message, "Put the scenario after that axis.", "cluster"
+            )
         covers = [
             next((own for own in later if path[: len(own)] == own), ()) for path, _ in level.changes
         ]

@@ -201,3 +201,15 @@ def test_schemas_accept_the_shared_form(question):
     assert validator.is_valid(data | {"cluster": site, "model": {"base": "gpt2", "layers": 2}})
     assert not validator.is_valid(data | {"job": {"sequense": 8}})
     assert not validator.is_valid(data | {"cluster": {"nodes": 8}})
+
+
+def test_a_scenario_must_follow_the_axes_that_change_the_cluster(question):
+    axes = {"cluster.nodes": [2, 4], "loss": {"scenario": "node_losses"}}
+    assert len(set(pl.study("question.yaml", axes=axes).check())) == 4
+    with pytest.raises(pl.InputError, match="Put the scenario after"):
+        pl.study("question.yaml", axes=dict(reversed(axes.items()))).check()
+
+
+def test_a_sequence_beyond_the_learned_positions_is_noted(question):
+    notes = pl.load(question, overrides={"model": "gpt2-xl"}).origin.notes
+    assert any("only 1,024 positions" in note for note in notes)

@@ -61,6 +61,7 @@ def expanded(
     data = _merged(expansion.fields, own, (), replaced) | expansion.rewritten
     notes = (
         *_cluster_notes(described, expansion),
+        *_beyond_positions(described),
         *expansion.notes,
         *_unused(described, expansion, problem),
         *_overruled(replaced),
@@ -146,6 +147,16 @@ def _cluster_notes(described: Descriptions, expansion: Expansion) -> Iterator[st
                     f"One NIC of `{pool.name}` on `{nic.fabric}` has {nic.bandwidth * 8e-9:,.0f} "
                     "Gbit/s. Check that `bandwidth` is per NIC, and that GB/s does not mean Gbit/s."
                 )
+
+
+def _beyond_positions(described: Descriptions) -> Iterator[str]:
+    positions = described.model.positions if described.model else None
+    sequence = described.job.sequence if described.job else None
+    if positions and sequence and sequence > positions:
+        yield (
+            f"`job.sequence` is {sequence:,}, but the model has learned embeddings for only "
+            f"{positions:,} positions. Set `model.positions` to train it on longer sequences."
+        )
 
 
 def _overruled(replaced: list[Path]) -> Iterator[str]:
