@@ -108,3 +108,9 @@ def test_sglang_never_pins_its_last_slot(exported, spare, caplog):
     assert " ".join(words[1:6]) == "--max-device-loras 3 --max-host-loras 4 --lora-paths"
     assert [json.loads(word)["pinned"] for word in words[6:]] == [True, True, False, False]
     assert ("spare_slots" in caplog.text) == (not spare)
+
+
+def test_template_has_the_node_that_the_guide_exports(tmp_path: Path) -> None:
+    result = pl.solve(pl.new("model_placement"), "popular_first")
+    (path,) = pl.export(result, "llama-swap", tmp_path / "matrix.yaml", options={"node": "gpu1"})
+    assert "embed" in path.read_text(encoding="utf-8")
