@@ -163,7 +163,7 @@ class Reading:
     def __init__(self) -> None:
         self.unused: dict[str, None] = {}
         """What was left out, for the note that says so."""
-        self.nodes: set[str] = set()
+        self.nodes: list[str] = []
         """Names of the topology's nodes, which the labels of a demand matrix may be."""
 
     def used_keys(self, keys: Iterable[str], form: Form, what: str) -> set[str]:

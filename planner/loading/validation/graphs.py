@@ -76,7 +76,7 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
     if "nodes" in graph:
         graph |= _nodes(graph, form, reading)
     if isinstance(graph.get("nodes"), list):
-        reading.nodes = {str(node) for node in graph["nodes"] if isinstance(node, str | int)}
+        reading.nodes = [str(node) for node in graph["nodes"] if isinstance(node, str | int)]
     return data if graph == data else graph
 
 

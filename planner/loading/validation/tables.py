@@ -101,8 +101,10 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
     given = data["matrix"] if isinstance(data, dict) and data.keys() == {"matrix"} else data
     values = _values(given) if has_unit(given) else given
     if is_table(values) and not _lists_pairs(values, form.at("pairs").entry):
-        # The default labels 0, 1, ... are names too where the nodes have these, in any order.
-        is_labelled = _has_labels(values) or set(map(str, values["index"])) == reading.nodes
+        # The default labels 0, 1, ... are names too where the nodes have these in another order.
+        labels = list(map(str, values["index"]))
+        is_reordered = labels != reading.nodes and set(labels) == set(reading.nodes)
+        is_labelled = is_reordered or _has_labels(values)
         return {"pairs": _pairs(values)} if is_labelled else {"matrix": given}
     if given is not data:
         return data
