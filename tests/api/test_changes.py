@@ -109,3 +109,10 @@ def test_copy_with_an_update_forgets_what_was_computed() -> None:
 def test_numpy_integer_is_a_seed() -> None:
     seed: Any = np.int64(2)
     assert pl.verify(pl.solve(PROJECT, "sgs", seed=seed))
+
+
+@pytest.mark.parametrize("ends", ["1,2", "2,1"])
+def test_link_is_selected_by_ends_that_are_numbers(ends: str) -> None:
+    data = {"problem": "gossip_rates", "topology": {"links": [(0, 1), (1, 2), (2, 0)]}}
+    loaded = pl.load(data, overrides={f"topology.links[{ends}].cost": 3})
+    assert [edge.get("cost") for edge in loaded.data()["topology"]["edges"]] == [None, 3, None]

@@ -6,7 +6,7 @@ from typing import Any
 
 from planner.loading.data_files.tables import same_end
 from planner.loading.documents.paths import Path, Selector, format_path
-from planner.loading.documents.tree import inside
+from planner.loading.documents.tree import at, inside
 from planner.loading.words import quote, show, suggest
 from planner.models.base.errors import PicklableError
 
@@ -39,8 +39,10 @@ def parent_paths(data: Any, paths: Iterable[Path]) -> Iterator[Path]:
     """Yield the paths of the values around those that `paths` select, outermost first."""
     for path in paths:
         with contextlib.suppress(NoEntryError):  # Applying the change reports it.
-            for length in range(1, len(path)):
-                yield from selected_paths(data, path[:length])
+            parents: list[Path] = [()]
+            for step in path[:-1]:
+                parents = [(*p, each) for p in parents for each in _steps(at(data, p), step, p)]
+                yield from parents
 
 
 def _steps(data: Any, step: str | int, walked: Path) -> list[str | int]:
@@ -52,20 +54,34 @@ def _steps(data: Any, step: str | int, walked: Path) -> list[str | int]:
         return list(data) if isinstance(data, dict) else list(range(len(data)))
     if isinstance(step, int):
         return [step]
-    names = [_names(entry) for entry in data] if isinstance(data, list) else []
+    entries = data if isinstance(data, list) else []
+    if found := _named(entries, step):
+        return found
+    names = list(map(_names, entries))
     if not any(names):
         if isinstance(step, Selector) and isinstance(data, list):
             fix = "Select an entry by its position, as in `[0]`, or all of them with `[*]`."
             raise NoEntryError(f"`{where}` has no named entries", fix)
         return [str(step)]
-    found: list[str | int] = [position for position, own in enumerate(names) if step in own]
-    if not found:
-        known = dict.fromkeys(own[0] for own in names if own)
-        fix = suggest(step, known, "entries")
-        if any(isinstance(entry, dict) and step in entry for entry in data):
-            fix = f"Select an entry first, as in `{where}[0].{step}`, or all with `[*]`."
-        raise NoEntryError(f"`{where}` has no entry {quote(step)}", fix)
-    return found
+    known = dict.fromkeys(own[0] for own in names if own)
+    fix = suggest(step, known, "entries")
+    if any(isinstance(entry, dict) and step in entry for entry in data):
+        fix = f"Select an entry first, as in `{where}[0].{step}`, or all with `[*]`."
+    raise NoEntryError(f"`{where}` has no entry {quote(step)}", fix)
+
+
+def _named(entries: list[Any], name: str) -> list[str | int]:
+    """Return the positions of the entries with a name."""
+    # Every override scans the list, so a cheap test rules out most entries first.
+    head = name.partition(",")[0]
+    number = int(head) if head.removeprefix("-").isdecimal() and len(head) < 200 else head
+    return [
+        position
+        for position, entry in enumerate(entries)
+        if isinstance(entry, dict)
+        and (head in (values := entry.values()) or name in values or number in values)
+        and name in _names(entry)
+    ]
 
 
 def _names(entry: Any) -> list[str]:
