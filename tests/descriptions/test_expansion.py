@@ -213,3 +213,15 @@ def test_a_scenario_must_follow_the_axes_that_change_the_cluster(question):
 def test_a_sequence_beyond_the_learned_positions_is_noted(question):
     notes = pl.load(question, overrides={"model": "gpt2-xl"}).origin.notes
     assert any("only 1,024 positions" in note for note in notes)
+
+
+def test_overrides_reach_every_field_of_a_fabric():
+    template = pl.new("flow_splitting")
+    changes = {
+        "cluster.fabrics.ib.latency": "1 us",
+        "cluster.fabrics.ib.failed_links[0].leaf": "leaf2",
+    }
+    topology = pl.load(template, overrides=changes).topology
+    assert (topology.latency, topology.failed_links[0].leaf) == (1e-6, "leaf2")
+    (finding,) = pl.check(template, overrides={"cluster.fabrics.ib.latncy": "1 us"})
+    assert "`latency`" in finding.fix

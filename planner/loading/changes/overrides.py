@@ -187,7 +187,7 @@ def _may_hold(kinds: Sequence[Kind], step: str | int) -> bool:
         return True
     if isinstance(step, int):
         return any(kind.is_list for kind in kinds)
-    return any(step in kind.fields or kind.is_mapping for kind in kinds)
+    return any(step in kind.fields or kind.is_mapping or kind.has_extras for kind in kinds)
 
 
 def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:

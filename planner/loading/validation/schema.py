@@ -41,6 +41,11 @@ class Kind:
         return _is_subclass(typing.get_origin(self.type) or self.type, Mapping)
 
     @property
+    def has_extras(self) -> bool:
+        """Whether it is a record that takes other keys too, which are checked later."""
+        return self.model is not None and self.model.model_config.get("extra") == "allow"
+
+    @property
     def is_list(self) -> bool:
         """Whether it is a list of values."""
         origin = typing.get_origin(self.type) or self.type
