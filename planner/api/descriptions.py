@@ -125,6 +125,7 @@ class Job(job.Job, _Checked):
     """
 
     if TYPE_CHECKING:
+        memory_share: Any = 0.92
         step_time: Any = None
 
 

@@ -48,7 +48,7 @@ def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[O
     findings: list[Finding] = []
     if isinstance(overrides, str | None):
         overrides = [overrides] if overrides is not None else []
-    for override in overrides.items() if isinstance(overrides, Mapping) else overrides:
+    for override in overrides.items() if hasattr(overrides, "items") else overrides:
         try:
             parsed.append(_parse(override))
         except InputError as error:

@@ -101,8 +101,8 @@ def _only(document: Document, keys: set[str]) -> Document:
 
 
 def _validated(document: Document, keys: set[str]) -> Descriptions:
-    # The spellings are reported once, with those of the whole instance.
-    part = dataclasses.replace(_only(document, keys), spellings=())
+    # Spellings and unused columns are reported once, with those of the whole instance.
+    part = dataclasses.replace(_only(document, keys), spellings=(), unused=())
     _, described = validate_record(part, Descriptions)
     if described.cluster is None:
         return described
