@@ -31,7 +31,8 @@ Files = dict[str, str | Binary]
 class Body(Record):
     """A request; it names no file of the server's machine."""
 
-    model_config = ConfigDict(strict=True)
+    # FastAPI silences a spurious warning of pydantic only while it builds its routes.
+    model_config = ConfigDict(strict=True, defer_build=False)
 
     files: Files = Field(default={}, max_length=100)
     """Side-cars, and instances of a study, by the name they are referred to with."""
