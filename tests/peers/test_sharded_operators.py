@@ -6,6 +6,7 @@ import pytest
 import planner as pl
 from planner.models.operator_sharding.tables.costs import Costs
 from planner.models.operator_sharding.tables.factors import Region
+from planner.solvers.operator_sharding.baselines import layout
 from planner.solvers.operator_sharding.elimination import Elimination
 
 SHAPE = {"layers": 2, "hidden": 16, "heads": 8, "ffn": 32, "vocabulary": 24, "gated": True}
@@ -53,7 +54,10 @@ def test_parallelize_plan_on_four_ranks(tmp_path, run_worker):
     methods = ("auto", "megatron", "megatron_sequence", "data_parallel")
     results = [pl.solve(instance([4]), name) for name in methods]
     pins = {"ffn_norm_0": "b", "attention_norm_1": "B", "embedding": "h"}
-    results.append(pl.solve(instance([4], pin=pins), "megatron_sequence"))
+    # The method refuses these pins, since Megatron-LM cannot run them; PyTorch can.
+    pinned = pl.load(instance([4], pin=pins))
+    nearest = layout("megatron_sequence", pinned)
+    results.append(pl.evaluate(pinned, pinned.costs.plan(nearest.values)))
     run_worker("dtensor_step.py", *exported(tmp_path, "parallelize-plan", results))
 
 
