@@ -43,7 +43,8 @@ if TYPE_CHECKING:
     from planner.solvers.contract import Budget, Method, Progress
     from planner.studies.present import plot, report
     from planner.studies.run import StudyRun
-    from planner.studies.study import Study, study
+    from planner.studies.sources import study
+    from planner.studies.study import Study
 
 __all__ = [
     "AuditError",
@@ -129,7 +130,8 @@ _WHERE = {
     "planner.solvers.contract": ("Budget", "Method", "Progress"),
     "planner.studies.present": ("plot", "report"),
     "planner.studies.run": ("StudyRun",),
-    "planner.studies.study": ("Study", "study"),
+    "planner.studies.sources": ("study",),
+    "planner.studies.study": ("Study",),
 }
 _MODULE = {name: module for module, names in _WHERE.items() for name in names}
 

@@ -9,3 +9,8 @@ def fault(code: str, message: str, fix: str) -> PydanticCustomError:
     The message travels as a value: a brace in the user's text must not be taken for a field.
     """
     return PydanticCustomError(code, "{message}", {"message": message, "fix": fix})
+
+
+def fix_of(error: PydanticCustomError, default: str = "") -> str:
+    """Return the suggested fix of an error that `fault` made."""
+    return str((error.context or {}).get("fix", default))

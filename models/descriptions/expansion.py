@@ -37,7 +37,7 @@ class Expansion:
     uses: set[str] = field(default_factory=set)
     """What had an effect: `cluster`, `model` and `job.FIELD`. A note names the rest."""
     notes: list[str] = field(default_factory=list)
-    """What was approximated or left out, as sentences."""
+    """What was approximated or left out, as sentences; the loader drops repetitions."""
     rewritten: dict[str, Any] = field(default_factory=dict)
     """Top-level fields of `given` that are replaced, such as a list whose entries name models."""
 
@@ -78,11 +78,17 @@ def job_value(job: Job | None, name: str, example: str) -> Any:
     return value
 
 
-def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
-    """Return the one pool of the job; `otherwise` is a further suggestion if it has several."""
-    pools = [pool for pool in cluster.selected if pool.nodes]
+def working_pools(cluster: Cluster) -> tuple[Pool, ...]:
+    """Return the pools in which the job has nodes; raises `ExpansionError` if there is none."""
+    pools = tuple(pool for pool in cluster.selected if pool.nodes)
     if not pools:
         raise ExpansionError("cluster", "the job has no node", "Give a pool with nodes.")
+    return pools
+
+
+def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
+    """Return the one pool of the job; `otherwise` is a further suggestion if it has several."""
+    pools = working_pools(cluster)
     if len(pools) > 1:
         message = f"this problem takes identical nodes, and the cluster has {len(pools)} pools"
         fix = f"Select one with `pool: {pools[0].name}`{otherwise and f', or {otherwise}'}."

@@ -12,6 +12,7 @@ from planner.models.descriptions.expansion import (
     fastest_network,
     link_notes,
     network_of,
+    working_pools,
 )
 from planner.models.descriptions.hardware import Link
 
@@ -51,14 +52,6 @@ class Interconnect:
     def gpus_per_node(self) -> int:
         """GPUs of every node."""
         return self.pools[0].gpus_per_node
-
-
-def working_pools(cluster: Cluster) -> tuple[Pool, ...]:
-    """Return the pools in which the job has nodes; raises `ExpansionError` if there is none."""
-    pools = tuple(pool for pool in cluster.selected if pool.nodes)
-    if not pools:
-        raise ExpansionError("cluster", "the job has no node", "Give a pool with nodes.")
-    return pools
 
 
 def device_names(hosts: Sequence[str], count: int) -> list[str]:

@@ -6,6 +6,7 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.models.base.faults import fix_of
 from planner.models.base.quantities import COMPUTE, RATE
 from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
@@ -94,7 +95,7 @@ def _add_model(expansion: Expansion, model: Transformer) -> None:
     try:
         sizes = moe_sizes(model)
     except PydanticCustomError as error:
-        fix = str((error.context or {}).get("fix"))
+        fix = fix_of(error)
         raise ExpansionError("model", error.message(), fix, code=error.type) from None
     # Exports need to know that no layer is dense.
     fields = {**sizes, "dense_layers": list(sizes.get("dense_layers", ()))}

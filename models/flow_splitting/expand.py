@@ -14,6 +14,7 @@ from planner.models.descriptions.expansion import (
     given_at,
     link_notes,
     quantity,
+    working_pools,
 )
 from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.job import Job
@@ -21,7 +22,6 @@ from planner.models.descriptions.routes import (
     device_names,
     gpu_bandwidth,
     links_between,
-    working_pools,
 )
 from planner.models.descriptions.transformer import Transformer
 from planner.models.flow_splitting.wiring import hosts_by_leaf, nic_on

@@ -12,9 +12,10 @@ from planner.models.descriptions.expansion import (
     fastest_network,
     given_at,
     quantity,
+    working_pools,
 )
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.routes import network_notes, route_between, working_pools
+from planner.models.descriptions.routes import network_notes, route_between
 from planner.models.descriptions.transformer import Transformer
 
 
@@ -53,7 +54,7 @@ def _between_pools(
             edges.append(
                 {"a": one.name, "b": other.name, "bandwidth": bandwidth, "latency": latency}
             )
-            expansion.notes += [note for note in route.notes if note not in expansion.notes]
+            expansion.notes += route.notes
     if not edges:
         message = "no two pools share a working fabric"
         fix = "Give the pools NICs on one fabric: `nics: [{fabric: wan, profile: TCP-10}]`."

@@ -12,13 +12,13 @@ from planner.models.descriptions.expansion import (
     fastest_network,
     link_notes,
     quantity,
+    working_pools,
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import (
     gpu_bandwidth,
     network_notes,
     required_route,
-    working_pools,
 )
 from planner.models.descriptions.transformer import Transformer
 
@@ -56,7 +56,6 @@ def expand(
         f"`link` is a ring all-reduce over {gpus:,} GPUs, without the time to launch it. A "
         "compressor that needs an all-gather, such as top-k, takes longer."
     )
-    expansion.notes = list(dict.fromkeys(expansion.notes))
     expansion.sources["link"] = "cluster"
     expansion.uses.add("cluster")
     return expansion

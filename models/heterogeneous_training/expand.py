@@ -70,7 +70,7 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
         # `profile` stays, so that `--set` of another has its effect; results store its figures.
         plain = nic.model_copy(update={"efficiency": efficiency})
         nics.append(plain.model_dump(mode="json", exclude_defaults=True))
-        expansion.notes += [note for note in network.notes if note not in expansion.notes]
+        expansion.notes += network.notes
         if not isinstance(nic.efficiency, float):
             expansion.notes.append(
                 f"Of the efficiency curves of `{pool.name}` on `{nic.fabric}`, the value at the "

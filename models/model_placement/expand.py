@@ -7,9 +7,14 @@ from pydantic import ValidationError
 
 from planner.models.base.quantities import RATE, SIZE
 from planner.models.descriptions.cluster import Cluster, Pool
-from planner.models.descriptions.expansion import Expansion, ExpansionError, given_at, quantity
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    quantity,
+    working_pools,
+)
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.routes import working_pools
 from planner.models.descriptions.transformer import Transformer
 from planner.models.model_placement.instance import MOST_NODES, Node
 
@@ -75,7 +80,6 @@ def _add_nodes(
         if pool.speed != 1:
             expansion.notes.append(f"The `speed` of `{pool.name}` does not change `run_time`.")
         nodes += [{**group, **figures, **change} for group in _groups(pool, change)]
-    expansion.notes = list(dict.fromkeys(expansion.notes))
     expansion.rewritten["nodes"] = nodes
     expansion.sources["nodes"] = "cluster"
     expansion.uses.add("cluster")

@@ -5,6 +5,7 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.models.base.faults import fix_of
 from planner.models.base.quantities import COMPUTE, DURATION, RATE, SIZE
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.descriptions.cluster import Cluster
@@ -95,7 +96,7 @@ def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) ->
     try:
         expansion.fields["model"] = {"transformer": transformer_fields(model)}
     except PydanticCustomError as error:
-        fix = str((error.context or {})["fix"])
+        fix = fix_of(error)
         raise ExpansionError("model", error.message(), fix, code=error.type) from None
     expansion.sources["model"] = "model"
     expansion.uses.add("model")

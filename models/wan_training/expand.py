@@ -17,9 +17,10 @@ from planner.models.descriptions.expansion import (
     gpu_value,
     job_value,
     quantity,
+    working_pools,
 )
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.routes import route_between, working_pools
+from planner.models.descriptions.routes import route_between
 from planner.models.descriptions.transformer import Transformer
 
 
@@ -125,7 +126,7 @@ def _link(
             message = f"`{pool.name}` reaches too few other pools to be part of a ring"
             fix = "Give the pools NICs on one fabric: `nics: [{fabric: wan, profile: TCP-10}]`."
             raise ExpansionError("cluster.pools", message, fix)
-    expansion.notes += dict.fromkeys(note for route in routes.values() for note in route.notes)
+    expansion.notes += [note for route in routes.values() for note in route.notes]
     # Every step of the ring waits for its longest hop, and the ring is not chosen yet.
     longest = max(route.latency for route in routes.values())
     start_up = 2 * ring_seconds(0.0, len(pools), 1.0, longest)

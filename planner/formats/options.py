@@ -7,6 +7,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.format import Format
 from planner.models.base.errors import InputError, refuse
+from planner.models.base.faults import fix_of
 from planner.models.base.numbers import number_text
 from planner.models.base.quantities import Dimension, parse
 
@@ -97,7 +98,7 @@ class Options:
         return None if text is None else float(text)
 
     def _refuse(self, name: str, error: PydanticCustomError) -> InputError:
-        return self.refuse(name, error.message(), str((error.context or {}).get("fix", "")))
+        return self.refuse(name, error.message(), fix_of(error))
 
     def refuse(self, name: str, message: str, fix: str) -> InputError:
         """Return the error for a value that cannot be used."""

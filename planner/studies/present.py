@@ -11,7 +11,8 @@ from planner.pictures import pictures_of
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.studies.run import StudyRun
-from planner.studies.study import Study, study
+from planner.studies.sources import study
+from planner.studies.study import Study
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

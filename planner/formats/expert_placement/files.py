@@ -15,6 +15,7 @@ from planner.formats.pasted import pasted_text
 from planner.loading.data_files.tables import TableError
 from planner.loading.documents.text import TextError
 from planner.models.base.errors import Finding, InputError
+from planner.models.base.faults import fix_of
 from planner.models.expert_placement.numbers import UnfitError
 
 LARGEST = 2**30
@@ -36,7 +37,7 @@ def reading(path: Path, expected: str, line: int | None = None) -> Iterator[None
     except UnfitError as error:
         raise fault_in(path, error.issue.code, error.issue.message, error.issue.fix, line) from None
     except PydanticCustomError as error:
-        fix = str((error.context or {}).get("fix", ""))
+        fix = fix_of(error)
         raise fault_in(path, error.type, error.message(), fix, line) from None
     except TableError as error:
         raise fault_in(path, "import-syntax", error.message, error.fix, error.line) from None

@@ -15,6 +15,7 @@ from typing import Literal
 from pydantic_core import PydanticCustomError
 
 from planner.models.base.errors import PicklableError
+from planner.models.base.faults import fix_of
 from planner.models.base.quantities import DURATION, LENGTH, LINK_RATE, Dimension, parse
 
 Kind = Literal["length", "rate", "latency", "cost"]
@@ -114,7 +115,7 @@ def figure(name: str, value: object, *, is_strict: bool = False) -> float | None
     try:
         found = parse(text, dimension)
     except PydanticCustomError as error:
-        fix = str((error.context or {}).get("fix", FIX))
+        fix = fix_of(error, FIX)
         raise FigureError(f"`{name}`: {error.message()}", fix) from None
     if found < 0:
         raise FigureError(f"`{name}` is `{text[:40]}`, which no length, rate or cost can be")

@@ -62,7 +62,7 @@ def expanded(
     notes = (
         *_cluster_notes(described, expansion),
         *_beyond_positions(described),
-        *expansion.notes,
+        *dict.fromkeys(expansion.notes),
         *_unused(described, expansion, problem),
         *_overruled(replaced),
     )

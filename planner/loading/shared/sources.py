@@ -19,7 +19,7 @@ from planner.loading.validation.schema import field_names, kinds_at
 from planner.loading.validation.versions import description_kind
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import InputError, Issue
-from planner.models.base.faults import fault
+from planner.models.base.faults import fault, fix_of
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import SidecarReader, is_document
 from planner.models.descriptions.cluster import Cluster, cluster_fields_of
@@ -224,4 +224,4 @@ def _read(file: str, sidecars: SidecarReader | None) -> Document:
 
 def _placed(error: PydanticCustomError, document: Document, path: Path) -> InputError:
     clean = dataclasses.replace(document, findings=())
-    return clean.error(error.type, path, error.message(), str((error.context or {}).get("fix", "")))
+    return clean.error(error.type, path, error.message(), fix_of(error))
