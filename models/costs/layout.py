@@ -3,7 +3,14 @@
 from dataclasses import dataclass
 from typing import Any, Literal, Self
 
-from planner.models.descriptions.job import Recipe
+from planner.models.descriptions.job import (
+    CudaGraphs,
+    Dispatcher,
+    Framework,
+    Precision,
+    Recipe,
+    RecomputedModule,
+)
 
 Values = Any
 """A number, or a numpy array of numbers."""
@@ -24,6 +31,12 @@ class Layout:
     tensor: int = 1
     pipeline: int = 1
     data: int = 1
+    context: int = 1
+    expert: int = 1
+    """Experts use the GPUs of a stage again, so this is no further factor of their number."""
+    expert_tensor: int = 1
+    shard_group: int | None = None
+    """Of the `replicas`, how many divide one copy of the state under FSDP; all if `None`."""
     interleave: int = 1
     """Chunks of layers per stage."""
     micro_batch: int = 1
@@ -38,6 +51,13 @@ class Layout:
     parameter_bytes: float = 2.0
     gradient_bytes: float = 4.0
     optimizer_bytes: float = 12.0
+    precision: Precision = "bf16"
+    framework: Framework = "megatron"
+    overlap_tensor: bool = False
+    overlap_experts: bool = False
+    dispatcher: Dispatcher = "alltoall"
+    cuda_graphs: CudaGraphs = "none"
+    recompute_modules: tuple[RecomputedModule, ...] = ()
 
     @classmethod
     def of(cls, recipe: Recipe, **choices: Any) -> Self:
@@ -49,6 +69,13 @@ class Layout:
             parameter_bytes=recipe.parameter_bytes,
             gradient_bytes=recipe.gradient_bytes,
             optimizer_bytes=recipe.optimizer_bytes,
+            precision=recipe.precision,
+            framework=recipe.framework or "megatron",
+            overlap_tensor=recipe.overlap_tensor,
+            overlap_experts=recipe.overlap_experts,
+            dispatcher=recipe.dispatcher,
+            cuda_graphs=recipe.cuda_graphs,
+            recompute_modules=recipe.recompute_modules,
             **choices,
         )
 
@@ -56,6 +83,45 @@ class Layout:
     def global_batch(self) -> int:
         """Samples of an iteration."""
         return self.data * self.micro_batch * self.micro_batches
+
+    @property
+    def replicas(self) -> int:
+        """GPUs that hold the same dense parameters; context ranks are replicas too."""
+        return self.data * self.context
+
+    @property
+    def stage_gpus(self) -> int:
+        """GPUs of one pipeline stage."""
+        return self.tensor * self.replicas
+
+    @property
+    def expert_gpus(self) -> int:
+        """Consecutive GPUs that hold one copy of the routed experts of a layer."""
+        return self.expert * self.expert_tensor
+
+    @property
+    def expert_replicas(self) -> int:
+        """GPUs that hold the same routed experts."""
+        return self.stage_gpus // self.expert_gpus
+
+    @property
+    def shards(self) -> int:
+        """Among how many GPUs sharded dense state is divided."""
+        return self.replicas if self.shard_group is None else self.shard_group
+
+    @property
+    def expert_shards(self) -> int:
+        """Among how many GPUs the sharded state of a routed expert is divided."""
+        return self.shards * self.tensor // self.expert_gpus
+
+    @property
+    def overlaps_experts(self) -> bool:
+        """Whether `overlap_experts` is set and Megatron-Core can do it in this layout."""
+        recomputes_experts = self.recompute == "full" or (
+            self.recompute == "selective" and "moe" in self.recompute_modules
+        )
+        is_possible = self.overlap_experts and not recomputes_experts
+        return is_possible & (self.expert > 1) & ((self.pipeline == 1) | (self.interleave > 1))
 
     @property
     def zero_stage(self) -> int:

@@ -12,6 +12,12 @@ from planner.models.descriptions.hardware import Efficiency
 Bytes = Annotated[float, Field(ge=0, le=64), NUMBER]
 Tokens = Annotated[float, Field(ge=1, le=1e15), COUNT]
 
+Precision = Literal["bf16", "fp8", "mxfp8", "nvfp4"]
+Framework = Literal["megatron", "torchtitan", "composer", "automodel", "nanotron", "other"]
+Dispatcher = Literal["alltoall", "deepep", "hybridep"]
+CudaGraphs = Literal["none", "partial", "full"]
+RecomputedModule = Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]
+
 
 class Recipe(Record):
     """The precision and kernels of training, with 16-bit activations."""
@@ -32,6 +38,22 @@ class Recipe(Record):
     """Whether gradients are reduced during the last backward pass."""
     collectives: Literal["flat", "best"] = "flat"
     """Across clusters: one ring as NCCL makes it, or the faster of that and a hierarchical one."""
+    precision: Precision = "bf16"
+    """Number format of the matrix products of the layers."""
+    framework: Framework | None = None
+    """The training software, whose speed and constraints apply; a `model` is priced for
+    `megatron` if not given."""
+    overlap_tensor: bool = False
+    """Whether tensor-parallel communication overlaps with the matrix products."""
+    overlap_experts: bool = False
+    """Whether the exchange of tokens between experts overlaps with another micro-batch, in the
+    layouts where the framework can do that."""
+    dispatcher: Dispatcher = "alltoall"
+    """How tokens reach their experts. `deepep` and `hybridep` send one copy per NVLink domain."""
+    cuda_graphs: CudaGraphs = "none"
+    """How much of a step is replayed from CUDA graphs."""
+    recompute_modules: tuple[RecomputedModule, ...] = ()
+    """What `selective` recomputation computes again in Megatron-LM; `core_attn` if not given."""
 
 
 class Job(Recipe):

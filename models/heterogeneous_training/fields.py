@@ -9,6 +9,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration
 from planner.models.base.record import Count, Name, Record, Text
+from planner.models.costs.layout import Sharding
 from planner.models.descriptions.job import Recipe
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import Variants
@@ -69,11 +70,7 @@ class _DenseModel(Preset):
 
 
 class Model(Variants, _DenseModel):
-    """The shape of a decoder-only transformer.
-
-    Experts, latent attention and hybrid layers can be described, but are refused: their time and
-    memory are not predicted. A `window` is priced as full attention.
-    """
+    """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid."""
 
     model_config = ConfigDict(json_schema_extra={"required": ["sequence"]})
 
@@ -142,7 +139,7 @@ class Training(Recipe):
 
 
 class Search(Record):
-    """What plans may choose from. With the defaults, stock Megatron-LM can run every plan."""
+    """What plans may choose from, within the constraints of `training.framework`."""
 
     tensor: Degrees | None = None
     """Tensor degrees; those of the profiles, or 1, 2, 4 and 8, if not given."""
@@ -153,12 +150,24 @@ class Search(Record):
     micro_batch: Degrees | None = None
     """Samples of a micro-batch; those of the profiles, or 1, 2, 4 and 8, if not given."""
     interleave: Degrees = (1,)
-    """Chunks of layers per stage; above 1 only for a `model`."""
+    """Chunks of layers per stage; above 1 only for a `model`, which gets 1 to 16 if not given."""
     recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), _LISTED] | None = None
     """If not given: `none` for profiles, else also `full` and, without FlashAttention,
     `selective`."""
     sharded_optimizer: Annotated[tuple[bool, ...], Field(min_length=1), _LISTED] | None = None
     """Whether replicas divide the optimizer state; if not given, only those of a `model` do."""
+    sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
+    """What replicas divide among them, in place of `sharded_optimizer`; `gradients` and
+    `parameters` are FSDP. If neither is given: all that the framework has, but `none`."""
+    shard_group: Degrees | None = None
+    """Replicas that divide one copy of the state under FSDP; if not given, all of them, or a
+    power of two that fills at least an NVLink domain."""
+    context: Degrees | None = None
+    """Context-parallel degrees; powers of two that leave a rank 1,024 tokens if not given."""
+    expert: Degrees | None = None
+    """Expert-parallel degrees; all divisors of `model.experts` if not given."""
+    expert_tensor: Degrees | None = None
+    """Tensor degrees of the routed experts; 1 and the tensor degree if not given."""
     per_stage: Annotated[tuple[Literal["tensor", "recompute"], ...], _LISTED] = ()
     """What may differ from stage to stage."""
     extra_warmup: Annotated[Amount, Field(le=16), WHOLE] = 0
@@ -194,6 +203,10 @@ class Fields(Instance):
     """Batch, precision and kernels."""
     search: Search = Search()
     """What may be chosen."""
+    cost_model: Literal[1, 2] | None = None
+    """The formulas that price a `model`. 2, which every file gets, has experts, context
+    parallelism, FSDP, FP8 and blocking sends. 1 has dense layers only; results of releases before
+    these were made with it."""
     limits: Limits = Limits()
     """What must be kept."""
     sailor_network: tuple[BandwidthFit, ...] = ()

@@ -46,6 +46,10 @@ class Gpu(Record):
     """Capacity; see `limits.memory_share`."""
     peak: Compute | None = None
     """Of dense 16-bit matrix products; not needed where layers are profiled."""
+    peak_8bit: Compute | None = None
+    """Of dense FP8 products; needed for `precision: fp8` and `mxfp8`."""
+    peak_4bit: Compute | None = None
+    """Of dense FP4 products; needed for `precision: nvfp4`."""
     memory_bandwidth: Rate | None = None
     """Not needed where layers are profiled."""
     link_bandwidth: Rate = 300e9
@@ -63,7 +67,9 @@ class Cluster(NamedRecord):
     nodes: Amount
     """0 where it is down."""
     gpus_per_node: GpusPerNode = 8
-    """GPUs that reach each other at `gpu.link_bandwidth`."""
+    """GPUs of a host."""
+    nodes_per_domain: Degree = 1
+    """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
     gpu: Annotated[Gpu, named("gpus", Gpu)]
     """Its figures, or a name such as `H100-80G` from the catalog of GPUs."""
     nics: tuple[Nic, ...] = Field(default=(), max_length=32)
@@ -80,6 +86,11 @@ class Cluster(NamedRecord):
     def gpus(self) -> int:
         """Number of GPUs."""
         return self.nodes * self.gpus_per_node
+
+    @property
+    def gpus_per_domain(self) -> int:
+        """GPUs that reach each other at `gpu.link_bandwidth`."""
+        return self.gpus_per_node * min(self.nodes_per_domain, max(self.nodes, 1))
 
     def default_calibration(self) -> Calibration:
         """Return the constants that price a `model` where `calibration` is not given."""

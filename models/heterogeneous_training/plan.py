@@ -1,13 +1,19 @@
 """The plans: a pipeline over clusters, a grid of scattered devices, or stages of a graph."""
 
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import Field
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Name, Record
+from planner.models.costs.layout import Sharding
 from planner.models.heterogeneous_training.fields import Recompute
 from planner.models.heterogeneous_training.machines import Amount, Degree
+
+
+def _added(default: int | None) -> Any:
+    """Return a field that is not written at its default, so that old results keep their digest."""
+    return Field(default=default, exclude_if=lambda value: value == default)
 
 
 class Host(Record):
@@ -15,7 +21,7 @@ class Host(Record):
 
     cluster: Name
     replicas: Degree | None = None
-    """All of the stage, if not given."""
+    """Data-parallel replicas, each on `tensor` times `context` GPUs; all if not given."""
     first_gpu: Amount | None = None
     """Counted through the nodes of the cluster; the next free tensor group if not given."""
 
@@ -25,7 +31,8 @@ class Stage(Record):
 
     hosts: tuple[Host, ...] = Field(min_length=1)
     layers: Degree
-    """With interleaving they are divided evenly among the chunks, the larger ones first."""
+    """With interleaving they are divided evenly among the chunks, the larger ones first. If the
+    first stage has fewer layers than chunks, its first chunk holds the embedding alone."""
     tensor: Degree = 1
     recompute: Recompute = "none"
     extra_warmup: Amount = 0
@@ -41,6 +48,19 @@ class PipelinePlan(Plan):
     interleave: Degree = 1
     sharded_optimizer: bool = False
     stages: tuple[Stage, ...] = Field(min_length=1, max_length=512)
+    context: Degree = _added(1)
+    expert: Degree = _added(1)
+    expert_tensor: Degree = _added(1)
+    sharding: Sharding | None = _added(None)
+    """What replicas divide among them; as `sharded_optimizer` says if not given."""
+    shard_group: Degree | None = _added(None)
+    """Hybrid sharding: of the `data` times `context` replicas, how many divide one copy of the
+    gradients or parameters; all if not given."""
+
+    @property
+    def effective_sharding(self) -> Sharding:
+        """`sharding` or its default."""
+        return self.sharding or ("optimizer" if self.sharded_optimizer else "none")
 
 
 class GridPlan(Plan):
@@ -73,8 +93,11 @@ AnyPlan = PipelinePlan | GridPlan | GraphPlan
 def chunk_layers(plan: PipelinePlan) -> list[int]:
     """Return the layers of every chunk in the order of the model; chunk c is on stage c mod p."""
     chunks = plan.interleave
-    return [
+    counts = [
         (stage.layers + chunks - 1 - turn) // chunks
         for turn in range(chunks)
         for stage in plan.stages
     ]
+    if plan.stages[0].layers < chunks:
+        counts[:: len(plan.stages)] = counts[:: len(plan.stages)][::-1]
+    return counts

@@ -74,6 +74,7 @@ else:
             profiles: _abc.Sequence[_Profile | _input.Fields] | _input.Array = ...,
             training: _Training | _input.Fields | None = ...,
             search: _Search | _input.Fields = ...,
+            cost_model: _typing.Literal[1, 2] | None = ...,
             limits: _Limits | _input.Fields = ...,
             sailor_network: _abc.Sequence[_BandwidthFit | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             scattered: _Scattered | _input.Fields | None = ...,
@@ -93,6 +94,7 @@ else:
             name: str | int,
             nodes: int,
             gpus_per_node: int = ...,
+            nodes_per_domain: int = ...,
             gpu: _Gpu | _input.Fields | str,
             nics: _abc.Sequence[_Nic | _input.Fields] | _input.Array = ...,
             calibration: _Calibration | _input.Fields | str | None = ...,
@@ -109,6 +111,8 @@ else:
             name: str = ...,
             memory: _input.Quantity,
             peak: _input.Quantity | None = ...,
+            peak_8bit: _input.Quantity | None = ...,
+            peak_4bit: _input.Quantity | None = ...,
             memory_bandwidth: _input.Quantity | None = ...,
             link_bandwidth: _input.Quantity = ...,
             link: _typing.Literal["switch", "mesh", "pcie", "measured"] = ...,
@@ -167,7 +171,7 @@ else:
         ) -> None: ...
 
     class Model(_Model):
-        """The shape of a decoder-only transformer."""
+        """The shape of a decoder-only transformer: dense, mixture-of-experts or hybrid."""
 
         def __init__(
             self,
@@ -256,11 +260,18 @@ else:
             flash_attention: bool = ...,
             overlap_gradients: bool = ...,
             collectives: _typing.Literal["flat", "best"] = ...,
+            precision: _typing.Literal["bf16", "fp8", "mxfp8", "nvfp4"] = ...,
+            framework: _typing.Literal["megatron", "torchtitan", "composer", "automodel", "nanotron", "other"] | None = ...,
+            overlap_tensor: bool = ...,
+            overlap_experts: bool = ...,
+            dispatcher: _typing.Literal["alltoall", "deepep", "hybridep"] = ...,
+            cuda_graphs: _typing.Literal["none", "partial", "full"] = ...,
+            recompute_modules: _abc.Sequence[_typing.Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]] | _input.Array = ...,
             global_batch: int,
         ) -> None: ...
 
     class Search(_Search):
-        """What plans may choose from. With the defaults, stock Megatron-LM can run every plan."""
+        """What plans may choose from, within the constraints of `training.framework`."""
 
         def __init__(
             self,
@@ -272,6 +283,11 @@ else:
             interleave: _abc.Sequence[int] | _input.Array | int = ...,
             recompute: _abc.Sequence[_typing.Literal["none", "selective", "full"]] | _input.Array | _typing.Literal["none", "selective", "full"] | None = ...,
             sharded_optimizer: _abc.Sequence[bool] | _input.Array | bool | None = ...,
+            sharding: _abc.Sequence[_typing.Literal["none", "optimizer", "gradients", "parameters"]] | _input.Array | _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
+            shard_group: _abc.Sequence[int] | _input.Array | int | None = ...,
+            context: _abc.Sequence[int] | _input.Array | int | None = ...,
+            expert: _abc.Sequence[int] | _input.Array | int | None = ...,
+            expert_tensor: _abc.Sequence[int] | _input.Array | int | None = ...,
             per_stage: _abc.Sequence[_typing.Literal["tensor", "recompute"]] | _input.Array | _typing.Literal["tensor", "recompute"] = ...,
             extra_warmup: int = ...,
             mixed_stages: bool | None = ...,
@@ -384,6 +400,11 @@ else:
             interleave: int = ...,
             sharded_optimizer: bool = ...,
             stages: _abc.Sequence[_Stage | _input.Fields] | _input.Array,
+            context: int = ...,
+            expert: int = ...,
+            expert_tensor: int = ...,
+            sharding: _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
+            shard_group: int | None = ...,
         ) -> None: ...
 
     class Stage(_Stage):

@@ -1,0 +1,89 @@
+"""The inputs and results of `pricing`: what each part of a model costs one GPU of a stage.
+
+A stage costs the sum of its parts, and no cost falls when a link gets slower. The bounds of
+`heterogeneous_training` rest on these two properties.
+"""
+
+from typing import NamedTuple
+
+from planner.models.costs.layout import Values
+
+
+class Ring(NamedTuple):
+    """One reduce-scatter or all-gather round a group takes `latency + per_byte * bytes`."""
+
+    latency: Values = 0.0
+    """Seconds, of all hops together."""
+    per_byte: Values = 0.0
+    """Seconds per byte of the whole buffer; 0 for a group of one GPU."""
+    uses_nics: Values = False
+    """Whether it leaves an NVLink domain."""
+
+
+class Links(NamedTuple):
+    """How the GPUs of a stage reach each other.
+
+    Tensor, context and expert groups are consecutive GPUs of one cluster. A group is inside an
+    NVLink domain if its size divides `domain`, or if `is_one_domain`. The data-parallel groups may
+    span clusters, so the caller gives their rings.
+    """
+
+    inside: float
+    """Bytes per second that a GPU sends inside its domain, as the data sheet gives it."""
+    is_mesh: bool
+    """Whether a group of j GPUs reaches only (j - 1) / (domain - 1) of that."""
+    domain: int
+    """GPUs of an NVLink domain."""
+    is_one_domain: bool
+    """Whether the cluster has no more GPUs than that."""
+    outside: float
+    """Bytes per second of all NICs of a domain together, times their efficiency."""
+    latency: float
+    """Seconds of one hop between domains."""
+    shard: Ring = Ring()
+    """The `Layout.shards` GPUs that divide the dense state; all replicas without FSDP."""
+    expert_shard: Ring = Ring()
+    """The same for routed experts."""
+    copies: Ring = Ring()
+    """Under hybrid sharding, the GPUs that hold the same shard of the dense state."""
+    expert_copies: Ring = Ring()
+    """The same for routed experts."""
+
+
+class PartCosts(NamedTuple):
+    """Seconds and bytes of a layer, the embedding or the output on one GPU."""
+
+    forward: Values
+    """Per micro-batch, with the communication that is not hidden."""
+    backward: Values
+    """Likewise, with recomputation."""
+    communication: Values
+    """The part of both that is communication."""
+    sync: Values
+    """Per iteration: reduction of gradients and gathering of parameters that no pass hides."""
+    update: Values
+    """Per iteration: the optimizer step on this GPU's shard."""
+    state: Values
+    """Bytes of parameters, gradients and optimizer state."""
+    kept: Values
+    """Bytes of activations per micro-batch in flight."""
+    buffers: Values
+    """Bytes that are held once, such as the logits."""
+
+
+class ModelCosts(NamedTuple):
+    """The costs of all parts of a model in one layout."""
+
+    layers: tuple[PartCosts, ...]
+    """One entry per kind of layer, as `layer_kinds` numbers them."""
+    embedding: PartCosts
+    output: PartCosts
+    """Output layer, loss and prediction layers. A tied matrix counts only with a pipeline."""
+    workspace: Values
+    """Bytes of every stage: buffers, gathered layers, and the layer that is being recomputed."""
+    sync_latency: Values
+    """Seconds that every stage adds to the `sync` of its parts."""
+    handoff: Values
+    """Seconds that each pass of a chunk takes beside its parts; 0 without a pipeline."""
+    sent: Values
+    """Bytes that a tensor group hands to the next stage for one micro-batch."""
