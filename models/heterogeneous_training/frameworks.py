@@ -1,0 +1,168 @@
+"""Which layouts the training frameworks can run.
+
+The rules were read in the source of Megatron-Core 0.21.0 and TorchTitan 0.4.0, and `tests/peers`
+compares them with those programs. Other frameworks get the general rules only.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from planner.models.costs.layout import Layout, Sharding, Values
+from planner.models.descriptions.job import Framework
+from planner.models.descriptions.transformer import Transformer
+
+_FSDP: tuple[Sharding, ...] = ("gradients", "parameters")
+
+_SHARDINGS: dict[Framework, tuple[Sharding, ...]] = {
+    "torchtitan": _FSDP,
+    "composer": _FSDP,
+    "automodel": _FSDP,
+    "nanotron": ("optimizer",),
+}
+
+
+class Rule(NamedTuple):
+    """A condition that a layout must meet."""
+
+    is_broken: Values
+    """A bool, or an array of them if the degrees of the layout are arrays."""
+    field: str
+    """The path in the instance that a user would change."""
+    text: str
+    """The condition, as part of a sentence."""
+
+
+def offered_shardings(framework: Framework) -> tuple[Sharding, ...]:
+    """Return the kinds of sharding that a framework has, without `none`."""
+    return _SHARDINGS.get(framework, ("optimizer", *_FSDP))
+
+
+def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules that apply to a layout, each with whether it is broken.
+
+    The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, and
+    `micro_batch`, may be integer arrays of one shape. `pipeline` and `interleave` matter only in
+    whether they exceed 1.
+    """
+    yield from _tensor_rules(model, layout)
+    yield from _expert_rules(model, layout)
+    yield from _sequence_rules(sequence, layout)
+    yield from _sharding_rules(layout)
+    if layout.framework == "megatron":
+        yield from _megatron_rules(model, sequence, layout)
+    if layout.framework == "torchtitan":
+        yield from _torchtitan_rules(model, sequence, layout)
+
+
+def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    tensor = layout.tensor
+    counts = {
+        "the attention heads": model.heads,
+        "the feed-forward width": model.feed_forward_layers and model.effective_feed_forward,
+        "the width of the shared experts": model.moe_layers and model.shared_feed_forward,
+        "the heads of Mamba-2": model.mamba_layers and model.mamba_heads,
+        "the key heads of linear attention": model.linear_key_heads,
+        "the value heads of linear attention": model.linear_value_heads,
+    }
+    for name, count in counts.items():
+        if count:
+            text = f"the tensor degree must divide {name} ({count})"
+            yield Rule(count % tensor != 0, "search.tensor", text)
+    groups = model.effective_key_value_heads
+    yield Rule(
+        (groups % tensor != 0) & (tensor % groups != 0),
+        "search.tensor",
+        f"the tensor degree must be a divisor or a multiple of the key-value heads ({groups})",
+    )
+
+
+def _expert_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    if not (model.experts and model.moe_layers):
+        text = "a model without experts has an expert degree of 1"
+        yield Rule(layout.expert > 1, "search.expert", text)
+        text = "a model without experts has an expert tensor degree of 1"
+        yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
+        return
+    text = f"the expert degree must divide the experts ({model.experts})"
+    yield Rule(model.experts % layout.expert != 0, "search.expert", text)
+    width = model.effective_expert_feed_forward
+    text = f"the expert tensor degree must divide the width of an expert ({width})"
+    yield Rule(width % layout.expert_tensor != 0, "search.expert_tensor", text)
+    text = "expert times expert tensor degree must divide the GPUs of a stage"
+    yield Rule(layout.stage_gpus % layout.expert_gpus != 0, "search.expert", text)
+
+
+def _sequence_rules(sequence: int, layout: Layout) -> Iterator[Rule]:
+    text = f"the context degree must divide the sequence ({sequence})"
+    yield Rule(sequence % layout.context != 0, "model.sequence", text)
+    if layout.sequence_parallel:
+        yield Rule(
+            (layout.tensor > 1) & (sequence % (layout.tensor * layout.context) != 0),
+            "model.sequence",
+            "with sequence parallelism, tensor times context degree must divide the sequence "
+            f"({sequence})",
+        )
+
+
+def _sharding_rules(layout: Layout) -> Iterator[Rule]:
+    field = "search.shard_group"
+    if layout.shard_group is None:
+        return
+    group = layout.shard_group
+    if layout.sharding not in _FSDP:
+        text = "a shard group needs `sharding` of `gradients` or `parameters`"
+        yield Rule(group != layout.replicas, field, text)
+        return
+    text = "the shard group must divide data times context degree"
+    yield Rule(layout.replicas % group != 0, field, text)
+    text = "the context degree must divide the shard group"
+    yield Rule(group % layout.context != 0, field, text)
+    text = "expert times expert tensor degree must divide shard group times tensor degree"
+    yield Rule(group * layout.tensor % layout.expert_gpus != 0, field, text)
+
+
+def _megatron_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+    yield Rule(
+        (layout.context > 1) & (sequence % (2 * layout.context) != 0),
+        "model.sequence",
+        f"in Megatron-LM, twice the context degree must divide the sequence ({sequence})",
+    )
+    for heads in filter(None, (model.linear_key_heads, model.linear_value_heads)):
+        yield Rule(
+            heads % (layout.tensor * layout.context) != 0,
+            "search.context",
+            "in Megatron-LM, tensor times context degree must divide the heads of linear "
+            f"attention ({heads})",
+        )
+    if model.moe_layers and not layout.sequence_parallel:
+        text = "in Megatron-LM, experts with a tensor degree above 1 need sequence parallelism"
+        yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
+    if model.moe_layers and model.biases:
+        text = "in Megatron-LM, experts with biases need an expert tensor degree of 1"
+        yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
+
+
+def _torchtitan_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+    has_stages = layout.pipeline > 1
+    text = "TorchTitan cannot tie the embeddings of several stages"
+    yield Rule(model.tied and has_stages, "model.tied", text)
+    text = "TorchTitan has no prediction layers with several stages"
+    yield Rule(bool(model.prediction_layers) and has_stages, "model.prediction_layers", text)
+    text = "TorchTitan cannot shard the optimizer state alone"
+    yield Rule((layout.sharding == "optimizer") & (layout.replicas > 1), "search.sharding", text)
+    text = "TorchTitan always shards over the context ranks"
+    yield Rule((layout.sharding == "none") & (layout.context > 1), "search.sharding", text)
+    if not model.key_value_rank:
+        groups = model.effective_key_value_heads
+        text = f"in TorchTitan, the tensor degree must divide the key-value heads ({groups})"
+        yield Rule(groups % layout.tensor != 0, "search.tensor", text)
+    yield Rule(
+        (layout.context > 1) & (sequence % (2 * layout.context) != 0),
+        "model.sequence",
+        f"in TorchTitan, twice the context degree must divide the sequence ({sequence})",
+    )
+    if model.moe_layers:
+        text = "TorchTitan has no tensor parallelism inside routed experts"
+        yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
+        text = "in TorchTitan, the expert degree must be at least the tensor degree"
+        yield Rule(layout.expert < layout.tensor, "search.expert", text)
