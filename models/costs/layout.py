@@ -116,11 +116,18 @@ class Layout:
 
     @property
     def overlaps_experts(self) -> bool:
-        """Whether `overlap_experts` is set and Megatron-Core can do it in this layout."""
-        recomputes_experts = self.recompute == "full" or (
-            self.recompute == "selective" and "moe" in self.recompute_modules
+        """Whether `overlap_experts` is set and the framework can do it in this layout.
+
+        The conditions are those of Megatron-Core 0.21; the trainer of TorchTitan 0.4 never can.
+        """
+        is_fsdp = self.zero_stage > 1
+        is_excluded = (
+            self.framework == "torchtitan"
+            or (self.recompute == "selective" and "moe" in self.recompute_modules)
+            or (self.recompute == "full" and (is_fsdp or self.cuda_graphs != "none"))
+            or (is_fsdp and self.cuda_graphs == "partial")
         )
-        is_possible = self.overlap_experts and not recomputes_experts
+        is_possible = self.overlap_experts and not is_excluded
         return is_possible & (self.expert > 1) & ((self.pipeline == 1) | (self.interleave > 1))
 
     @property

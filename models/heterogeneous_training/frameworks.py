@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from planner.models.costs.layout import Layout, Sharding, Values
-from planner.models.descriptions.job import Framework
+from planner.models.descriptions.job import Framework, Precision
 from planner.models.descriptions.transformer import Transformer
 
 _FSDP: tuple[Sharding, ...] = ("gradients", "parameters")
@@ -19,6 +19,11 @@ _SHARDINGS: dict[Framework, tuple[Sharding, ...]] = {
     "automodel": _FSDP,
     "nanotron": ("optimizer",),
 }
+
+_ALIGNMENT: dict[Precision, int] = {"fp8": 16, "mxfp8": 32, "nvfp4": 16}
+"""What the widths of a quantised matrix on one GPU must be multiples of."""
+
+_TORCHTITAN_NVFP4_ALIGNMENT = 128
 
 
 class Rule(NamedTuple):
@@ -49,9 +54,12 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
     yield from _sequence_rules(sequence, layout)
     yield from _sharding_rules(layout)
     if layout.framework == "megatron":
-        yield from _megatron_rules(model, sequence, layout)
+        yield from _kernel_rules("Megatron-LM", model, sequence, layout)
+        yield from _megatron_rules(model, layout)
+        yield from _megatron_hybrid_rules(model, layout)
     if layout.framework == "torchtitan":
-        yield from _torchtitan_rules(model, sequence, layout)
+        yield from _kernel_rules("TorchTitan", model, sequence, layout)
+        yield from _torchtitan_rules(model, layout)
 
 
 def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
@@ -121,19 +129,47 @@ def _sharding_rules(layout: Layout) -> Iterator[Rule]:
     yield Rule(group * layout.tensor % layout.expert_gpus != 0, field, text)
 
 
-def _megatron_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+    """Yield what Megatron-LM and TorchTitan both require."""
+    # Each context rank takes an early and a late piece, to even out causal attention.
     yield Rule(
         (layout.context > 1) & (sequence % (2 * layout.context) != 0),
         "model.sequence",
-        f"in Megatron-LM, twice the context degree must divide the sequence ({sequence})",
+        f"in {name}, twice the context degree must divide the sequence ({sequence})",
     )
-    for heads in filter(None, (model.linear_key_heads, model.linear_value_heads)):
-        yield Rule(
-            heads % (layout.tensor * layout.context) != 0,
-            "search.context",
-            "in Megatron-LM, tensor times context degree must divide the heads of linear "
-            f"attention ({heads})",
-        )
+    if layout.overlap_tensor and not layout.sequence_parallel:
+        text = f"in {name}, `overlap_tensor` needs sequence parallelism"
+        yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
+    if layout.precision == "bf16":
+        return
+    multiple = _ALIGNMENT[layout.precision]
+    if layout.precision == "nvfp4" and layout.framework == "torchtitan":
+        multiple = _TORCHTITAN_NVFP4_ALIGNMENT
+    for block, width, degree in (
+        (model.feed_forward_layers, model.effective_feed_forward, layout.tensor),
+        (model.moe_layers, model.shared_feed_forward, layout.tensor),
+        (model.moe_layers, model.effective_expert_feed_forward, layout.expert_tensor),
+    ):
+        if block and width:
+            yield Rule(
+                width % (degree * multiple) != 0,
+                "training.precision",
+                f"with `{layout.precision}` in {name}, a GPU's part of a feed-forward width "
+                f"({width}) must be a multiple of {multiple}",
+            )
+
+
+def _megatron_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    # The device mesh of Megatron-FSDP has no axis for stages. Its experimental second version
+    # has, but lacks tensor parallelism and most number formats.
+    text = "Megatron-FSDP does not run with several stages"
+    yield Rule(layout.sharding in _FSDP and layout.pipeline > 1, "search.sharding", text)
+    if layout.cuda_graphs == "partial":
+        text = "in Megatron-LM, `partial` CUDA graphs exclude full recomputation"
+        yield Rule(layout.recompute == "full", "training.cuda_graphs", text)
+    if not layout.flash_attention:
+        text = "in Megatron-LM, context parallelism needs FlashAttention"
+        yield Rule(layout.context > 1, "training.flash_attention", text)
     if model.moe_layers and not layout.sequence_parallel:
         text = "in Megatron-LM, experts with a tensor degree above 1 need sequence parallelism"
         yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
@@ -142,7 +178,31 @@ def _megatron_rules(model: Transformer, sequence: int, layout: Layout) -> Iterat
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
 
 
-def _torchtitan_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
+def _megatron_hybrid_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of layers whose heads, not tokens, are divided among the context ranks."""
+    ranks = layout.tensor * layout.context
+    counts = {
+        "the key heads of linear attention": model.linear_key_heads,
+        "the value heads of linear attention": model.linear_value_heads,
+        "the heads of Mamba-2": model.mamba_layers and model.mamba_heads,
+    }
+    for name, count in counts.items():
+        if count:
+            text = f"in Megatron-LM, tensor times context degree must divide {name} ({count})"
+            yield Rule(count % ranks != 0, "search.context", text)
+    groups = model.mamba_groups
+    if groups and model.mamba_layers:
+        text = f"in Megatron-LM, the tensor degree must divide the groups of Mamba-2 ({groups})"
+        yield Rule(groups % layout.tensor != 0, "search.tensor", text)
+        yield Rule(
+            (groups % ranks != 0) & (ranks % groups != 0),
+            "search.context",
+            "in Megatron-LM, tensor times context degree must be a divisor or a multiple of the "
+            f"groups of Mamba-2 ({groups})",
+        )
+
+
+def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     has_stages = layout.pipeline > 1
     text = "TorchTitan cannot tie the embeddings of several stages"
     yield Rule(model.tied and has_stages, "model.tied", text)
@@ -156,11 +216,6 @@ def _torchtitan_rules(model: Transformer, sequence: int, layout: Layout) -> Iter
         groups = model.effective_key_value_heads
         text = f"in TorchTitan, the tensor degree must divide the key-value heads ({groups})"
         yield Rule(groups % layout.tensor != 0, "search.tensor", text)
-    yield Rule(
-        (layout.context > 1) & (sequence % (2 * layout.context) != 0),
-        "model.sequence",
-        f"in TorchTitan, twice the context degree must divide the sequence ({sequence})",
-    )
     if model.moe_layers:
         text = "TorchTitan has no tensor parallelism inside routed experts"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
