@@ -30,13 +30,16 @@ class Device(NamedTuple):
     peak: float
     memory_bandwidth: float
     fit: Calibration
+    peak_8bit: float | None = None
+    peak_4bit: float | None = None
 
     @classmethod
     def of(cls, gpu: DataSheet, fit: Calibration) -> "Device":
         """Return the device of a GPU that has both rates."""
         if gpu.peak is None or gpu.memory_bandwidth is None:
             raise ValueError("pricing layers needs `peak` and `memory_bandwidth` of the GPU")
-        return cls(gpu.peak, gpu.memory_bandwidth, fit)
+        narrow_peaks = (getattr(gpu, name, None) for name in ("peak_8bit", "peak_4bit"))
+        return cls(gpu.peak, gpu.memory_bandwidth, fit, *narrow_peaks)
 
     def matrix_rate(self, hidden: Values, tensor: Values = 1) -> Values:
         """Return the FLOP/s of a whole tensor group; narrow matrices are less efficient."""

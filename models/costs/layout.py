@@ -115,6 +115,26 @@ class Layout:
         return self.shards * self.tensor // self.expert_gpus
 
     @property
+    def recomputes_operations(self) -> bool:
+        """Whether `selective` means TorchTitan's choice of operations instead of modules."""
+        return self.recompute == "selective" and self.framework == "torchtitan"
+
+    @property
+    def recomputed_modules(self) -> tuple[RecomputedModule, ...]:
+        """The modules that are computed again unless the whole layer is.
+
+        `recompute_modules` count beside `recompute: none` too, as published recipes list them.
+        """
+        if self.recompute == "full" or self.recomputes_operations:
+            return ()
+        return self.recompute_modules or (("core_attn",) if self.recompute == "selective" else ())
+
+    @property
+    def overlaps_tensor(self) -> bool:
+        """Whether `overlap_tensor` is set and possible: it needs sequence parallelism."""
+        return self.overlap_tensor and self.sequence_parallel
+
+    @property
     def overlaps_experts(self) -> bool:
         """Whether `overlap_experts` is set and the framework can do it in this layout.
 
@@ -123,7 +143,7 @@ class Layout:
         is_fsdp = self.zero_stage > 1
         is_excluded = (
             self.framework == "torchtitan"
-            or (self.recompute == "selective" and "moe" in self.recompute_modules)
+            or "moe" in self.recomputed_modules
             or (self.recompute == "full" and (is_fsdp or self.cuda_graphs != "none"))
             or (is_fsdp and self.cuda_graphs == "partial")
         )

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, ConfigDict, Field, model_serializer, model_validator
 
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
-from planner.models.base.quantities import Compute, Duration, LinkRate, Rate, Size
+from planner.models.base.quantities import AnySize, Compute, Duration, LinkRate, Rate, Size
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions import names
 from planner.models.descriptions.tables import Edition, table
@@ -24,6 +24,7 @@ Degree = Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE]
 Amount = Annotated[int, Field(strict=True, ge=0, le=1_000_000), WHOLE]
 GpusPerNode = Annotated[int, Field(strict=True, ge=1, le=1024), WHOLE]
 Efficiency = Annotated[float, Field(ge=1e-3, le=1), SHARE]
+Share = Annotated[float, Field(ge=0, le=1), SHARE]
 Factor = Annotated[float, Field(ge=1e-3, le=1e9), NUMBER]
 Constant = Annotated[float, Field(ge=0, le=1e9), NUMBER]
 
@@ -140,6 +141,74 @@ class Calibration(Record):
     """Fixed time of an all-reduce of a tensor group."""
     send_time: Duration = 0.0
     """Delay between stages beside that of the wire, per GB that a GPU sends."""
+
+    # These refine the terms above, so their defaults change nothing.
+    attention_speed: Factor = 1.0
+    """FLOP/s of FlashAttention as a share of those of the matrix products."""
+    attention_keys: Constant = 0.0
+    """Keys that take as long as starting FlashAttention for a query."""
+    softmax_flop: Constant = 0.0
+    """FLOP that take as long as the softmax of one score in FlashAttention."""
+    inner_bytes: Constant = 0.0
+    """Memory traffic per element between two matrices of a layer."""
+    weight_bytes: Constant = 0.0
+    """Memory traffic per dense parameter in the forward pass that the products do not hide."""
+    network_efficiency: Efficiency = 1.0
+    """Share of the rate of the NICs, after their own `efficiency`, that collectives reach."""
+
+    # These price further mechanisms. One that is not given has the value shipped for the GPU.
+    fp8_efficiency: Efficiency | None = None
+    """Share of the gain of `peak_8bit` over `peak` that `fp8` products reach."""
+    mxfp8_efficiency: Efficiency | None = None
+    """The same for `mxfp8`."""
+    nvfp4_efficiency: Efficiency | None = None
+    """The same for `nvfp4` and `peak_4bit`."""
+    cast_bytes: Constant | None = None
+    """What these precisions add to `inner_bytes`."""
+    tensor_exposed: Share | None = None
+    """Share of overlapped tensor-parallel communication that still delays a pass."""
+    context_exposed: Share | None = None
+    """The same for the ring of context parallelism."""
+    experts_exposed: Share | None = None
+    """The same for the exchange of tokens between experts."""
+    sharding_exposed: Share | None = None
+    """The same for the collectives of FSDP."""
+    context_time: Duration | None = None
+    """Fixed time of a step of a context ring."""
+    context_launch: Duration | None = None
+    """What such a step adds to `launch_time`."""
+    expert_efficiency: Efficiency | None = None
+    """FLOP/s of the grouped products of routed experts as a share of those of dense ones."""
+    expert_weight_bytes: Constant | None = None
+    """As `weight_bytes`, for routed experts."""
+    routing_bytes: Constant | None = None
+    """Memory traffic of sorting tokens for their experts, per copy of a token and hidden unit."""
+    alltoall_bytes: Constant | None = None
+    """What the `alltoall` dispatcher adds to that."""
+    routing_time: Duration | None = None
+    """Time for which the GPU waits for its host in the forward pass of an MoE layer."""
+    expert_launch: Duration | None = None
+    """What an MoE layer adds to `launch_time`."""
+    exchange_efficiency: Efficiency | None = None
+    """Rate of an exchange of tokens over NICs as a share of that of a ring."""
+    partial_graph_launch: Share | None = None
+    """Share of the host's time that `cuda_graphs: partial` leaves."""
+    handoff_time: Duration | None = None
+    """Fixed time of each pass of a chunk of a pipeline."""
+    logit_memory: Constant | None = None
+    """Bytes that the loss holds per logit."""
+    reserved_share: Constant | None = None
+    """What PyTorch reserves beyond the allocated memory, as a share of it."""
+    reserved_size: AnySize | None = None
+    """What it reserves beside that."""
+
+
+IDEAL_MECHANISMS: dict[str, float] = {
+    name: 1.0 if name.endswith("efficiency") else 0.0
+    for name, field in Calibration.model_fields.items()
+    if field.default is None and name != "name"
+} | {"logit_memory": 2.0}
+"""The constants of the further mechanisms for software without any loss."""
 
 
 def default_calibration(

@@ -53,7 +53,8 @@ class Recipe(Record):
     cuda_graphs: CudaGraphs = "none"
     """How much of a step is replayed from CUDA graphs."""
     recompute_modules: tuple[RecomputedModule, ...] = ()
-    """What `selective` recomputation computes again in Megatron-LM; `core_attn` if not given."""
+    """Modules that Megatron-LM computes again in every layer that is not recomputed in full. If
+    none are given, `selective` recomputation means `core_attn`."""
 
 
 class Job(Recipe):

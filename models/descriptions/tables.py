@@ -24,6 +24,7 @@ PACKAGES = {
     "clusters": "planner.models.descriptions",
     "hardware": "planner.models.descriptions",
     "models": "planner.models.descriptions",
+    "training_constants": "planner.models.descriptions",
     "profiles": "planner.models.entanglement_scheduling",
 }
 """The package that holds the current edition of each table."""

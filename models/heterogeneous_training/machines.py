@@ -20,6 +20,8 @@ from planner.models.descriptions.hardware import (
     default_calibration,
     named,
 )
+from planner.models.descriptions.job import Framework
+from planner.models.descriptions.shipped import completed
 from planner.models.descriptions.tables import NamedRecord
 
 __all__ = [
@@ -95,6 +97,10 @@ class Cluster(NamedRecord):
     def default_calibration(self) -> Calibration:
         """Return the constants that price a `model` where `calibration` is not given."""
         return default_calibration(self.gpu.peak, self.gpu.link, self.edition)
+
+    def constants(self, framework: Framework | None) -> Calibration:
+        """Return all constants of cost model 2: `calibration`, completed by the shipped ones."""
+        return completed(self.calibration, self.gpu, framework or "megatron")
 
 
 class Region(Record):

@@ -1,0 +1,112 @@
+"""Bytes and seconds of the communication in tensor, context and expert groups.
+
+Each function prices the forward pass of one layer on one GPU.
+"""
+
+import numpy as np
+
+from planner.models.costs.collectives import ring_seconds
+from planner.models.costs.layout import Values
+from planner.models.costs.parts import Links
+from planner.models.costs.setting import Setting
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import Experts, Widths
+
+
+def exposed(seconds: Values, cover: Values, share: Values) -> Values:
+    """Return what communication adds to `cover` seconds of computing that it overlaps with.
+
+    What exceeds the cover counts in full. The rest slows the computing down by `share` of itself.
+    """
+    return seconds - (1 - share) * np.minimum(seconds, cover)
+
+
+def _leaves_domain(links: Links, span: Values) -> Values:
+    """Return whether some group of `span` consecutive GPUs lies in several NVLink domains."""
+    return (links.domain % span != 0) & (not links.is_one_domain)
+
+
+def _inside_rate(setting: Setting, members: Values) -> Values:
+    """Return the bytes per second that a GPU sends to the other members of a group in a domain."""
+    links = setting.links
+    rate = links.inside * setting.fit.link_efficiency
+    if links.is_mesh and links.domain > 1:
+        return rate * np.clip(members - 1, 1, links.domain - 1) / (links.domain - 1)
+    return rate
+
+
+def _outside_rate(setting: Setting) -> Values:
+    """Return the bytes per second that leave a domain; at least 1, to keep costs finite."""
+    return np.maximum(setting.links.outside * setting.fit.network_efficiency, 1.0)
+
+
+def _ring(setting: Setting, size: Values, members: Values) -> Values:
+    """Return the seconds of a reduce-scatter or all-gather round consecutive GPUs."""
+    links = setting.links
+    inside = ring_seconds(size, members, _inside_rate(setting, members))
+    # Groups that straddle domains share a domain's NICs with a neighbour.
+    sharers = 1 + (members % links.domain != 0)
+    outside = ring_seconds(size, members, _outside_rate(setting) / sharers, links.latency)
+    return np.maximum(inside * (links.domain > 1), outside * _leaves_domain(links, members))
+
+
+def tensor_seconds(setting: Setting, hidden: int) -> Values:
+    """Return the seconds of one all-reduce of a block's output, or of its two halves."""
+    tensor = setting.layout.tensor
+    output = ACTIVATION_BYTES * setting.group_tokens * hidden
+    return (tensor > 1) * setting.fit.collective_time + 2 * _ring(setting, output, tensor)
+
+
+def context_bytes(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes of keys and values that a GPU sends round its context ring."""
+    if widths.attention is None:
+        return 0.0
+    width = widths.attention.keys_and_values / setting.key_value_split(widths)
+    return ACTIVATION_BYTES * setting.group_tokens * width * (setting.layout.context - 1)
+
+
+def context_seconds(setting: Setting, widths: Widths) -> Values:
+    """Return the seconds of a context ring, in which a GPU sends to one peer, on its own NIC."""
+    layout = setting.layout
+    links = setting.links
+    size = context_bytes(setting, widths)
+    steps = layout.context - 1
+    inside = size / _inside_rate(setting, 2) * (links.domain > 1)
+    outside = size * links.domain / _outside_rate(setting) + steps * links.latency
+    leaves = _leaves_domain(links, layout.tensor * layout.context)
+    # DeltaNet and Mamba hand on a small state, so only the steps count for them.
+    return np.maximum(inside, outside * leaves) + steps * setting.fit.context_time
+
+
+def copies_sent(experts: Experts, places: Values, *, one_per_place: bool) -> Values:
+    """Return how many copies of a token leave one of `places` that hold equally many experts."""
+    elsewhere = 1 - 1 / places
+    if one_per_place:
+        return (places - 1) * (1 - elsewhere**experts.per_token)
+    return experts.per_token * elsewhere
+
+
+def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
+    """Return the seconds in which tokens go to their experts and come back."""
+    fit = setting.fit
+    layout = setting.layout
+    links = setting.links
+    one_per_place = layout.dispatcher != "alltoall"
+    tokens = ACTIVATION_BYTES * setting.own_tokens * hidden
+    leaves = _leaves_domain(links, layout.expert_gpus)
+    spanned = np.maximum(np.ceil(layout.expert_gpus / links.domain), 2)
+    domains = np.minimum(1 + leaves * (spanned - 1), layout.expert)
+    neighbours = np.ceil(layout.expert / domains)
+
+    inside_bytes = tokens * copies_sent(experts, layout.expert, one_per_place=one_per_place)
+    inside = inside_bytes / _inside_rate(setting, neighbours) * (links.domain > 1)
+    outside_bytes = tokens * copies_sent(experts, domains, one_per_place=one_per_place)
+    outside_rate = _outside_rate(setting) * fit.exchange_efficiency / links.domain
+    messages = (domains - 1) * (1 if one_per_place else neighbours)
+    outside = outside_bytes / outside_rate + messages * links.latency
+    exchange = np.maximum(inside, outside) + (layout.expert > 1) * fit.collective_time / 2
+
+    gathered = tokens * experts.per_token * layout.expert_tensor
+    gather = _ring(setting, gathered, layout.expert_tensor)
+    gather_start = (layout.expert_tensor > 1) * fit.collective_time / 2
+    return 2 * (exchange + gather + gather_start)

@@ -1,0 +1,181 @@
+"""Seconds that a GPU and its host compute in the forward pass of a layer or of the loss.
+
+Products run at a share of the peak, and everything else is memory traffic. The backward pass takes
+twice as long. For a dense layer and a released calibration the terms are those of `compute`.
+"""
+
+from typing import NamedTuple
+
+from planner.models.costs.layout import Values
+from planner.models.costs.setting import Setting
+from planner.models.costs.widths import Attention, Experts, Widths
+
+
+class Kernels(NamedTuple):
+    """Seconds of the GPU in the forward pass of a layer."""
+
+    products: Values
+    """With the dense weights."""
+    core: Values
+    """Scores and weighted values of attention."""
+    norms: Values
+    """With residuals and dropout."""
+    inner: Values
+    """Rotary embedding, activation function and casts between the dense matrices."""
+    experts: Values
+    """Products with the routed experts."""
+    expert_inner: Values
+    """Their activation function and casts."""
+    routing: Values
+    """Choosing experts, sorting tokens for them, and adding up their results."""
+    fixed: Values
+
+    @property
+    def total(self) -> Values:
+        """All of them."""
+        return sum(self)
+
+
+def precision_gain(setting: Setting) -> Values:
+    """Return how many times as fast as in 16 bits the products of the layers are.
+
+    It is 1 on a GPU that has no peak for the precision.
+    """
+    device = setting.device
+    fit = setting.fit
+    peak, efficiency = {
+        "bf16": (None, 1.0),
+        "fp8": (device.peak_8bit, fit.fp8_efficiency),
+        "mxfp8": (device.peak_8bit, fit.mxfp8_efficiency),
+        "nvfp4": (device.peak_4bit, fit.nvfp4_efficiency),
+    }[setting.layout.precision]
+    return 1.0 if peak is None else efficiency * peak / device.peak
+
+
+def matrix_rate(setting: Setting, hidden: int, split: Values) -> Values:
+    """Return the 16-bit FLOP/s of one of `split` GPUs that divide some matrices."""
+    narrowness = 1 + setting.fit.matrix_width * split / hidden
+    return setting.device.peak * setting.fit.matrix_efficiency / narrowness
+
+
+def product_seconds(setting: Setting, hidden: int, parameters: Values) -> Values:
+    """Return the seconds of the products with so many parameters that a tensor group divides."""
+    tensor = setting.layout.tensor
+    rate = matrix_rate(setting, hidden, tensor) * precision_gain(setting)
+    return 2 * setting.group_tokens * parameters / tensor / rate
+
+
+def layer_kernels(setting: Setting, widths: Widths) -> Kernels:
+    """Return the seconds of one GPU in the forward pass of a layer."""
+    fit = setting.fit
+    bandwidth = setting.device.memory_bandwidth
+    norm_elements = setting.own_tokens * widths.hidden * widths.norms / 2
+    experts = widths.experts
+    return Kernels(
+        products=_dense_products(setting, widths),
+        core=_core(setting, widths.attention, widths.hidden) if widths.attention else 0.0,
+        norms=fit.token_bytes * norm_elements / bandwidth,
+        inner=_inner_bytes(setting) * _inner_elements(setting, widths) / bandwidth,
+        experts=_expert_products(setting, experts, widths.hidden) if experts else 0.0,
+        expert_inner=_expert_inner(setting, experts, widths) if experts else 0.0,
+        routing=_routing(setting, experts, widths.hidden) if experts else 0.0,
+        fixed=fit.kernel_time * widths.norms / 2,
+    )
+
+
+def _dense_products(setting: Setting, widths: Widths) -> Values:
+    layout = setting.layout
+    key_value = widths.key_value * layout.tensor / setting.key_value_split(widths)
+    replicated = widths.replicated * layout.tensor / layout.sequence_split
+    arithmetic = product_seconds(setting, widths.hidden, widths.divided + key_value + replicated)
+    # However few the tokens, the weights are read and their gradients accumulated.
+    weight_traffic = setting.fit.weight_bytes * setting.dense_parameters(widths)
+    return arithmetic + weight_traffic / setting.device.memory_bandwidth
+
+
+def _core(setting: Setting, attention: Attention, hidden: int) -> Values:
+    fit = setting.fit
+    layout = setting.layout
+    rate = matrix_rate(setting, hidden, layout.tensor)
+    queries = setting.group_tokens / layout.tensor
+    if not layout.flash_attention:
+        # Masked scores are computed too, and every score passes through memory.
+        products = queries * setting.sequence * attention.flop_per_key / rate
+        score_traffic = fit.score_bytes * queries * attention.heads * setting.sequence
+        return products + score_traffic / setting.device.memory_bandwidth
+    # Each step of a context ring starts the kernel anew.
+    keys = attention.seen(setting.sequence) + fit.attention_keys * layout.context
+    softmax_flop = fit.softmax_flop * attention.heads
+    return queries * keys * (attention.flop_per_key + softmax_flop) / (rate * fit.attention_speed)
+
+
+def _inner_bytes(setting: Setting) -> Values:
+    """Return the memory traffic per element between two matrices."""
+    is_cast = setting.layout.precision != "bf16"
+    return setting.fit.inner_bytes + is_cast * setting.fit.cast_bytes
+
+
+def _inner_elements(setting: Setting, widths: Widths) -> Values:
+    """Return the elements of one GPU between the dense matrices."""
+    divided = (3 if widths.is_gated else 2) * widths.feed_forward + widths.mixer
+    keys_and_values = 0.0
+    if attention := widths.attention:
+        divided += attention.queries + attention.output
+        keys_and_values = attention.keys_and_values / setting.key_value_split(widths)
+    return setting.group_tokens * (divided / setting.layout.tensor + keys_and_values)
+
+
+def _expert_products(setting: Setting, experts: Experts, hidden: int) -> Values:
+    fit = setting.fit
+    layout = setting.layout
+    rate = matrix_rate(setting, hidden, layout.expert_tensor) * precision_gain(setting)
+    flop = 2 * setting.own_tokens * experts.per_token * experts.parameters
+    # The more experts a GPU has, the fewer tokens share the traffic of each weight.
+    own_parameters = experts.count * experts.parameters / layout.expert_gpus
+    weight_traffic = fit.expert_weight_bytes * own_parameters
+    return flop / (rate * fit.expert_efficiency) + weight_traffic / setting.device.memory_bandwidth
+
+
+def _expert_inner(setting: Setting, experts: Experts, widths: Widths) -> Values:
+    width = (3 if widths.is_gated else 2) * experts.width
+    elements = setting.own_tokens * experts.per_token * width
+    return _inner_bytes(setting) * elements / setting.device.memory_bandwidth
+
+
+def _routing(setting: Setting, experts: Experts, hidden: int) -> Values:
+    fit = setting.fit
+    layout = setting.layout
+    # Every GPU of an expert-tensor group sorts the tokens of the whole group.
+    elements = setting.own_tokens * experts.per_token * hidden * layout.expert_tensor
+    per_element = fit.routing_bytes + (layout.dispatcher == "alltoall") * fit.alltoall_bytes
+    sorting = per_element * elements / setting.device.memory_bandwidth
+    # Unless the whole step is a graph, the GPU waits while the host reads the token counts.
+    wait = fit.routing_time * _share_outside_graphs(setting)
+    return sorting + wait
+
+
+def _share_outside_graphs(setting: Setting) -> Values:
+    shares = {"none": 1.0, "partial": setting.fit.partial_graph_launch, "full": 0.0}
+    return shares[setting.layout.cuda_graphs]
+
+
+def host_seconds(setting: Setting, widths: Widths) -> Values:
+    """Return the seconds in which the host launches the forward pass of a layer."""
+    fit = setting.fit
+    layout = setting.layout
+    kernels = fit.launch_time * widths.norms / 2
+    collectives = (layout.tensor > 1) * fit.collective_launch
+    context_steps = (layout.context - 1) * fit.context_launch if widths.attention else 0.0
+    experts = fit.expert_launch if widths.experts else 0.0
+    return (kernels + collectives + context_steps + experts) * _share_outside_graphs(setting)
+
+
+def loss_seconds(setting: Setting, hidden: int, vocabulary: int) -> Values:
+    """Return the forward seconds of the output layer and the loss, which stay in 16 bits."""
+    fit = setting.fit
+    tensor = setting.layout.tensor
+    logits = setting.group_tokens * vocabulary / tensor
+    product = 2 * logits * hidden / matrix_rate(setting, hidden, tensor)
+    softmax_traffic = fit.logit_bytes * logits
+    weight_traffic = fit.weight_bytes * vocabulary * hidden / tensor
+    return product + (softmax_traffic + weight_traffic) / setting.device.memory_bandwidth

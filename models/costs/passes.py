@@ -1,0 +1,110 @@
+"""Seconds of the forward and backward pass of one layer, with recomputation and communication."""
+
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.costs import groups
+from planner.models.costs.kernels import Kernels, host_seconds, layer_kernels, product_seconds
+from planner.models.costs.layout import Values
+from planner.models.costs.setting import Setting
+from planner.models.costs.widths import Widths
+
+SELECTIVE_OPERATIONS_REDONE = 0.3
+"""Share of a forward pass, without the attention core, that TorchTitan's `selective` repeats."""
+
+
+class Passes(NamedTuple):
+    """Seconds of one micro-batch on one GPU."""
+
+    forward: Values
+    backward: Values
+    """With recomputation."""
+    communication: Values
+    """The part of both that is communication."""
+    forward_cover: Values
+    """The computing of the forward pass, behind which transfers of the state can hide."""
+    backward_cover: Values
+    """The same of the backward pass."""
+
+
+class _Waits(NamedTuple):
+    """Seconds of communication that a pass does not hide."""
+
+    tensor: Values
+    context: Values
+    experts: Values
+
+
+def layer_passes(setting: Setting, widths: Widths) -> Passes:
+    """Return the passes of a layer; each waits for the slower of the GPU and its host."""
+    fit = setting.fit
+    layout = setting.layout
+    kernels = layer_kernels(setting, widths)
+    compute = kernels.total
+    host = host_seconds(setting, widths)
+    tensor = widths.tensor_blocks * groups.tensor_seconds(setting, widths.hidden)
+    context = groups.context_seconds(setting, widths)
+    exchange = 0.0
+    if widths.experts:
+        exchange = groups.expert_seconds(setting, widths.experts, widths.hidden)
+    tensor_share = fit.tensor_exposed if layout.overlaps_tensor else 1.0
+
+    def waits(work: int) -> _Waits:
+        """Return the waits of a pass that computes `work` times as much as a forward pass."""
+        # Keys and values go round backwards too, together with their gradients.
+        context_wait = work * groups.exposed(context, kernels.core, fit.context_exposed)
+        # Overlapped exchanges hide behind either pass of another micro-batch.
+        hidden = exchange - groups.exposed(exchange, 1.5 * compute, fit.experts_exposed)
+        return _Waits(
+            tensor=groups.exposed(tensor, work * kernels.products, tensor_share),
+            context=context_wait,
+            experts=exchange - layout.overlaps_experts * hidden,
+        )
+
+    forward_waits = waits(1)
+    forward_wait = sum(forward_waits)
+    backward_wait = sum(waits(2))
+    forward = np.maximum(compute + forward_wait, host)
+    backward = np.maximum(2 * compute + backward_wait, 2 * host)
+    if layout.recompute == "full":
+        redone, redone_wait, repeated = compute, forward_wait, forward
+    else:
+        redone, redone_wait = _selective(setting, widths, kernels, forward_waits)
+        repeated = redone + redone_wait
+    return Passes(
+        forward=forward,
+        backward=backward + repeated,
+        communication=forward_wait + backward_wait + redone_wait,
+        forward_cover=np.maximum(compute, host),
+        backward_cover=2 * np.maximum(compute, host) + redone,
+    )
+
+
+def _selective(
+    setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
+) -> tuple[Values, Values]:
+    """Return the seconds of computing and of communication that recomputing some modules adds."""
+    layout = setting.layout
+    if layout.recomputes_operations:
+        share = SELECTIVE_OPERATIONS_REDONE
+        return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
+    modules = layout.recomputed_modules
+    attention = widths.attention
+    compute = wait = 0.0
+    if "core_attn" in modules:
+        compute = compute + kernels.core
+        wait = wait + waits.context
+    if "layernorm" in modules:
+        compute = compute + kernels.norms / 2  # The other half is residuals.
+    if "mla_up_proj" in modules and attention and attention.latents:
+        compute = compute + product_seconds(setting, widths.hidden, attention.up_parameters)
+    if ("moe" if widths.experts else "mlp") in modules:
+        block = (3 if widths.is_gated else 2) * widths.hidden * widths.feed_forward
+        routed = kernels.experts + kernels.expert_inner + kernels.routing
+        compute = compute + product_seconds(setting, widths.hidden, block) + routed
+        block_wait = waits.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
+        wait = wait + block_wait + waits.experts
+    elif "moe_act" in modules:
+        compute = compute + kernels.expert_inner
+    return compute, wait

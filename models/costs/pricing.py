@@ -1,0 +1,175 @@
+"""What each part of any transformer costs one GPU in any layout; `parts` says what is returned.
+
+The degrees `tensor`, `data`, `context`, `expert`, `expert_tensor` and `shard_group`, the
+`micro_batch` and the rings may be arrays. Costs depend on `pipeline` and `interleave` only through
+whether they exceed 1, and not on `micro_batches`.
+"""
+
+import functools
+
+import numpy as np
+
+from planner.models.costs import groups
+from planner.models.costs.activations import kept_bytes, whole_layer
+from planner.models.costs.compute import Device
+from planner.models.costs.kernels import loss_seconds, product_seconds
+from planner.models.costs.layout import Layout, Values
+from planner.models.costs.parts import Links, ModelCosts, PartCosts
+from planner.models.costs.passes import Passes, layer_passes
+from planner.models.costs.setting import Setting, constants_of
+from planner.models.costs.state import COMPUTED_BYTES, State, state_of
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import Widths, widths_of
+from planner.models.descriptions.hardware import Calibration
+from planner.models.descriptions.transformer import Transformer
+
+OVERLAP_SLOWDOWN = 0.1256
+"""Share of hidden communication by which computing slows down (Galvatron's figure for A100)."""
+
+
+def layer_kinds(model: Transformer) -> tuple[int, ...]:
+    """Return the kind of each layer, numbered from 0; layers of one kind cost the same."""
+    return widths_of(model).layers
+
+
+def training_flop(model: Transformer, sequence: int, *, causal: bool) -> float:
+    """Return the FLOP per token of a forward and a backward pass, without recomputation.
+
+    With `causal`, a query counts the keys that it sees, as in NVIDIA's performance tables.
+    Otherwise it counts the whole sequence or window, as the MFU of PaLM does.
+    """
+
+    def layer(widths: Widths) -> float:
+        core = 0.0
+        if attention := widths.attention:
+            unmasked = min(attention.window or sequence, sequence)
+            core = attention.flop_per_key * (attention.seen(sequence) if causal else unmasked)
+        return 2 * widths.passed_parameters + core
+
+    widths = widths_of(model)
+    by_kind = [layer(kind) for kind in widths.kinds]
+    layers = sum(by_kind[kind] for kind in widths.layers)
+    output = 2 * model.vocabulary * model.hidden
+    joining = 2 * 2 * model.hidden**2
+    prediction = by_kind[widths.prediction_kind] + joining + output
+    return 3.0 * (layers + output + (model.prediction_layers or 0) * prediction)
+
+
+def reserved_bytes(allocated: Values, layout: Layout, fit: Calibration) -> Values:
+    """Return the bytes that PyTorch's allocator reserves for a peak of `allocated` bytes."""
+    del layout  # The framework, which matters most, has chosen the constants.
+    constants = constants_of(fit)
+    return allocated * (1 + constants.reserved_share) + constants.reserved_size
+
+
+def model_costs(
+    model: Transformer, sequence: int, layout: Layout, device: Device, links: Links
+) -> ModelCosts:
+    """Return the costs of the parts of a model for samples of `sequence` tokens."""
+    setting = Setting.of(sequence, layout, device, links)
+    widths = widths_of(model)
+    layers = []
+    workspaces = []
+    for kind in widths.kinds:
+        routed = setting.routed_parameters(kind) if kind.experts else None
+        state = state_of(setting, setting.dense_parameters(kind), routed)
+        whole = whole_layer(setting, kind)
+        kept = kept_bytes(setting, kind, whole)
+        layers.append(_part(setting, layer_passes(setting, kind), state, kept=kept))
+        recomputed = np.maximum(sum(whole) - kept, 0.0)
+        workspaces.append(recomputed + _weight_buffers(setting, kind))
+    all_reduce = groups.tensor_seconds(setting, model.hidden)
+    return ModelCosts(
+        layers=tuple(layers),
+        embedding=_embedding(setting, model, all_reduce),
+        output=_output(setting, model, all_reduce, layers[widths.prediction_kind]),
+        workspace=functools.reduce(np.maximum, workspaces),
+        sync_latency=_sync_latency(setting, has_experts=any(x.experts for x in widths.kinds)),
+        handoff=(layout.pipeline > 1) * setting.fit.handoff_time,
+        sent=ACTIVATION_BYTES * setting.group_tokens * model.hidden,
+    )
+
+
+def _part(
+    setting: Setting, passes: Passes, state: State, kept: Values = 0.0, buffers: Values = 0.0
+) -> PartCosts:
+    """Return the costs of a part, with as much of its transfers hidden as its own passes cover."""
+    layout = setting.layout
+    transfers = state.transfers
+    forward_wait = backward_wait = 0.0
+    share = OVERLAP_SLOWDOWN if layout.overlap_gradients else 1.0
+    if layout.zero_stage >= 2:
+        share = setting.fit.sharding_exposed  # FSDP always prefetches.
+        forward_wait = groups.exposed(transfers.forward, passes.forward_cover, share)
+        backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
+    first_wait = groups.exposed(transfers.first_forward, passes.forward_cover, share)
+    last_wait = groups.exposed(transfers.last_backward, passes.backward_cover, share)
+    return PartCosts(
+        forward=passes.forward + forward_wait,
+        backward=passes.backward + backward_wait,
+        communication=passes.communication + forward_wait + backward_wait,
+        sync=first_wait + last_wait,
+        update=state.update,
+        state=state.size,
+        kept=kept,
+        buffers=buffers,
+    )
+
+
+def _embedding(setting: Setting, model: Transformer, all_reduce: Values) -> PartCosts:
+    """Return the costs of the embedding, whose look-up covers no transfer."""
+    passes = Passes(all_reduce, 0.0, all_reduce, forward_cover=0.0, backward_cover=0.0)
+    parameters = model.vocabulary * model.hidden / setting.layout.tensor
+    return _part(setting, passes, state_of(setting, parameters))
+
+
+def _output(
+    setting: Setting, model: Transformer, all_reduce: Values, layer: PartCosts
+) -> PartCosts:
+    """Return the costs of the output layer, the loss, and prediction layers like `layer`."""
+    fit = setting.fit
+    layout = setting.layout
+    predictions = model.prediction_layers or 0
+    losses = 1 + predictions
+    # A prediction layer joins the last hidden state and the next token's embedding by a matrix.
+    joining = predictions * 2 * model.hidden**2
+    compute = losses * loss_seconds(setting, model.hidden, model.vocabulary)
+    compute = compute + product_seconds(setting, model.hidden, joining)
+    passes = Passes(
+        forward=compute + losses * fit.batch_time + predictions * all_reduce,
+        backward=2 * compute + losses * all_reduce,
+        communication=(losses + predictions) * all_reduce,
+        forward_cover=compute,
+        backward_cover=2 * compute,
+    )
+    table = model.vocabulary * model.hidden / layout.tensor
+    is_apart = layout.pipeline > 1
+    needs_embedding = model.tied or predictions > 0
+    tables = (not model.tied) + needs_embedding * is_apart
+    state = state_of(setting, tables * table + joining / layout.tensor)
+    logits = losses * fit.logit_memory * setting.group_tokens * model.vocabulary / layout.tensor
+    has_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
+    own = _part(setting, passes, state, buffers=logits + has_buffer * COMPUTED_BYTES * table)
+    if not predictions:
+        return own
+    return PartCosts._make(x + predictions * y for x, y in zip(own, layer, strict=True))
+
+
+def _weight_buffers(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes of the gathered layers of FSDP, or of Megatron's buffer for gradients."""
+    layout = setting.layout
+    dense = setting.dense_parameters(widths)
+    if layout.zero_stage <= 1:
+        return (layout.framework == "megatron") * COMPUTED_BYTES * dense
+    parameters = dense + setting.routed_parameters(widths)
+    this_and_next = (layout.sharding == "parameters") * 2 * COMPUTED_BYTES * parameters
+    unreduced_gradients = layout.gradient_bytes * parameters
+    return this_and_next + unreduced_gradients
+
+
+def _sync_latency(setting: Setting, *, has_experts: bool) -> Values:
+    """Return the latency of the last reduce-scatter and all-gather of an iteration."""
+    if setting.layout.zero_stage >= 2:
+        return 0.0  # Each part has paid for its own.
+    links = setting.links
+    return 2 * (links.shard.latency + has_experts * links.expert_shard.latency)

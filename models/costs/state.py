@@ -1,0 +1,126 @@
+"""What the parameters of a part cost one GPU: memory, gathering, reduction and the update.
+
+Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao et al. 2023, arXiv
+2304.11277).
+"""
+
+from typing import NamedTuple
+
+from planner.models.costs.layout import Layout, Values
+from planner.models.costs.parts import Ring
+from planner.models.costs.setting import Setting
+
+COMPUTED_BYTES = 2.0
+"""Bytes of a parameter that FSDP has gathered."""
+MASTER_BYTES = 4.0
+"""Bytes of a 32-bit number."""
+
+
+class Transfers(NamedTuple):
+    """Seconds on the rings of the replicas, by the pass that they can overlap with."""
+
+    forward: Values
+    """In every forward pass."""
+    backward: Values
+    """In every backward pass."""
+    first_forward: Values
+    """Once per iteration."""
+    last_backward: Values
+    """Once per iteration."""
+
+    def plus(self, other: "Transfers") -> "Transfers":
+        """Return the transfers of both, one after the other."""
+        return Transfers._make(one + two for one, two in zip(self, other, strict=True))
+
+
+class State(NamedTuple):
+    """The costs of some parameters on one GPU."""
+
+    size: Values
+    """Bytes."""
+    update: Values
+    """Seconds of the optimizer."""
+    transfers: Transfers
+
+
+def _accumulates_whole(layout: Layout) -> Values:
+    """Return whether FSDP keeps whole gradients until the last micro-batch.
+
+    PyTorch's pipelines do so. With `parameters`, Megatron FSDP reduces them in every pass.
+    """
+    is_deferred = layout.sharding == "gradients" or layout.framework != "megatron"
+    return is_deferred & (layout.pipeline > 1)
+
+
+def bytes_per_parameter(layout: Layout, shards: Values) -> Values:
+    """Return the bytes of weight, gradient and optimizer state with `shards` GPUs to share them."""
+    weight = layout.parameter_bytes
+    gradient = layout.gradient_bytes
+    optimizer = layout.optimizer_bytes
+    if layout.zero_stage <= 1:
+        # Megatron's 32-bit optimizer works on a 32-bit copy of narrower gradients.
+        has_copy = layout.framework == "megatron" and gradient < 4 and optimizer >= 12
+        optimizer += has_copy * MASTER_BYTES
+        return weight + gradient + optimizer / (shards if layout.zero_stage else 1)
+    accumulates = _accumulates_whole(layout)
+    stays_gathered = accumulates | (layout.sharding == "gradients")
+    whole = stays_gathered * COMPUTED_BYTES + accumulates * gradient
+    return (weight + gradient + optimizer) / shards + whole
+
+
+def _per_byte(setting: Setting, ring: Ring) -> Values:
+    """Return the seconds per byte of a ring with the losses of the software between domains."""
+    return ring.per_byte * (1 + ring.uses_nics * (1 / setting.fit.network_efficiency - 1))
+
+
+def _transfers(
+    setting: Setting, parameters: Values, shards: Values, ring: Ring, copies: Ring
+) -> Transfers:
+    layout = setting.layout
+    per_byte = _per_byte(setting, ring)
+    scatter = per_byte * parameters * layout.gradient_bytes
+    if layout.sharding == "none":
+        return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * scatter)
+    if layout.sharding == "optimizer":
+        gather = per_byte * parameters * layout.parameter_bytes
+        return Transfers(0.0, 0.0, first_forward=gather, last_backward=scatter)
+
+    # FSDP has collectives of its own for every part, so each pays the latency.
+    gathered_bytes = min(layout.parameter_bytes, COMPUTED_BYTES)
+    gather = ring.latency + per_byte * parameters * gathered_bytes
+    shard_bytes = parameters * layout.gradient_bytes / shards
+    among_copies = 2 * (copies.latency + _per_byte(setting, copies) * shard_bytes)
+    reduction = ring.latency + scatter + among_copies
+    once = _accumulates_whole(layout)
+    regathers = layout.sharding == "parameters"
+    return Transfers(
+        forward=regathers * gather,
+        backward=regathers * gather + (1 - once) * reduction,
+        first_forward=(not regathers) * gather,
+        last_backward=once * reduction,
+    )
+
+
+def state_of(setting: Setting, dense: Values, routed: Values | None = None) -> State:
+    """Return the costs of the `dense` and `routed` parameters that one GPU computes with."""
+    layout = setting.layout
+    links = setting.links
+
+    def priced(parameters: Values, shards: Values, ring: Ring, copies: Ring) -> State:
+        updated = parameters / (shards if layout.zero_stage else 1)
+        return State(
+            size=parameters * bytes_per_parameter(layout, shards),
+            update=updated * setting.fit.update_bytes / setting.device.memory_bandwidth,
+            transfers=_transfers(setting, parameters, shards, ring, copies),
+        )
+
+    state = priced(dense, layout.shards, links.shard, links.copies)
+    if routed is None:
+        return state
+    shards = layout.shards * layout.tensor / layout.expert_gpus
+    experts = priced(routed, shards, links.expert_shard, links.expert_copies)
+    return State(
+        size=state.size + experts.size,
+        update=state.update + experts.update,
+        transfers=state.transfers.plus(experts.transfers),
+    )

@@ -1,0 +1,169 @@
+"""The kinds of layer of any transformer, with the widths from which their costs follow."""
+
+import functools
+from typing import NamedTuple
+
+from planner.models.descriptions.tensors import COLUMNS, Tensor
+from planner.models.descriptions.transformer import Transformer
+
+_KEY_AND_VALUE = ("attention.key", "attention.value")
+_WITH_COLLECTIVES = {"attention", "linear_attention", "mamba", "feed_forward", "shared_experts"}
+
+
+class Attention(NamedTuple):
+    """Softmax attention; widths are elements per token, over all heads."""
+
+    heads: int
+    key_value_heads: int
+    queries: int
+    keys_and_values: int
+    output: int
+    """Of the core."""
+    latents: int
+    """Compressed queries and keys of latent attention; 0 for any other."""
+    up_parameters: int
+    """Of the matrices that expand the latents."""
+    window: int | None
+    is_chunked: bool
+
+    def seen(self, sequence: int) -> float:
+        """Return the mean number of keys that a query sees under the causal mask."""
+        window = min(self.window or sequence, sequence)
+        return window / 2 if self.is_chunked else window - window**2 / (2 * sequence)
+
+    @property
+    def flop_per_key(self) -> int:
+        """Forward FLOP of a query for each key that it sees: the score and the weighted value."""
+        return 2 * (self.queries + self.output)
+
+
+class Experts(NamedTuple):
+    """The routed experts of a layer."""
+
+    count: int
+    per_token: int
+    width: int
+    """Inner width of one."""
+    parameters: int
+    """Of one."""
+
+
+class Widths(NamedTuple):
+    """One kind of layer. Parameters are those of its matrices."""
+
+    hidden: int
+    norms: int
+    tensor_blocks: int
+    """Blocks whose output a tensor group reduces; routed experts are not among them."""
+    divided: int
+    """Parameters that a tensor group divides, without `key_value`."""
+    key_value: int
+    """Parameters of the keys and values, which can be divided only by whole heads."""
+    replicated: int
+    """Parameters that every GPU of a tensor group has: the router, and what makes latents."""
+    attention: Attention | None
+    mixer: int
+    """Elements per token between the matrices of DeltaNet or Mamba, and of a gate of attention."""
+    is_gated: bool
+    feed_forward: int
+    """Inner width of the dense block, or of the shared experts; 0 without one."""
+    experts: Experts | None
+
+    @property
+    def passed_parameters(self) -> int:
+        """Parameters that one token is multiplied with; published counts omit the router."""
+        dense = self.divided + self.key_value + self.replicated
+        if self.experts is None:
+            return dense
+        router = self.experts.count * self.hidden
+        return dense - router + self.experts.per_token * self.experts.parameters
+
+
+class ModelWidths(NamedTuple):
+    """The layers of a model."""
+
+    kinds: tuple[Widths, ...]
+    layers: tuple[int, ...]
+    """The index in `kinds` of each layer."""
+
+    @property
+    def prediction_kind(self) -> int:
+        """The kind of a multi-token prediction layer, which is built like the last layer."""
+        return self.layers[-1]
+
+
+@functools.lru_cache(maxsize=256)
+def widths_of(model: Transformer) -> ModelWidths:
+    """Return the kinds of layer of a model, numbered in the order in which they first occur."""
+    matrices = [tensor for tensor in model.tensors() if tensor.is_matrix]
+    members = [set(tensor.layers) for tensor in matrices]
+    windowed = set(model.window_layers)
+    numbers: dict[tuple[bool, ...], int] = {}
+    kinds = []
+    layers = []
+    for layer in range(model.layers):
+        key = (layer in windowed, *(layer in each for each in members))
+        if key not in numbers:
+            numbers[key] = len(kinds)
+            own = [tensor for tensor in matrices if layer in tensor.layers]
+            kinds.append(_widths(model, own, has_window=layer in windowed))
+        layers.append(numbers[key])
+    return ModelWidths(tuple(kinds), tuple(layers))
+
+
+def _widths(model: Transformer, matrices: list[Tensor], *, has_window: bool) -> Widths:
+    blocks = {tensor.kind for tensor in matrices}
+    dense = [tensor for tensor in matrices if tensor.kind != "experts"]
+    key_value = sum(tensor.size for tensor in dense if tensor.name in _KEY_AND_VALUE)
+    mixer = sum(
+        tensor.shape[COLUMNS if tensor.cut == COLUMNS else 0]
+        for tensor in dense
+        if tensor.kind in ("linear_attention", "mamba") or tensor.name == "attention.gate"
+    )
+    feed_forward = 0
+    if "feed_forward" in blocks:
+        feed_forward = model.effective_feed_forward
+    elif "shared_experts" in blocks:
+        feed_forward = model.shared_feed_forward or 0
+    return Widths(
+        hidden=model.hidden,
+        norms=len(blocks - {"experts", "shared_experts"}),
+        tensor_blocks=len(blocks & _WITH_COLLECTIVES),
+        divided=sum(tensor.size for tensor in dense if tensor.cut is not None) - key_value,
+        key_value=key_value,
+        replicated=sum(tensor.size for tensor in dense if tensor.cut is None),
+        attention=_attention(model, has_window=has_window) if "attention" in blocks else None,
+        mixer=mixer,
+        is_gated=model.gated,
+        feed_forward=feed_forward,
+        experts=_experts(model) if "experts" in blocks else None,
+    )
+
+
+def _attention(model: Transformer, *, has_window: bool) -> Attention:
+    key_size = model.effective_head_size + (model.rope_size or 0)
+    key_value_heads = model.heads if model.key_value_rank else model.effective_key_value_heads
+    queries = model.heads * key_size
+    expanded = model.heads * (model.effective_head_size + model.effective_value_size)
+    return Attention(
+        heads=model.heads,
+        key_value_heads=key_value_heads,
+        queries=queries,
+        keys_and_values=key_value_heads * (key_size + model.effective_value_size),
+        output=model.heads * model.effective_value_size,
+        latents=(model.query_rank or 0) + (model.key_value_rank or 0),
+        up_parameters=(model.query_rank or 0) * queries + (model.key_value_rank or 0) * expanded,
+        window=model.window if has_window else None,
+        is_chunked=has_window and bool(model.chunked),
+    )
+
+
+def _experts(model: Transformer) -> Experts:
+    width = model.effective_expert_feed_forward
+    matrices = 3 if model.gated else 2
+    return Experts(
+        count=model.experts or 1,
+        per_token=model.experts_per_token or 1,
+        width=width,
+        parameters=matrices * model.hidden * width,
+    )

@@ -1,0 +1,99 @@
+"""The constants that are shipped for a GPU and a framework (`training_constants.toml`).
+
+A constant is its common value times a factor of the GPU and a factor of the framework. Results
+store the constants that they used, so the table may be fitted again.
+"""
+
+import math
+from collections.abc import Mapping
+from typing import Any, Protocol
+
+import numpy as np
+
+from planner.models.descriptions.hardware import IDEAL_MECHANISMS, Calibration, Gpu, look_up
+from planner.models.descriptions.tables import table
+
+SHIPPED = "shipped"
+"""The `name` of a calibration from this table."""
+
+SHARES = tuple(
+    name
+    for name in Calibration.model_fields
+    if name.endswith(("efficiency", "exposed", "graph_launch"))
+)
+"""The constants that cannot exceed 1."""
+
+
+class DataSheet(Protocol):
+    """The figures by which a GPU is recognised; its name is only a label."""
+
+    @property
+    def peak(self) -> float | None: ...  # noqa: D102
+    @property
+    def peak_4bit(self) -> float | None: ...  # noqa: D102
+    @property
+    def memory_bandwidth(self) -> float | None: ...  # noqa: D102
+    @property
+    def link(self) -> str: ...  # noqa: D102
+
+
+def shipped_table() -> Mapping[str, Any]:
+    """Return the table, which has one edition."""
+    return table("training_constants", "current")
+
+
+def _catalog_gpu(name: str) -> Gpu:
+    return Gpu.model_validate(look_up("gpus", name, "current"))
+
+
+def family_of(gpu: DataSheet, constants: Mapping[str, Any]) -> str | None:
+    """Return the entry of the table for a GPU with these rates; `None` if it has none."""
+    rates = (gpu.peak, gpu.peak_4bit, gpu.memory_bandwidth)
+    for family, entry in constants["gpus"].items():
+        for known in map(_catalog_gpu, entry["gpus"]):
+            if rates == (known.peak, known.peak_4bit, known.memory_bandwidth):
+                return str(family)
+    return None
+
+
+def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the factors of a GPU. Without an entry they lie between those of its neighbours.
+
+    Interpolating by the peak, instead of taking the nearest, keeps a faster GPU faster.
+    """
+    if family := family_of(gpu, constants):
+        return dict(constants["gpus"][family]["factors"])
+    references = [constants["gpus"][family] for family in constants["references"]]
+    peaks = [math.log(_catalog_gpu(each["gpus"][0]).peak or 1) for each in references]
+    factors = {}
+    for name in {name for each in references for name in each["factors"]}:
+        logs = [math.log(each["factors"].get(name, 1.0)) for each in references]
+        factors[name] = math.exp(np.interp(math.log(gpu.peak or 1), peaks, logs))
+    return factors
+
+
+def shipped(
+    gpu: DataSheet, framework: str, constants: Mapping[str, Any] | None = None
+) -> Calibration:
+    """Return the calibration of a GPU and a framework, from `constants` or the shipped table."""
+    constants = constants or shipped_table()
+    of_gpu = _gpu_factors(gpu, constants)
+    of_framework = constants["frameworks"].get(framework, {})
+    values = {}
+    for name, common in constants["common"].items():
+        value = common * of_gpu.get(name, 1.0) * of_framework.get(name, 1.0)
+        values[name] = float(f"{min(value, 1.0) if name in SHARES else value:.4g}")
+    if gpu.link == "measured":
+        values["link_efficiency"] = 1.0  # The measurement includes the losses.
+    return Calibration(name=SHIPPED).model_copy(update=values)
+
+
+def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Calibration:
+    """Return a calibration with every constant; those that `given` lacks are the shipped ones."""
+    if given is None:
+        return shipped(gpu, framework)
+    missing = [name for name in IDEAL_MECHANISMS if getattr(given, name) is None]
+    if not missing:
+        return given
+    source = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
+    return given.model_copy(update={name: source[name] for name in missing})
