@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.costs.layout import Layout
+from planner.models.costs.pricing import reserved_bytes, training_flop
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.grid import evaluate_grid
@@ -13,6 +15,13 @@ from planner.models.heterogeneous_training.iteration import Iteration, places_of
 from planner.models.heterogeneous_training.layer_graph import (
     evaluate_graph,
 )
+from planner.models.heterogeneous_training.layouts.checks import (
+    impossible,
+    misplaced,
+    not_offered,
+    unsupported,
+)
+from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
 from planner.models.heterogeneous_training.placements import SCOPE, in_turn
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.view import View
@@ -28,6 +37,10 @@ VIOLATIONS = {
         "GPUs 24 to 39 of 32",
     ),
     "outside-search": ("The plan makes a choice that `search` does not offer.", "`tensor: 16`"),
+    "framework-unsupported": (
+        "The framework of `training.framework`, Megatron-LM by default, cannot run the plan.",
+        "tied embeddings on several stages in TorchTitan",
+    ),
     "fabric-missing": (
         "GPUs that must talk have no fabric in common.",
         "InfiniBand beside RoCE, without Ethernet",
@@ -64,7 +77,8 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
         ]
         broken += [_broken("fabric-missing", "clusters", where) for where in cut or ["two stages"]]
     unknown = Objective(name=instance.objective_name, value=None, unit="s")
-    return Evaluation(objectives=(unknown,), metrics={}, violations=tuple(broken))
+    counts = _parameters(instance.view) if instance.cost_model == 2 else {}
+    return Evaluation(objectives=(unknown,), metrics=counts, violations=tuple(broken))
 
 
 def _broken(code: str, constraint: str, where: str) -> Violation:
@@ -76,23 +90,48 @@ def _malformed(view: View, plan: PipelinePlan) -> Iterator[Violation]:
     if unknown:
         yield _broken("gpus-unavailable", "clusters", f"there is no cluster {min(unknown)}")
         return
-    faults = [view.indivisible(plan.data, plan.micro_batch, plan.interleave, len(plan.stages))]
-    if (layers := sum(stage.layers for stage in plan.stages)) != view.layers:
-        faults.append(f"the stages have {layers} of {view.layers} layers")
-    if plan.interleave > min(stage.layers if view.model else 1 for stage in plan.stages):
-        faults.append("interleaving needs a `model`, and a layer for each chunk")
-    if plan.interleave > 1 and plan.stages[0].extra_warmup:
-        faults.append("extra warm-up can deadlock an interleaved schedule")
-    if any(a.extra_warmup < b.extra_warmup for a, b in pairwise(plan.stages)):
-        faults.append("a stage has more extra warm-up than the one before")
-    for at, (tensor, parts) in enumerate(places_of(view, plan)):
-        faults += [view.cannot_run(part.cluster, tensor, plan.micro_batch) for part in parts]
-        if sum(part.replicas for part in parts) != plan.data:
-            faults.append(f"stage {at} does not have {plan.data} replicas")
-        if any(part.first % tensor for part in parts):
-            faults.append(f"stage {at} does not begin at a multiple of its tensor degree")
-    for where in dict.fromkeys(filter(None, faults)):
+    degrees = Degrees.of(plan)
+    layouts = [degrees.layout(view.training, x.tensor, x.recompute) for x in plan.stages]
+    distinct = dict.fromkeys(layouts) if view.has_layouts else {}
+    if broken := {each.where: each for layout in distinct for each in impossible(view, layout)}:
+        yield from broken.values()
+        return
+    errors = [*_schedule_errors(view, plan), *_place_errors(view, plan, layouts)]
+    for where in dict.fromkeys(filter(None, errors)):
         yield _broken("stages-malformed", "training", where)
+
+
+def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
+    yield view.indivisible(plan.data, plan.micro_batch, plan.interleave, len(plan.stages))
+    if (layers := sum(stage.layers for stage in plan.stages)) != view.layers:
+        yield f"the stages have {layers} of {view.layers} layers"
+    inner = [stage.layers for stage in plan.stages[1:-1]]
+    ends = min(plan.stages[0].layers, plan.stages[-1].layers)
+    is_short = ends < view.least_layers(plan.interleave) or any(n < plan.interleave for n in inner)
+    if is_short or (plan.interleave > 1 and not view.model):
+        yield "interleaving needs a `model`, and a layer for each chunk"
+    if plan.interleave > 1 and plan.stages[0].extra_warmup:
+        yield "extra warm-up can deadlock an interleaved schedule"
+    if any(a.extra_warmup < b.extra_warmup for a, b in pairwise(plan.stages)):
+        yield "a stage has more extra warm-up than the one before"
+    if plan.sharded_optimizer and plan.sharding == "none":
+        yield "`sharded_optimizer` contradicts `sharding: none`"
+    degrees = plan.context, plan.expert, plan.expert_tensor, plan.shard_group or 1
+    if not view.has_layouts and (plan.sharding in FSDP or max(degrees) > 1):
+        yield "context and expert parallelism and FSDP need a `model`, and cost model 2"
+
+
+def _place_errors(view: View, plan: PipelinePlan, layouts: list[Layout]) -> Iterator[str | None]:
+    for at, place in enumerate(places_of(view, plan)):
+        tensor, parts = place
+        if not view.has_layouts:
+            yield from (view.cannot_run(part.cluster, tensor, plan.micro_batch) for part in parts)
+        elif why := misplaced(view, layouts[at], place):
+            yield f"stage {at}: {why}"
+        if sum(part.replicas for part in parts) != plan.data * plan.context:
+            yield f"stage {at} does not have {plan.data} replicas"
+        if not view.has_layouts and any(part.first % tensor for part in parts):
+            yield f"stage {at} does not begin at a multiple of its tensor degree"
 
 
 def _outside(played: Iteration) -> Iterator[Violation]:
@@ -104,12 +143,16 @@ def _outside(played: Iteration) -> Iterator[Violation]:
         ("data", {plan.data}, view.datas),
         ("micro_batch", {plan.micro_batch}, view.micro_batches),
         ("interleave", {plan.interleave}, search.interleave),
-        ("sharded_optimizer", {plan.sharded_optimizer}, view.shardings),
     ):
         for value in sorted(map(str, used.difference(offered))):
             yield _broken("outside-search", f"search.{name}", f"{value} is not offered")
         if len(used) > 1 and name not in search.per_stage:
             yield _broken("outside-search", "search.per_stage", f"stages differ in {name}")
+    if view.has_layouts:
+        yield from not_offered(view, Degrees.of(plan))
+        yield from unsupported(view, played.layouts)
+    elif (is_sharded := plan.effective_sharding != "none") not in view.shardings:
+        yield _broken("outside-search", "search.sharded_optimizer", f"{is_sharded} is not offered")
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield _broken(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
@@ -188,5 +231,37 @@ def _metrics(played: Iteration) -> dict[str, Metric]:
     if view.model and samples:
         peak = sum(count * (gpu.peak or 0) for count, gpu in parts)
         found["tokens_per_second"] = samples * view.model.sequence
-        found["mfu"] = samples * model_flops(view.model) / peak
+        if view.has_layouts:
+            found |= _layout_metrics(played, samples * view.model.sequence, peak)
+        else:
+            found["mfu"] = samples * model_flops(view.model) / peak
     return found
+
+
+def _parameters(view: View) -> dict[str, Metric]:
+    model = view.transformer
+    return {"parameters": model.parameters, "active_parameters": model.active_parameters}
+
+
+def _layout_metrics(played: Iteration, tokens_per_second: float, peak: float) -> dict[str, Metric]:
+    """Return the metrics of cost model 2; `peak` is the 16-bit FLOP/s of all GPUs of the plan."""
+    view, plan = played.view, played.plan
+    model, sequence = view.transformer, view.prices.sequence
+    gpus = sum(layout.stage_gpus for layout in played.layouts)
+    reserved = max(
+        float(reserved_bytes(stage.memory, layout, view.constants[part.cluster]))
+        for stage, layout, place in zip(played.stages, played.layouts, played.places, strict=True)
+        for part in place.parts
+    )
+    executed = tokens_per_second * training_flop(model, sequence, causal=True)
+    return {
+        "context": plan.context,
+        "expert": plan.expert,
+        "expert_tensor": plan.expert_tensor,
+        "sharding": plan.effective_sharding,
+        "mfu": float(tokens_per_second * training_flop(model, sequence, causal=False) / peak),
+        "flops_per_gpu": float(executed / gpus),
+        "reserved_memory": reserved,
+        "idle_gpus": max(view.gpus - gpus, 0),
+        **_parameters(view),
+    }

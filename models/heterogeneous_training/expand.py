@@ -59,7 +59,7 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
     """Return a pool as an entry of `clusters`, and add what is approximated to the notes."""
     fields = pool.model_dump(
         mode="json",
-        include={"name", "hosts", "gpus_per_node", "calibration", "speed"},
+        include={"name", "hosts", "gpus_per_node", "nodes_per_domain", "calibration", "speed"},
         exclude_defaults=True,
     )
     gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
@@ -76,11 +76,6 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
                 f"Of the efficiency curves of `{pool.name}` on `{nic.fabric}`, the value at the "
                 f"largest size is used for all transfers: {nic.large_efficiency:.0%}."
             )
-    if pool.gpus_per_domain > pool.gpus_per_node:
-        expansion.notes.append(
-            f"NVLink between the nodes of `{pool.name}` is not modelled: traffic that leaves a "
-            "node is priced on its NICs, so predicted times may be too long."
-        )
     return fields | {"nodes": pool.nodes, "gpu": gpu, "nics": nics}
 
 

@@ -6,7 +6,7 @@ from pydantic import ValidationError
 
 from planner.models.base.errors import Issue
 from planner.models.descriptions.variants import FeatureName, Variants
-from planner.models.heterogeneous_training.fields import Fields, Model
+from planner.models.heterogeneous_training.fields import Fields, Model, Training
 from planner.models.heterogeneous_training.graph_fields import MAX_CUTS, LayerGraph
 from planner.models.heterogeneous_training.layer_graph import (
     graph_bound,
@@ -39,6 +39,8 @@ FAULTS = {
 MAX_LAYERS, MAX_GPUS, MAX_BATCH, MAX_DEVICES = 512, 1_000_000, 65_536, 1_024
 PRICED_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
 """A window counts as full attention, with a warning."""
+_PEAKS = {"fp8": "peak_8bit", "mxfp8": "peak_8bit", "nvfp4": "peak_4bit"}
+_SOFTWARE = ("precision", "framework", "overlap_tensor", "cuda_graphs", "recompute_modules")
 Place = tuple[str | int, ...]
 
 
@@ -56,7 +58,7 @@ def find_faults(given: Fields) -> Iterator[Issue]:
             "training is planned in seconds and bytes",
             "Remove it, and write units.",
         )
-    others = "clusters", "links", "model", "profiles", "training", "search", "limits"
+    others = "clusters", "links", "model", "profiles", "training", "search", "limits", "cost_model"
     if given.scattered is not None:
         yield from _unused(given, (*others, "sailor_network", "graph"), "scattered")
         yield from _scattered(given.scattered)
@@ -86,7 +88,13 @@ def _job(given: Fields) -> Iterator[Issue]:
     if given.model is not None:
         yield from _at_most(("model", "layers"), given.model.layers, MAX_LAYERS, "layers")
         yield from _unused(given, ("sailor_network",), "model")
-        yield from unpriced_parts(given.model)
+        if given.cost_model == 2:
+            yield from _misshapen(given.model)
+            yield from _layouts(given)
+        else:
+            yield from unpriced_parts(given.model)
+    if given.cost_model != 2 or given.model is None:
+        yield from _only_with_layouts(given)
     if given.training is not None:
         yield from _at_most(
             ("training", "global_batch"),
@@ -106,22 +114,62 @@ def unpriced_parts(model: Model) -> Iterator[Issue]:
     """Yield an error if the model has parts whose time and memory are not predicted."""
     if not any(getattr(model, field) for field in Variants.model_fields):
         return
-    try:
-        features = model.transformer().features
-    except ValidationError as invalid:
-        for error in invalid.errors():
-            fix = error.get("ctx", {}).get("fix", "Correct the value.")
-            yield issue("model-shape", ("model", *error["loc"]), error["msg"], fix)
+    if misshapen := list(_misshapen(model)):
+        yield from misshapen
         return
+    features = model.transformer().features
     if unpriced := [each for name, each in features.items() if name not in PRICED_FEATURES]:
         parts = ", ".join(f"{each.phrase} (`{each.field}`)" for each in unpriced)
         yield issue(
             "model-unsupported",
             ("model", unpriced[0].field),
-            f"`heterogeneous_training` cannot predict the time and memory of {parts}",
-            "Give measured layers as `profiles` in place of `model`, or plan the sharding with "
-            "`hierarchical_sharding`.",
+            f"`cost_model: 1` cannot predict the time and memory of {parts}",
+            "Leave `cost_model` out.",
         )
+
+
+def _misshapen(model: Model) -> Iterator[Issue]:
+    try:
+        model.transformer()
+    except ValidationError as invalid:
+        for error in invalid.errors():
+            fix = error.get("ctx", {}).get("fix", "Correct the value.")
+            yield issue("model-shape", ("model", *error["loc"]), error["msg"], fix)
+
+
+def _layouts(given: Fields) -> Iterator[Issue]:
+    """Yield what does not go together under cost model 2."""
+    if given.search.sharding is not None and given.search.sharded_optimizer is not None:
+        yield _unsupported(("search", "sharded_optimizer"), "search.sharding")
+    precision = given.training.precision if given.training else "bf16"
+    if (peak := _PEAKS.get(precision)) is None:
+        return
+    for at, cluster in enumerate(given.clusters):
+        if cluster.nodes and getattr(cluster.gpu, peak) is None:
+            yield issue(
+                "choice-unsupported",
+                ("clusters", at, "gpu"),
+                f"`{cluster.gpu.name}` has no `{peak}`, which `precision: {precision}` needs",
+                f"Train in `bf16`, leave these GPUs out, or give `{peak}` if they have it.",
+            )
+
+
+def _only_with_layouts(given: Fields) -> Iterator[Issue]:
+    """Yield the fields that would have no effect on `profiles` or under cost model 1."""
+    beside = "profiles" if given.model is None else "cost_model: 1"
+    if given.model is None and given.cost_model is not None:
+        yield _unsupported(("cost_model",), beside)
+    for name in ("context", "expert", "expert_tensor", "sharding", "shard_group"):
+        if getattr(given.search, name) is not None:
+            yield _unsupported(("search", name), beside)
+    if given.training is None:
+        return
+    if given.training.framework == "megatron" and given.search.extra_warmup:
+        yield _unsupported(("search", "extra_warmup"), "training.framework: megatron")
+    # Measured layers include the effect of these fields, and launch files repeat them.
+    for name in _SOFTWARE if given.model is not None else ():
+        if getattr(given.training, name) != Training.model_fields[name].default:
+            yield _unsupported(("training", name), beside)
 
 
 def _unused(given: Fields, names: Iterable[str], beside: str) -> Iterator[Issue]:

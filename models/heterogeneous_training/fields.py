@@ -173,8 +173,7 @@ class Search(Record):
     extra_warmup: Annotated[Amount, Field(le=16), WHOLE] = 0
     """Micro-batches that a stage before the last may hold beyond plain 1F1B, to hide slow links."""
     mixed_stages: bool | None = None
-    """Whether the replicas of a stage may lie in several clusters; if not given, they may where
-    there are at most four."""
+    """Whether the replicas of a stage may lie in several clusters; they may if not given."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must take part."""
 

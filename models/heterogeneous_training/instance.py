@@ -2,15 +2,17 @@
 
 import functools
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.faults import find_faults, issue
 from planner.models.heterogeneous_training.fields import Fields
-from planner.models.heterogeneous_training.view import View
+from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
 
 MAX_FAMILIES = 100_000
+MAX_INTERLEAVE = 16
+"""The most chunks per stage that a `model` is offered by default."""
 
 
 class HeterogeneousTraining(Fields):
@@ -33,12 +35,35 @@ class HeterogeneousTraining(Fields):
             return "micro_batch_time"
         return "iteration_time" if self.scattered is None else "communication_time"
 
+    def corrected(self) -> Self:
+        """Give a `model` cost model 2 and interleaving, and mix stages among many clusters."""
+        changes: dict[str, Any] = {}
+        offered: dict[str, Any] = {}
+        if self.model is not None and self.cost_model != 1:
+            changes["cost_model"] = 2
+            if "interleave" not in self.search.model_fields_set:
+                offered["interleave"] = tuple(range(1, MAX_INTERLEAVE + 1))
+        if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
+            offered["mixed_stages"] = True
+        if offered:
+            changes["search"] = self.search.model_copy(update=offered)
+        return self.model_copy(update=changes) if changes else self
+
+    def data(self) -> dict[str, Any]:
+        """Return the canonical JSON values, with `search.interleave` wherever it is no default."""
+        values = super().data()
+        if self.cost_model == 2:
+            values.setdefault("search", {})["interleave"] = list(self.search.interleave)
+        return values
+
     def _named_figures(self) -> dict[str, Any]:
         clusters = []
         for cluster in self.clusters:
             nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)
             calibration = cluster.calibration
-            if calibration is None and self.model is not None:
+            if self.cost_model == 2 and self.training is not None:
+                calibration = cluster.constants(self.training.framework)
+            elif calibration is None and self.model is not None:
                 calibration = cluster.default_calibration()
             clusters.append(cluster.model_copy(update={"nics": nics, "calibration": calibration}))
         model = self.model and self.model.model_copy(update={"architecture": None})

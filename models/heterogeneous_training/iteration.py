@@ -1,7 +1,6 @@
 """One iteration of one plan, played pass by pass; searches and proofs have their own recurrence."""
 
 import math
-from collections import Counter
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 from typing import NamedTuple
@@ -9,16 +8,19 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.costs.parts import ModelCosts
 from planner.models.heterogeneous_training.costs import sailor
-from planner.models.heterogeneous_training.costs.layers import largest
+from planner.models.heterogeneous_training.costs.layers import Layers, largest
 from planner.models.heterogeneous_training.costs.network import (
     Part,
     Place,
     Ring,
     exposed_sync,
-    facing,
+    sharing_stages,
 )
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
+from planner.models.heterogeneous_training.layouts.prices import NO_RINGS, total
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
 from planner.models.heterogeneous_training.view import View
 
@@ -67,12 +69,12 @@ class StageCosts:
 
 
 def places_of(view: View, plan: PipelinePlan) -> list[Place]:
-    """Return the GPUs of each stage, with what the plan leaves out filled in."""
+    """Return the GPUs of each stage, with defaults filled in; context ranks are replicas."""
     free, places = [0] * len(view.clusters), []
     for stage in plan.stages:
         parts = []
         for host in stage.hosts:
-            at, count = view.index[host.cluster], host.replicas or plan.data
+            at, count = view.index[host.cluster], (host.replicas or plan.data) * plan.context
             first = (
                 free[at] + -free[at] % stage.tensor if host.first_gpu is None else host.first_gpu
             )
@@ -89,36 +91,95 @@ class Iteration:
         self.view, self.plan, self.places = view, plan, places_of(view, plan)
         self.batches = view.batches(plan.data, plan.micro_batch)
         self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
-        self._members = [
-            [
-                view.costs(part.cluster, place.tensor, plan.micro_batch, stage.recompute)
-                for part in place.parts
-            ]
-            for place, stage in zip(self.places, plan.stages, strict=True)
-        ]
-        self._layers = [largest(members) for members in self._members]
-        self.stages = [self._stage(at) for at in range(len(plan.stages))]
+        degrees = Degrees.of(plan)
+        self.layouts = [degrees.layout(view.training, x.tensor, x.recompute) for x in plan.stages]
+        self._sharing = sharing_stages(self.places)
+        self._layers: list[Layers] = []
+        self._sent: list[float] = []
+        """Under cost model 2, the bytes that a tensor group of each stage hands on."""
+        price = self._priced_stage if view.has_layouts else self._stage
+        self.stages = [price(at) for at in range(len(plan.stages))]
         self.boundaries = [] if view.fits else self._boundaries()
         self.time = math.nan
-        if play:
-            self.time = self._as_sailor() if view.fits else self._play()
+        if play and view.fits:
+            self.time = self._as_sailor()
+        elif play:
+            self.time = self.play_blocking() if view.blocks_sends(plan.interleave) else self._play()
+
+    def _depth(self, at: int) -> int:
+        """Return the forward passes of a stage before its first backward pass."""
+        plan = self.plan
+        depth = usual_depth(at, len(plan.stages), plan.interleave) + plan.stages[at].extra_warmup
+        return int(depth if self.view.fits else min(depth, self.batches * plan.interleave))
+
+    def _priced_stage(self, at: int) -> StageCosts:
+        """Return a stage under cost model 2; each figure is that of its worst cluster."""
+        prices, place, layout = self.view.prices, self.places[at], self.layouts[at]
+        rings = prices.rings(layout, place, self._sharing[at])
+        members = [prices.costs(x.cluster, layout, rings or NO_RINGS) for x in place.parts]
+        self._sent.append(float(members[0].sent))
+        own = [self._member_stage(at, costs) for costs in members]
+        return StageCosts(
+            forward=np.max([x.forward for x in own], axis=0).tolist(),
+            backward=np.max([x.backward for x in own], axis=0).tolist(),
+            collectives=max(own, key=lambda x: x.work).collectives,
+            update=max(x.update for x in own),
+            depth=own[0].depth,
+            state=max(x.state for x in own),
+            activations=max(x.activations for x in own),
+            memory=max(x.memory for x in own),
+            room=min(x.room for x in own),
+            sync=max(x.sync for x in own) if rings else math.inf,
+            ring=prices.gradient_ring(place, self._sharing[at]),
+        )
+
+    def _member_stage(self, at: int, costs: ModelCosts) -> StageCosts:
+        count, depth = len(self.places), self._depth(at)
+        kinds = self.view.prices.kinds.tolist()
+        chunks = [[costs.layers[kind] for kind in kinds[a:b]] for a, b in self.spans[at::count]]
+        activations = depth * max(total(chunk).kept for chunk in chunks)
+        if at == 0:
+            chunks[0].append(costs.embedding)
+            activations += min(depth, self.batches) * float(costs.embedding.kept)
+        if at == count - 1:
+            chunks[-1].append(costs.output)
+            activations += float(costs.output.kept)  # Its backward pass follows at once.
+        sums = [total(chunk) for chunk in chunks]
+        whole = total(sums)
+        place = self.places[at]
+        return StageCosts(
+            forward=[chunk.forward + float(costs.handoff) for chunk in sums],
+            backward=[chunk.backward + float(costs.handoff) for chunk in sums],
+            collectives=whole.communication,
+            update=whole.update,
+            depth=depth,
+            state=whole.state,
+            activations=activations,
+            memory=whole.state + activations + whole.buffers + float(costs.workspace),
+            room=min(self.view.room(part.cluster, place.tensor) for part in place.parts),
+            sync=whole.sync + float(costs.sync_latency),
+        )
 
     def _stage(self, at: int) -> StageCosts:
-        view, plan, place, layers = self.view, self.plan, self.places[at], self._layers[at]
-        count, sharded = len(plan.stages), plan.sharded_optimizer
+        view, plan, place = self.view, self.plan, self.places[at]
+        members = [
+            view.costs(part.cluster, place.tensor, plan.micro_batch, plan.stages[at].recompute)
+            for part in place.parts
+        ]
+        layers = largest(members)
+        self._layers.append(layers)
+        count, sharded = len(plan.stages), plan.effective_sharding != "none"
 
         def chunks(values: FloatArray) -> list[float]:
             return [math.fsum(values[a:b].tolist()) for a, b in self.spans[at::count]]
 
         # A pass of a stage is as slow as on its slowest replica: `[member, figure, chunk]`.
-        seconds = np.array([[chunks(x) for x in member[:5]] for member in self._members[at]])
+        seconds = np.array([[chunks(x) for x in member[:5]] for member in members])
         if view.fits:
             seconds = seconds[[seconds[:, :2].sum(axis=(1, 2)).argmax()]]
         forward, backward = seconds.max(axis=0)[:2].tolist()
         down, _, window, collectives, update = seconds.sum(axis=2).max(axis=0).tolist()
-        depth = usual_depth(at, count, plan.interleave) + plan.stages[at].extra_warmup
-        if not view.fits:
-            depth = min(depth, self.batches * plan.interleave)
+        depth = self._depth(at)
         parameters = sum(chunks(layers.parameters)) - (count == 1) * float(layers.tied)
         state = parameters * view.state_bytes(plan.data, sharded)
         kept = depth * max(chunks(layers.kept))
@@ -138,29 +199,19 @@ class Iteration:
             costs.update = float(layers.update[self.spans[at][0]])
             return costs
         covers = plan.stages[at].layers, down, window
-        own = {part.cluster for part in place.parts}
-        alike = sum(len(own & {part.cluster for part in x.parts}) > 1 for x in self.places)
-        for ring in view.network.rings(place, alike or 1):
+        for ring in view.network.rings(place, self._sharing[at]):
             sync = float(exposed_sync(view.training, sharded, ring, parameters, *covers))
             if sync < costs.sync:
                 costs.sync, costs.ring = sync, ring
         return costs
 
     def _boundaries(self) -> list[Boundary]:
-        plan, places = self.plan, self.places
-        pairs = list(pairwise(places + places[: plan.interleave > 1]))
-        trunks = [Counter[frozenset[int]]() for _ in pairs]
-        for crossed, pair in zip(trunks, pairs, strict=True):
-            for a, b in facing(*pair):
-                if a.cluster != b.cluster:
-                    crossed[frozenset((a.cluster, b.cluster))] += a.replicas
-        load, found = sum(trunks, Counter[frozenset[int]]()), []
+        sends = self.view.network.sends(self.places, self.plan.interleave > 1)
+        found = []
         for chunk, (_, end) in enumerate(self.spans[:-1]):
-            at = chunk % len(places)
-            # An interleaved pipeline is a ring: what leaves a cluster comes back.
-            crossings = max([plan.data * min(plan.interleave, 2), *(load[x] for x in trunks[at])])
-            send = self.view.network.send(*pairs[at], crossings)
-            size = float(self._layers[at].output[end - 1])
+            at = chunk % len(self.places)
+            send = sends[at]
+            size = self._sent[at] if self._sent else float(self._layers[at].output[end - 1])
             if send is None:
                 found.append(Boundary(math.inf, math.inf, ""))
             else:
@@ -207,6 +258,37 @@ class Iteration:
                     woken.append(target % count)
                 stage.passes.append(Pass(*key, start, clock[at], sent, arrival))
         assert not any(todo)
+        return max(end + x.sync + x.update for end, x in zip(clock, self.stages, strict=True))
+
+    def play_blocking(self) -> float:
+        """Return the time of plain 1F1B in which neighbours wait for each other at every transfer.
+
+        As in Megatron-LM, a stage exchanges with its two neighbours in turn. Its k-th exchange
+        with the next stage sends micro-batch k and receives the gradient of an earlier one.
+        """
+        count, batches = len(self.stages), self.batches
+        clock = [0.0] * count
+        for stage in self.stages:
+            stage.passes = []
+        for turn in range(batches + count - 1):
+            for at, stage in enumerate(self.stages):
+                returning = turn - (count - 1 - at)
+                has_forward, has_backward = turn < batches, 0 <= returning < batches
+                start = clock[at]
+                end = sent = clock[at] = start + has_forward * stage.forward[0]
+                if at < count - 1 and (has_forward or has_backward):
+                    busy, delay, _ = self.boundaries[at]
+                    sent = max(end, clock[at + 1])
+                    clock[at] = clock[at + 1] = sent + busy + delay
+                    if has_backward:
+                        later = self.stages[at + 1].passes
+                        later[-1] = later[-1]._replace(sent=sent, arrival=clock[at])
+                if has_forward:
+                    stage.passes.append(Pass(at, turn, True, start, end, sent, clock[at]))
+                if has_backward:
+                    start, end = clock[at], clock[at] + stage.backward[0]
+                    stage.passes.append(Pass(at, returning, False, start, end, end, end))
+                    clock[at] = end
         return max(end + x.sync + x.update for end, x in zip(clock, self.stages, strict=True))
 
     def _as_sailor(self) -> float:

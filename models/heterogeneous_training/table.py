@@ -5,7 +5,7 @@ from collections import Counter
 import numpy as np
 
 from planner.models.base.measures import Measure
-from planner.models.base.quantities import DURATION, SIZE
+from planner.models.base.quantities import COMPUTE, DURATION, SIZE
 from planner.models.base.table import Column, Table
 from planner.models.heterogeneous_training.evaluate import named
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -26,26 +26,43 @@ METRICS = {
     "tensor": Measure(meaning="Largest tensor-parallel degree.", is_main=True),
     "pipeline": Measure(meaning="Number of stages.", is_main=True),
     "data": Measure(meaning="Data-parallel degree.", is_main=True),
+    "context": Measure(meaning="Context-parallel degree.", is_main=True),
+    "expert": Measure(meaning="Expert-parallel degree.", is_main=True),
+    "expert_tensor": Measure(meaning="Tensor-parallel degree of the routed experts."),
+    "sharding": Measure(meaning="What the replicas divide among them.", is_main=True),
     "micro_batch": Measure(meaning="Samples of a micro-batch.", is_main=True),
     "interleave": Measure(meaning="Chunks of layers per stage.", is_main=True),
     "micro_batches": Measure(meaning="Micro-batches of one pipeline in an iteration."),
     "gpus": Measure(meaning="GPUs that take part.", label="GPUs", is_main=True),
+    "idle_gpus": Measure(meaning="GPUs that do not.", label="idle GPUs"),
+    "parameters": Measure(meaning="Of the model, without prediction layers."),
+    "active_parameters": Measure(meaning="Those of them that one token uses."),
     "samples_per_second": Measure(meaning="Global batch over iteration time.", sense="max"),
     "tokens_per_second": Measure(meaning="The same in tokens.", sense="max"),
     "mfu": Measure(
-        meaning="Model FLOP over the peak of the GPUs that take part.",
+        meaning="Model FLOP, with masked attention scores as in PaLM, over the 16-bit peak of the "
+        "GPUs that take part.",
         sense="max",
         label="MFU",
         is_main=True,
     ),
+    "flops_per_gpu": Measure(
+        meaning="Model FLOP without masked scores, as Megatron-LM logs them, per GPU and second.",
+        unit=COMPUTE,
+        sense="max",
+        label="FLOP/s per GPU",
+    ),
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory of a GPU of each stage.", unit=SIZE),
-    "peak_memory": Measure(meaning="The largest of them.", unit=SIZE),
+    "peak_memory": Measure(meaning="The largest of them, as allocated.", unit=SIZE),
+    "reserved_memory": Measure(meaning="What PyTorch's allocator reserves for it.", unit=SIZE),
     "compute_time": Measure(
         meaning="The busiest stage computes; with the next four, the iteration.", unit=DURATION
     ),
-    "tensor_time": Measure(meaning="It communicates inside its tensor groups.", unit=DURATION),
+    "tensor_time": Measure(
+        meaning="It waits for its tensor, context, expert and FSDP groups.", unit=DURATION
+    ),
     "stall_time": Measure(meaning="It waits between its first and its last pass.", unit=DURATION),
     "bubble_time": Measure(meaning="It waits while the pipeline fills and drains.", unit=DURATION),
     "tail_time": Measure(

@@ -1,5 +1,6 @@
 """An instance with its defaults filled in, and the settings that its ranges allow."""
 
+import functools
 import itertools
 import math
 from collections.abc import Iterator
@@ -8,15 +9,20 @@ from typing import Any, NamedTuple
 from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout
 from planner.models.costs.memory import state_bytes
+from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.layers import Layers, measured, predicted
 from planner.models.heterogeneous_training.costs.network import Network
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
+from planner.models.heterogeneous_training.layouts.prices import Prices
+from planner.models.heterogeneous_training.layouts.ranges import Ranges
 from planner.models.heterogeneous_training.machines import (
     Calibration,
     Cluster,
 )
 
 _USUAL = (1, 2, 4, 8)
+FEW_CLUSTERS = 4
+"""In stored results without `search.mixed_stages`, stages mix among at most so many."""
 
 
 class Setting(NamedTuple):
@@ -45,6 +51,8 @@ class View:
         assert given.training is not None
         self.clusters, self.model, self.training = given.clusters, given.model, given.training
         self.search = search = given.search
+        self.has_layouts = given.cost_model == 2
+        """Whether `prices` and `ranges` apply, in place of `costs` and `families`."""
         self.index = {cluster.name: at for at, cluster in enumerate(self.clusters)}
         self.alive = tuple(at for at, cluster in enumerate(self.clusters) if cluster.nodes)
         self.gpus = sum(cluster.gpus for cluster in self.clusters)
@@ -76,16 +84,55 @@ class View:
         self.datas = sorted(
             set(search.data or (d for d in every if self.training.pad or batch % d == 0))
         )
-        usual = RECOMPUTE[:: 1 + self.training.flash_attention] if self.model else ("none",)
+        usual = RECOMPUTE[:: 1 if self._may_recompute_parts else 2] if self.model else ("none",)
         self.recomputes = [each for each in RECOMPUTE if each in (search.recompute or usual)]
         self.shardings = sorted(set(search.sharded_optimizer or [self.model is not None]))
         self.may_mix = (
-            len(self.clusters) <= 4 if search.mixed_stages is None else search.mixed_stages
+            len(self.clusters) <= FEW_CLUSTERS
+            if search.mixed_stages is None
+            else search.mixed_stages
         )
         self._costs: dict[tuple[int, int, int, str], Layers] = {}
         self._state_bytes: dict[tuple[int, bool], float] = {}
 
+    @property
+    def _may_recompute_parts(self) -> bool:
+        """Whether selective recomputation saves memory."""
+        training = self.training
+        has_parts = bool(training.recompute_modules) or training.framework == "torchtitan"
+        return has_parts or not training.flash_attention
+
+    @functools.cached_property
+    def transformer(self) -> Transformer:
+        """The shared description of the `model`."""
+        assert self.model is not None
+        return self.model.transformer()
+
+    @functools.cached_property
+    def prices(self) -> Prices:
+        """What the parts of the `model` cost."""
+        return Prices(self)
+
+    @functools.cached_property
+    def ranges(self) -> Ranges:
+        """The further degrees of a `model`."""
+        return Ranges(self)
+
+    def blocks_sends(self, interleave: int) -> bool:
+        """Return whether a stage waits for each of its sends and receives to end.
+
+        Plain 1F1B does so in today's frameworks. A deeper warm-up presupposes one that does not.
+        """
+        is_stated = self.has_layouts or self.training.framework == "megatron"
+        return is_stated and interleave == 1 and not self.search.extra_warmup and not self.fits
+
+    def least_layers(self, interleave: int) -> int:
+        """Return the fewest layers of the first and last stage; an end may be a chunk alone."""
+        return max(interleave - self.has_layouts, 1)
+
     def _calibration(self, cluster: Cluster) -> Calibration:
+        if self.has_layouts:
+            return cluster.constants(self.training.framework)
         if cluster.calibration is not None or self.model is None:
             return cluster.calibration or Calibration()
         return cluster.default_calibration()
@@ -120,7 +167,7 @@ class View:
         """Return why batch or layers cannot be divided so, or `None`."""
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
             return "data degree times micro-batch does not divide the global batch"
-        if stages * interleave > self.layers:
+        if stages * interleave - 2 * (interleave - self.least_layers(interleave)) > self.layers:
             return "there are fewer layers than stages times chunks"
         if interleave > 1 and (stages == 1 or self.batches(data, micro_batch) % stages):
             return "interleaving needs several stages, whose number divides the micro-batches"
@@ -129,7 +176,7 @@ class View:
     def cannot_run(self, at: int, tensor: int, micro_batch: int) -> str | None:
         """Return why a cluster cannot run layers so, or `None`."""
         cluster, model = self.clusters[at], self.model
-        width = cluster.gpus_per_node
+        width = cluster.gpus_per_domain
         if width % tensor and (tensor % width or self.network.hop((at,)) is None):
             return f"tensor groups of {tensor} do not suit the nodes of {cluster.name}"
         if model is None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import Metric, PlanWarning
-from planner.models.base.quantities import RATE
+from planner.models.base.quantities import DURATION, RATE
 from planner.models.base.readable import readable
 from planner.models.costs.compute import layer_flop
 from planner.models.costs.tensors import shape_of
@@ -35,6 +35,11 @@ WARNINGS = {
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
         "Set `gpu.link_bandwidth` of the cluster.",
     ),
+    "sends-may-block": (
+        "Transfers between profiled stages overlap with passes; waiting for them adds over 2 %.",
+        "`profiles` across a slow link, without `training.framework`",
+        "Set `training.framework: megatron` to plan for blocking sends.",
+    ),
     "profile-size-missing": (
         "No layer of a profile in use has parameters, activations or an output size.",
         "layers with `forward` and `backward` only",
@@ -44,11 +49,16 @@ WARNINGS = {
 
 PLAUSIBLE_MFU = 0.6
 NOTICEABLE_SHARE = 0.01
+BLOCKING_SHARE = 0.02
 
 
 def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
-    if isinstance(mfu, float) and mfu * _executed_share(played.view) > PLAUSIBLE_MFU:
+    if (
+        not played.view.has_layouts
+        and isinstance(mfu, float)
+        and mfu * _executed_share(played.view) > PLAUSIBLE_MFU
+    ):
         used = sorted({part.cluster for place in played.places for part in place.parts})
         fastest = max(used, key=lambda at: played.view.constants[at].matrix_efficiency)
         yield PlanWarning(
@@ -61,6 +71,23 @@ def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     yield from _window(played.view)
     yield from _assumed_links(played)
     yield from _missing_sizes(played)
+    yield from _blocking_sends(played)
+
+
+def _blocking_sends(played: Iteration) -> Iterator[PlanWarning]:
+    view, plan = played.view, played.plan
+    is_plain = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
+    if view.model or view.fits or view.blocks_sends(1) or not is_plain:
+        return
+    seconds = Iteration(view, plan, play=False).play_blocking()
+    if seconds > (1 + BLOCKING_SHARE) * played.time:
+        yield PlanWarning(
+            code="sends-may-block",
+            field="training.framework",
+            message="Transfers between stages are taken to overlap with passes. Megatron-LM's "
+            f"1F1B waits for each, and would take {readable(seconds, DURATION)}. "
+            "`training.framework: megatron` plans for that.",
+        )
 
 
 def _executed_share(view: View) -> float:
@@ -94,7 +121,7 @@ def _tied_embedding(played: Iteration) -> Iterator[PlanWarning]:
 
 def _window(view: View) -> Iterator[PlanWarning]:
     model = view.model
-    if model is None or model.window is None or model.window >= model.sequence:
+    if model is None or view.has_layouts or model.window is None or model.window >= model.sequence:
         return
     if layers := len(model.transformer().window_layers):
         yield PlanWarning(

@@ -5,9 +5,11 @@ runs at its slowest hop. One pass (reduce-scatter or all-gather) of S bytes roun
 (n - 1) (latency + S / (n rate)) (Thakur et al. 2005).
 """
 
+import functools
 import math
-from collections.abc import Iterator, Sequence
-from itertools import combinations
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations, pairwise
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -95,8 +97,11 @@ class Network:
         self._is_flat = given.training is not None and given.training.collectives == "flat"
         self._handling = [fit.send_time / 1e9 for fit in constants]
         self._hops: dict[tuple[int, ...], Hop | None] = {}
+        self._cached_send = functools.lru_cache(maxsize=65_536)(self.send)
         self.nics = [{x.fabric: x for x in each.nics if x.count} for each in given.clusters]
-        self.width = [cluster.gpus_per_node for cluster in given.clusters]
+        self.width = [cluster.gpus_per_domain for cluster in given.clusters]
+        """GPUs of an NVLink domain, which counts as one node but for the NICs within reach."""
+        self._per_node = [cluster.gpus_per_node for cluster in given.clusters]
         self.inside = [
             each.gpu.link_bandwidth * fit.link_efficiency
             for each, fit in zip(given.clusters, constants, strict=True)
@@ -143,7 +148,8 @@ class Network:
         rates = [hop.trunk / tensor / stages]
         for (at, _, replicas), cards in zip(parts, hop.cards, strict=True):
             on_node = min(stages, math.ceil(self.width[at] / (replicas * tensor)))
-            rates.append(cards / min(tensor, self.width[at]) / on_node)
+            nodes = math.ceil(min(replicas * tensor, self.width[at]) / self._per_node[at])
+            rates.append(cards * nodes / min(tensor, self.width[at]) / on_node)
         return min(rates)
 
     def _flat(self, tensor: int, parts: tuple[Part, ...], stages: int = 1) -> Ring | None:
@@ -199,12 +205,43 @@ class Network:
                 continue
             if (hop := self.hop((a.cluster, b.cluster))) is None:
                 return None
-            out = hop.cards[0] / min(data, self.width[a.cluster] / one.tensor)
-            into = hop.cards[1] / min(data, self.width[b.cluster] / other.tensor)
+            out = hop.cards[0] / min(data, self._per_node[a.cluster] / one.tensor)
+            into = hop.cards[1] / min(data, self._per_node[b.cluster] / other.tensor)
             ways.append((min(out, into, hop.trunk / crossings), hop.fabric))
             latency = max(latency, hop.latency)
         rate, fabric = min(ways)
         return Send(1 / rate, latency, handling / ranks, fabric)
+
+    def sends(self, places: Sequence[Place], is_interleaved: bool) -> list[Send | None]:
+        """Return the boundary after each stage; with interleaving the last leads to the first."""
+        pairs = list(pairwise([*places, *places[:is_interleaved]]))
+        trunks = [_trunks(*pair) for pair in pairs]
+        load = Counter[frozenset[int]]()
+        for crossed in filter(None, trunks):
+            load.update(crossed)
+        # An interleaved pipeline is a ring: what leaves a cluster comes back.
+        least = sum(part.replicas for part in places[0].parts) * (1 + is_interleaved)
+        return [
+            self._cached_send(*pair, max([least, *(load[trunk] for trunk in crossed)]))
+            for pair, crossed in zip(pairs, trunks, strict=True)
+        ]
+
+
+@functools.lru_cache(maxsize=4_096)
+def _trunks(one: Place, other: Place) -> Mapping[frozenset[int], int]:
+    """Return how many replicas send between each two clusters."""
+    crossed = Counter[frozenset[int]]()
+    for a, b in facing(one, other):
+        if a.cluster != b.cluster:
+            crossed[frozenset((a.cluster, b.cluster))] += a.replicas
+    return crossed
+
+
+def sharing_stages(places: Sequence[Place]) -> list[int]:
+    """Return for each stage how many have rings between two of its clusters; at least 1."""
+    members = [{part.cluster for part in place.parts} for place in places]
+    mixed = [clusters for clusters in members if len(clusters) > 1]
+    return [max(1, sum(len(own & other) > 1 for other in mixed)) for own in members]
 
 
 def exposed_sync(

@@ -54,12 +54,17 @@ def finish_times(
     depths: tuple[int, ...],
     batches: int,
     tick: Callable[[], None] = lambda: None,
+    *,
+    blocking: bool = False,
 ) -> FloatArray:
     """Return when each stage ends its last backward pass, as `[stage, plan]`, in seconds.
 
     `forward` and `backward` are `[chunk, plan]` in the model's order, chunk c on stage c mod p;
     `busy` and `delay` have a row for each boundary between them. `tick` is called now and then.
+    With `blocking`, for plain 1F1B alone, both neighbours wait for every transfer.
     """
+    if blocking:
+        return _play_blocking(forward, backward, busy + delay, batches, tick)
     stages, (chunks, plans) = len(depths), forward.shape
     zero = np.zeros((1, plans))
     tables = [np.vstack([forward, backward[::-1]])]
@@ -77,6 +82,43 @@ def finish_times(
         )
     columns = ([each[:, plan].tolist() for each in tables] for plan in range(plans))
     return np.array([_play(each, order, stages, max, tick) for each in columns]).T
+
+
+def _play_blocking(
+    forward: FloatArray,
+    backward: FloatArray,
+    exchange: FloatArray,
+    batches: int,
+    tick: Callable[[], None],
+) -> FloatArray:
+    """Return `finish_times` where each stage exchanges with its two neighbours in turn.
+
+    In turn k a stage makes forward pass k, exchanges with the next stage, and makes backward pass
+    k minus the stages behind it. The exchanges of a turn follow each other down the pipeline, so
+    their ends are a running maximum.
+    """
+    stages = len(forward)
+    is_cut = ~np.isfinite(exchange).all(axis=0)
+    exchange = np.vstack([np.where(is_cut, 0.0, exchange), np.zeros_like(forward[:1])])
+    behind = np.arange(stages)[::-1, None]
+    clock, finish = np.zeros((2, *forward.shape))
+    for turn in range(batches + stages - 1):
+        if turn % 256 == 0:
+            tick()
+        if turn < stages or turn >= batches:
+            has_backward = (behind <= turn) & (turn < behind + batches)
+            sending = exchange * (has_backward | (turn < batches))
+            reached = (forward * (turn < batches) + sending).cumsum(axis=0)
+            lead, returning = sending - reached, backward * has_backward
+        ready = np.vstack([clock[1:], clock[-1:]]) + lead
+        ready[0] = np.maximum(ready[0], clock[0])
+        exchanged = np.maximum.accumulate(ready, axis=0) + reached
+        clock = exchanged + returning
+        if (done := stages - 1 - (turn - batches + 1)) < stages:
+            finish[done] = clock[done]
+            if done < stages - 1:
+                finish[done + 1] = exchanged[done]  # It has waited for its last send.
+    return np.where(is_cut, np.inf, finish)
 
 
 def _play(

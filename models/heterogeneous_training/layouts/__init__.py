@@ -1,0 +1,1 @@
+"""Cost model 2: the layouts that `search` offers, their prices, and bounds on all of them."""

@@ -1,0 +1,67 @@
+"""What is wrong with the degrees of a plan under cost model 2."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from planner.models.base.evaluation import Violation
+from planner.models.costs.layout import Layout
+from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.frameworks import broken_rules
+from planner.models.heterogeneous_training.layouts.prices import block_gpus
+from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
+from planner.models.heterogeneous_training.view import View
+
+
+def _broken(view: View, layout: Layout) -> dict[str, str]:
+    """Return the field of each rule that a layout breaks, by the rule's text."""
+    rules = broken_rules(view.transformer, view.prices.sequence, layout)
+    return {rule.text: rule.field for rule in rules if rule.is_broken}
+
+
+def impossible(view: View, layout: Layout) -> Iterator[Violation]:
+    """Yield why no framework could run a layout, so that it has no price."""
+    for text, field in _broken(view, replace(layout, framework="other")).items():
+        yield Violation(code="stages-malformed", constraint=field, where=text)
+
+
+def unsupported(view: View, layouts: Sequence[Layout]) -> Iterator[Violation]:
+    """Yield the rules of the instance's framework that the layouts of a plan break."""
+    broken = {text: field for x in set(layouts) for text, field in _broken(view, x).items()}
+    for text, field in sorted(broken.items()):
+        yield Violation(code="framework-unsupported", constraint=field, where=text)
+
+
+def misplaced(view: View, layout: Layout, place: Place) -> str | None:
+    """Return why the groups of a layout do not fit the GPUs of a stage, or `None`."""
+    block = int(block_gpus(layout))
+    for at, first, replicas in place.parts:
+        name = view.clusters[at].name
+        if not view.prices.can_run(at, layout):
+            return f"groups of {block} GPUs do not suit the nodes of {name}"
+        if first % block or replicas * place.tensor % block:
+            return f"its GPUs in {name} do not begin and end at multiples of {block}"
+    return None
+
+
+def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
+    """Yield the further degrees of a plan that `search` does not offer."""
+    ranges, tensor = view.ranges, degrees.tensors[0]
+    replicas, group = degrees.data * degrees.context, degrees.shard_group
+    if group is None:
+        has_group = degrees.sharding not in FSDP or ranges.offers_whole(replicas)
+    else:
+        has_group = group in ranges.shard_groups and ranges.offers_hybrid(group, tensor)
+    has_expert_tensor = degrees.expert_tensor in ranges.expert_tensors and (
+        ranges.offers_expert_tensor(degrees.expert_tensor, tensor)
+    )
+    sharding = "sharding" if view.search.sharded_optimizer is None else "sharded_optimizer"
+    for name, value, is_offered in (
+        ("context", degrees.context, degrees.context in ranges.contexts),
+        ("expert", degrees.expert, degrees.expert in ranges.experts),
+        ("expert_tensor", degrees.expert_tensor, has_expert_tensor),
+        (sharding, f"sharding `{degrees.sharding}`", degrees.sharding in ranges.shardings),
+        ("shard_group", group or replicas, has_group),
+    ):
+        if not is_offered:
+            where = f"{value} is not offered"
+            yield Violation(code="outside-search", constraint=f"search.{name}", where=where)

@@ -1,0 +1,132 @@
+"""What the parts of the model cost on the GPUs of a stage, from `models/costs`."""
+
+import math
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from planner.models.costs.compute import Device
+from planner.models.costs.layout import Layout, Values
+from planner.models.costs.parts import Links, ModelCosts, PartCosts, Ring
+from planner.models.costs.pricing import layer_kinds, model_costs
+from planner.models.heterogeneous_training.costs import network
+from planner.models.heterogeneous_training.costs.network import INSIDE, Part, Place
+
+if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.view import View
+
+
+class Rings(NamedTuple):
+    """The data-parallel groups of a stage; see `Links`."""
+
+    shard: Ring
+    expert_shard: Ring
+    copies: Ring
+    expert_copies: Ring
+
+
+NO_RINGS = Rings(Ring(), Ring(), Ring(), Ring())
+
+
+def block_gpus(layout: Layout) -> Values:
+    """Return the consecutive GPUs that must lie in one cluster: whole groups of every kind."""
+    block = np.lcm(layout.tensor * layout.context, layout.expert_gpus)
+    if layout.shard_group is None:
+        return block
+    return np.lcm(block, layout.tensor * layout.shard_group)
+
+
+class Prices:
+    """Prices the model of a view; layouts may hold arrays wherever no `Place` is given."""
+
+    def __init__(self, view: "View") -> None:
+        assert view.model is not None
+        self.view = view
+        self.sequence = view.model.sequence
+        self.kinds = np.array(layer_kinds(view.transformer))
+        """The kind of each layer."""
+        self._devices = [
+            Device.of(cluster.gpu, fit)
+            for cluster, fit in zip(view.clusters, view.constants, strict=True)
+        ]
+
+    def costs(self, at: int, layout: Layout, rings: Rings) -> ModelCosts:
+        """Return the costs on a GPU of a cluster."""
+        cluster = self.view.clusters[at]
+        hop = self.view.network.hop((at,))
+        nodes = cluster.gpus_per_domain // cluster.gpus_per_node
+        links = Links(
+            inside=cluster.gpu.link_bandwidth,
+            is_mesh=cluster.gpu.link == "mesh",
+            domain=cluster.gpus_per_domain,
+            is_one_domain=cluster.gpus <= cluster.gpus_per_domain,
+            # Without NICs no group leaves a domain (`can_run`), and the rate is not used.
+            outside=hop.cards[0] * nodes if hop else cluster.gpu.link_bandwidth,
+            latency=hop.latency if hop else 0.0,
+            **rings._asdict(),
+        )
+        found = model_costs(self.view.transformer, self.sequence, layout, self._devices[at], links)
+        if cluster.speed == 1:
+            return found
+        return found._replace(
+            layers=tuple(_at_speed(part, cluster.speed) for part in found.layers),
+            embedding=_at_speed(found.embedding, cluster.speed),
+            output=_at_speed(found.output, cluster.speed),
+        )
+
+    def can_run(self, at: int, layout: Layout) -> Values:
+        """Return whether the tensor, context and expert groups suit the nodes of a cluster."""
+        cluster = self.view.clusters[at]
+        domain = cluster.gpus_per_domain
+        if self.view.network.hop((at,)) is not None:
+            return (domain % layout.tensor == 0) | (layout.tensor % domain == 0)
+        if cluster.gpus <= domain:
+            return domain % layout.tensor == 0
+        return domain % block_gpus(layout) == 0
+
+    def gradient_ring(self, place: Place, stages: int = 1) -> network.Ring | None:
+        """Return the faster way round the replicas of a place, or `None` without a fabric."""
+        rings = self.view.network.rings(place, stages)
+        return min(rings, key=lambda ring: (ring.per_byte, ring.latency), default=None)
+
+    def rings(self, layout: Layout, place: Place, stages: int = 1) -> Rings | None:
+        """Return the rings of a stage whose parts are whole blocks; `None` without a fabric.
+
+        So many `stages` cross between the same clusters, and share their trunks.
+        """
+
+        def across(stride: int, parts: tuple[Part, ...]) -> Ring | None:
+            """Return the ring of every `stride`-th GPU."""
+            members = tuple(x._replace(replicas=x.replicas * place.tensor // stride) for x in parts)
+            ring = self.gradient_ring(Place(stride, members), stages)
+            return ring and Ring(ring.latency, ring.per_byte, ring.fabric != INSIDE)
+
+        strides = layout.tensor, layout.expert_gpus
+        if layout.shard_group is None:
+            found = [*(across(stride, place.parts) for stride in strides), Ring(), Ring()]
+        else:
+            groups = [(Part(part.cluster, 0, layout.shard_group),) for part in place.parts]
+            found = [_slowest([across(stride, x) for x in groups]) for stride in strides]
+            found += [across(layout.tensor * layout.shard_group, place.parts)] * 2
+        reachable = [ring for ring in found if ring is not None]
+        return Rings(*reachable) if len(reachable) == len(found) else None
+
+
+def _slowest(rings: list[Ring | None]) -> Ring | None:
+    found = [ring for ring in rings if ring is not None]
+    return Ring._make(map(max, zip(*found, strict=True))) if len(found) == len(rings) else None
+
+
+def _at_speed(part: PartCosts, speed: float) -> PartCosts:
+    return part._replace(
+        forward=part.forward / speed,
+        backward=part.backward / speed,
+        communication=part.communication / speed,
+        update=part.update / speed,
+    )
+
+
+def total(parts: list[PartCosts]) -> PartCosts:
+    """Return the sum of parts that hold no arrays."""
+    figures = range(len(PartCosts._fields))
+    return PartCosts._make(math.fsum(part[figure] for part in parts) for figure in figures)

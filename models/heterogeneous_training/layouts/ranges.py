@@ -1,0 +1,134 @@
+"""The degrees that `search` offers beside those of every pipeline, with defaults filled in."""
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from planner.models.costs.layout import Layout, Recompute, Sharding, Values
+from planner.models.heterogeneous_training.frameworks import offered_shardings
+from planner.models.heterogeneous_training.plan import PipelinePlan
+
+if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.fields import Training
+    from planner.models.heterogeneous_training.view import View
+
+CONTEXT_TOKENS = 1_024
+"""Tokens of a sample that a context rank keeps at least, unless `search.context` is given."""
+FSDP: tuple[Sharding, ...] = ("gradients", "parameters")
+
+
+class Degrees(NamedTuple):
+    """What all stages of a plan share; each takes one of `tensors` and one of `recomputes`."""
+
+    tensors: tuple[int, ...]
+    recomputes: tuple[Recompute, ...]
+    data: int
+    context: int
+    expert: int
+    expert_tensor: int
+    sharding: Sharding
+    shard_group: int | None
+    micro_batch: int
+    interleave: int
+    stages: int
+
+    @classmethod
+    def of(cls, plan: PipelinePlan) -> "Degrees":
+        """Return those of a plan; a shard group of all replicas counts as none."""
+        is_hybrid = plan.shard_group != plan.data * plan.context
+        return cls(
+            tensors=tuple(sorted({stage.tensor for stage in plan.stages})),
+            recomputes=tuple(dict.fromkeys(stage.recompute for stage in plan.stages)),
+            data=plan.data,
+            context=plan.context,
+            expert=plan.expert,
+            expert_tensor=plan.expert_tensor,
+            sharding=plan.effective_sharding,
+            shard_group=plan.shard_group if is_hybrid else None,
+            micro_batch=plan.micro_batch,
+            interleave=plan.interleave,
+            stages=len(plan.stages),
+        )
+
+    def layout(self, training: "Training", tensor: int, recompute: Recompute) -> Layout:
+        """Return the layout of one stage."""
+        return Layout.of(
+            training,
+            tensor=tensor,
+            pipeline=self.stages,
+            data=self.data,
+            context=self.context,
+            expert=self.expert,
+            expert_tensor=self.expert_tensor,
+            interleave=self.interleave,
+            micro_batch=self.micro_batch,
+            micro_batches=-(-training.global_batch // (self.data * self.micro_batch)),
+            sharding=self.sharding,
+            shard_group=self.shard_group,
+            recompute=recompute,
+        )
+
+    def __str__(self) -> str:
+        """Return the degrees in words, without those that are not in use."""
+        words = [
+            f"tensor {'/'.join(map(str, self.tensors))}",
+            f"pipeline {self.stages}",
+            f"data {self.data}",
+        ]
+        optional = {
+            "context": self.context,
+            "expert": self.expert,
+            "expert tensor": self.expert_tensor,
+            "shard group": self.shard_group or 1,
+        }
+        words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
+        words += [
+            f"micro-batch {self.micro_batch}",
+            f"interleave {self.interleave}",
+            f"recompute {'/'.join(self.recomputes)}",
+            f"sharding {self.sharding}",
+        ]
+        return ", ".join(words)
+
+
+class Ranges:
+    """Sorted values of `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`."""
+
+    def __init__(self, view: "View") -> None:
+        assert view.model is not None
+        self._search = search = view.search
+        powers = [2**power for power in range(view.gpus.bit_length())] or [1]
+        most_context = max(view.model.sequence // CONTEXT_TOKENS, 1)
+        self.contexts = sorted(set(search.context or (x for x in powers if x <= most_context)))
+        experts = (view.model.experts or 1) if view.transformer.moe_layers else 1
+        divisors = (x for x in range(1, min(experts, max(view.gpus, 1)) + 1) if experts % x == 0)
+        self.experts = sorted(set(search.expert or divisors))
+        follows_tensor = view.transformer.moe_layers and "tensor" not in search.per_stage
+        usual = [1, *view.tensors] if follows_tensor else [1]
+        self.expert_tensors = sorted(set(search.expert_tensor or usual))
+        self.shard_groups = sorted(set(search.shard_group or powers))
+        self._domain = min((view.clusters[at].gpus_per_domain for at in view.alive), default=1)
+        self._least_tensor = view.tensors[0] if "tensor" in search.per_stage else None
+        self.shardings: list[Sharding]
+        if search.sharding is not None:
+            self.shardings = list(dict.fromkeys(search.sharding))
+        elif search.sharded_optimizer is not None:
+            self.shardings = ["optimizer" if x else "none" for x in view.shardings]
+        else:
+            self.shardings = list(offered_shardings(view.training.framework or "megatron"))
+
+    def offers_expert_tensor(self, expert_tensor: Values, tensor: Values) -> Values:
+        """Return whether one of `expert_tensors` goes with a tensor degree."""
+        if self._search.expert_tensor is not None:
+            return True
+        return (expert_tensor == 1) | (expert_tensor == tensor)
+
+    def offers_hybrid(self, shard_group: Values, tensor: Values) -> Values:
+        """Return whether one of `shard_groups`, below all replicas, goes with a tensor degree."""
+        if self._search.shard_group is not None:
+            return True
+        return (shard_group > 1) & (shard_group * (self._least_tensor or tensor) >= self._domain)
+
+    def offers_whole(self, replicas: Values) -> Values:
+        """Return whether FSDP may shard over so many replicas, all of a stage."""
+        if self._search.shard_group is None:
+            return True
+        return sum(replicas == size for size in self.shard_groups) > 0
