@@ -15,6 +15,8 @@ from planner.models.heterogeneous_training.layer_graph import (
     graph_bound,
 )
 from planner.models.heterogeneous_training.placements import SCOPE
+from planner.models.heterogeneous_training.pooled.pipelines import has_faster_pooled
+from planner.models.heterogeneous_training.pooled.pools import Pools
 from planner.models.heterogeneous_training.recheck import Effort, SpentError
 from planner.models.heterogeneous_training.recheck.graphs import has_faster_graph
 from planner.models.heterogeneous_training.recheck.grids import faster_grid
@@ -43,7 +45,17 @@ class ExhaustionCertificate(Certificate):
     """How much work the check is, at about a million steps a second; no claim."""
 
 
-CERTIFICATES = (WorkCertificate, ExhaustionCertificate)
+class PooledCertificate(Certificate):
+    """With `sailor_network`, no placement beats `value`, even with similar clusters pooled."""
+
+    kind: Literal["pooled"] = "pooled"
+    value: Number | None
+    """Seconds; `null` where there is no plan."""
+    steps: int = 0
+    """How much work the check is, at about a million steps a second; no claim."""
+
+
+CERTIFICATES = (WorkCertificate, ExhaustionCertificate, PooledCertificate)
 
 
 def work_bound(instance: HeterogeneousTraining) -> float:
@@ -56,17 +68,29 @@ def work_bound(instance: HeterogeneousTraining) -> float:
 
 
 def check_certificate(
-    instance: HeterogeneousTraining, certificate: WorkCertificate | ExhaustionCertificate
+    instance: HeterogeneousTraining,
+    certificate: WorkCertificate | ExhaustionCertificate | PooledCertificate,
 ) -> CheckedBound:
     """Return what a certificate proves, recomputed from its value and the instance alone."""
     value = math.inf if certificate.value is None else certificate.value
     is_work = isinstance(certificate, WorkCertificate)
+    is_pooled = isinstance(certificate, PooledCertificate)
     if is_work:
-        claimed, value = value, work_bound(instance)
-        if math.isinf(claimed) != math.isinf(value):
-            return refused("certificate-value", f"claimed {claimed}, recomputed {value}")
-        if faults := tuple(compare_values("value", claimed, value)):
+        # A lower claim is accepted as it stands: stored results have weaker floors.
+        floor = work_bound(instance)
+        if value > floor and math.isinf(value):
+            return refused("certificate-value", f"claimed {value}, recomputed {floor}")
+        if value > floor and (faults := tuple(compare_values("value", value, floor))):
             return CheckedBound(bounds={}, violations=faults)
+        value = min(value, floor)
+    elif is_pooled:
+        if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
+            return refused("certificate-kind", "it needs `sailor_network`, and not too many layers")
+        try:
+            if has_faster_pooled(pools, value, Effort()):
+                return refused("certificate-value", f"pooled stages take less than {value!r} s")
+        except SpentError:
+            return refused("certificate-value", f"too many plans may be faster than {value!r} s")
     else:
         try:
             if has_faster(instance, value, Effort()):
@@ -76,7 +100,7 @@ def check_certificate(
     is_none = math.isinf(value)
     return CheckedBound(
         bounds={} if is_none else {instance.objective_name: lower(value, _OPERATIONS)},
-        scope=None if is_work or not instance.clusters else SCOPE,
+        scope=None if is_work or is_pooled or not instance.clusters else SCOPE,
         source="certificate" if is_work else "enumeration",
         infeasible=is_none,
         reasons=why_none(instance) if is_none else (),

@@ -3,8 +3,12 @@
 Stage j waits for the first chunks of those before it, on the way down and on the way up, so
 T >= (a_0 + ... + a_(j-1)) / v + m a_j. Any k stages therefore work at most
 v T (1 - (1 - 1/(m v))^k) per micro-batch, and the fastest GPUs do best to come first.
+
+Also, no GPU works longer than T. With any price on the GPUs of each cluster, T is then at least
+the cheapest way to run all layers m times over the price of the GPUs that a pipeline has.
 """
 
+import functools
 from collections.abc import Callable
 
 import numpy as np
@@ -31,50 +35,90 @@ def layer_seconds(view: View, setting: Setting, pairs: list[tuple[int, int]]) ->
     return np.array([each.forward + each.backward for each in costs])
 
 
+Pairs = tuple[tuple[int, int], ...]
+
+
+class _Floors:
+    """The bounds of one view; what does not depend on the data degree is kept."""
+
+    def __init__(self, view: View) -> None:
+        self.view = view
+        self._speeds = functools.cache(self._speeds_of)
+        self._memory = functools.cache(self._memory_of)
+
+    def _speeds_of(
+        self, pairs: Pairs, family: Setting
+    ) -> tuple[float, list[float], FloatArray, float]:
+        """Return the least seconds of the model, and each runner's speed on its best layer.
+
+        Then the price of a GPU of each cluster, and the least price times seconds of the model.
+        """
+        seconds = layer_seconds(self.view, family, list(pairs))
+        least = seconds.min(axis=0)
+        speeds = np.maximum((least / np.maximum(seconds, 1e-300)).max(axis=1), 1e-300)
+        clusters, tensors = np.array(pairs).T
+        prices = np.zeros(len(self.view.clusters))
+        np.maximum.at(prices, clusters, 1 / (tensors * seconds.sum(axis=1)))
+        cheapest = ((prices[clusters] * tensors)[:, None] * seconds).min(axis=0).sum()
+        return float(least.sum()), speeds.tolist(), prices, float(cheapest)
+
+    def work(self, family: Setting, pairs: Pairs) -> FloatArray:
+        """Return the bound for 1, 2, ... stages on these runners, as far as the GPUs go."""
+        view, data = self.view, family.data
+        if not pairs:
+            return np.zeros(0)
+        least, speeds, prices, cheapest = self._speeds(pairs, family._replace(data=0))
+        best, replicas, power, usable = np.zeros((4, len(view.clusters)))
+        for (at, tensor), speed in zip(pairs, speeds, strict=True):
+            gpus = view.clusters[at].gpus
+            count = gpus // tensor if view.may_mix else gpus // tensor // data * data
+            best[at] = max(best[at], speed)
+            replicas[at] = max(replicas[at], count)
+            power[at] = max(power[at], speed * gpus / (tensor * data))
+            usable[at] = gpus / data if view.may_mix else gpus // data
+        order = np.argsort(-best)
+        stage = np.arange(min(int(replicas.sum()) // data, view.layers, view.pipelines[-1]))
+        slowest = best[order[np.searchsorted(replicas[order].cumsum(), (stage + 1) * data)]]
+        batches = view.batches(data, family.micro_batch)
+        shares = (1 - 1 / (batches * family.interleave)) ** stage
+        by_bubble = least / np.minimum((slowest * shares).cumsum(), power.sum())
+        return np.asarray(batches * np.maximum(by_bubble, cheapest / (prices @ usable)))
+
+    def _memory_of(self, pairs: Pairs, family: Setting) -> FloatArray:
+        """Return the least parameters and activations of a layer and the room, as `[3, way, 1]`."""
+        view, rows = self.view, []
+        for pair in pairs:
+            for recompute in family.recomputes:
+                costs = view.costs(*pair, family.micro_batch, recompute)
+                parameters = costs.parameters.min() - (view.layers <= 2) * costs.tied
+                rows.append((parameters, costs.kept.min(), view.room(*pair) - costs.workspace))
+        return np.array(rows).T[..., None]
+
+    def most_layers(self, family: Setting, pairs: Pairs, stages: int) -> FloatArray:
+        """Return how many of the smallest layers the last 1, 2, ... stages can hold."""
+        view = self.view
+        parameters, kept, room = self._memory(pairs, family._replace(data=0))
+        depth = np.minimum(np.arange(1, stages + 1), view.batches(family.data, family.micro_batch))
+        each = parameters * view.state_bytes(family.data, family.sharded) + depth * kept
+        most = np.floor(room / np.maximum(each, 1e-30) + 1e-9).max(axis=0, initial=0)
+        return np.where(most > 0, most.cumsum(), 0)
+
+
 def work_bounds(view: View, family: Setting) -> FloatArray:
     """Return the bound for 1, 2, ... stages, as far as the GPUs go."""
-    if not (pairs := runners(view, family)):
-        return np.zeros(0)
-    seconds = layer_seconds(view, family, pairs)
-    least = seconds.min(axis=0)
-    speeds = np.maximum((least / np.maximum(seconds, 1e-300)).max(axis=1), 1e-300)
-    best, replicas, power = np.zeros((3, len(view.clusters)))
-    for (at, tensor), speed in zip(pairs, speeds, strict=True):
-        count = view.clusters[at].gpus // tensor
-        best[at] = max(best[at], speed)
-        replicas[at] = max(replicas[at], count if view.may_mix else count - count % family.data)
-        power[at] = max(power[at], speed * view.clusters[at].gpus / (tensor * family.data))
-    order = np.argsort(-best)
-    stage = np.arange(min(int(replicas.sum()) // family.data, view.layers, view.pipelines[-1]))
-    slowest = best[order[np.searchsorted(replicas[order].cumsum(), (stage + 1) * family.data)]]
-    batches = view.batches(family.data, family.micro_batch)
-    shares = (1 - 1 / (batches * family.interleave)) ** stage
-    return np.asarray(batches * least.sum() / np.minimum((slowest * shares).cumsum(), power.sum()))
-
-
-def _most_layers(view: View, family: Setting, stages: int) -> FloatArray:
-    """Return how many of the smallest layers the last 1, 2, ... stages can hold."""
-    depth = np.minimum(np.arange(1, stages + 1), view.batches(family.data, family.micro_batch))
-    most, state = np.zeros(stages), view.state_bytes(family.data, family.sharded)
-    for pair in runners(view, family):
-        for recompute in family.recomputes:
-            costs = view.costs(*pair, family.micro_batch, recompute)
-            least = costs.parameters.min() - (view.layers <= 2) * costs.tied
-            each = np.maximum(least * state + depth * costs.kept.min(), 1e-30)
-            most = np.maximum(most, np.floor((view.room(*pair) - costs.workspace) / each + 1e-9))
-    return np.where(most > 0, most.cumsum(), 0)
+    return _Floors(view).work(family, tuple(runners(view, family)))
 
 
 def floors(view: View, tick: Callable[[], None] = lambda: None) -> list[tuple[float, Setting]]:
     """Return every setting that may have a plan with its bound, the lowest first."""
-    found = []
+    found, kept = [], _Floors(view)
     for family in view.families():
         tick()
         degrees = family.data, family.micro_batch, family.interleave
-        if view.indivisible(*degrees[:2], 1, 1):
+        if view.indivisible(*degrees[:2], 1, 1) or not (pairs := tuple(runners(view, family))):
             continue
-        bounds = work_bounds(view, family).tolist()
-        fits = (_most_layers(view, family, len(bounds)) >= view.layers).tolist()
+        bounds = kept.work(family, pairs).tolist()
+        fits = (kept.most_layers(family, pairs, len(bounds)) >= view.layers).tolist()
         found += [
             (bounds[stages - 1], Setting(*family[:-1], stages))
             for stages in view.pipelines

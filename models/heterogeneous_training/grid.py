@@ -6,6 +6,7 @@ other; a boundary is as slow as its slowest pair, and is crossed twice.
 
 import math
 from collections import Counter
+from itertools import product
 
 import numpy as np
 
@@ -13,6 +14,10 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.heterogeneous_training.machines import Scattered
 from planner.models.heterogeneous_training.plan import GridPlan
+
+_SHARES = (0.01, 0.25, 0.5, 0.75, 0.99)
+_MAX_WORK = 3e8
+"""Array entries of the bound that joins gradients and boundaries; about a second."""
 
 
 def pair_costs(given: Scattered) -> tuple[FloatArray, FloatArray]:
@@ -77,4 +82,47 @@ def neighbour_bound(given: Scattered) -> float:
         distance = np.minimum(distance, send[at])
         at = int(distance.argmin())
         tree.append(distance[at])
-    return float(nearest + sum(sorted(tree)[width - 1 :: width][: given.stages - 1]))
+    boundaries = sorted(tree)[width - 1 :: width][: given.stages - 1]
+    apart = float(nearest + sum(boundaries))
+    work = len(given.regions) ** 2 * (given.stages * len(given.regions) + len(_SHARES) * len(own))
+    if len(own) > needed or work > _MAX_WORK:
+        return apart
+    # With no device to spare, the pipeline of any x meets the stage of any y in some device z.
+    present = np.ix_(np.unique(own), np.unique(own))
+    pipeline = _walk_seconds(given, boundaries)[present]
+    stage = _ring_seconds(given, float(nearest))[present]
+    return max(apart, *(float((row[:, None] + stage).min(axis=0).max()) for row in pipeline))
+
+
+def _walk_seconds(given: Scattered, boundaries: list[float]) -> FloatArray:
+    """Return the least time of all boundaries if a pipeline has devices of two regions.
+
+    `boundaries` are rising lower bounds on the sorted boundaries; the result is `[region, region]`.
+    """
+    send, devices = pair_costs(given)[1], np.array([x.devices for x in given.regions])
+    # A hop needs a second device.
+    send[devices <= np.eye(len(send))] = np.inf
+    walk = np.where(np.eye(len(send), dtype=bool), 0.0, np.inf)
+    least = walk + sum(boundaries)
+    for others in reversed(range(len(boundaries))):
+        walk = np.array([(row[:, None] + send).min(axis=0) for row in walk])
+        on_walk = np.maximum(walk, sum(boundaries[others:]))
+        least = np.minimum(least, on_walk + sum(boundaries[:others]))
+    return least
+
+
+def _ring_seconds(given: Scattered, floor: float) -> FloatArray:
+    """Return the least time of gradients if a stage has devices of two regions, likewise.
+
+    The slower of the two devices takes at least any weighted mean of their times.
+    """
+    sync, own = pair_costs(given)[0], device_regions(given)
+    least = np.full(sync.shape, floor if given.replicas > 1 else np.inf)
+    first = np.minimum(own.searchsorted(np.arange(len(sync))), len(own) - 1)
+    for region, share in product(range(len(sync)), _SHARES if given.replicas > 1 else ()):
+        means = share * sync[region, own] + (1 - share) * sync[:, own]
+        means[:, first[region]] = means[np.arange(len(sync)), first] = np.inf
+        others = np.sort(means, axis=1)[:, : given.replicas - 2].sum(axis=1)
+        least[region] = np.maximum(least[region], sync[region] + others)
+    np.fill_diagonal(least, floor)
+    return least

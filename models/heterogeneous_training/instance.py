@@ -28,6 +28,12 @@ class HeterogeneousTraining(Fields):
         """The clusters and the job with all defaults filled in; only where there are clusters."""
         return View(self)
 
+    def __getstate__(self) -> dict[Any, Any]:
+        """Leave out `view`, whose caches cannot be sent to another process."""
+        state = super().__getstate__()
+        kept = {name: value for name, value in state["__dict__"].items() if name != "view"}
+        return state | {"__dict__": kept}
+
     @property
     def objective_name(self) -> str:
         """What is minimised, in seconds."""

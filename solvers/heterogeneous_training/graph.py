@@ -7,6 +7,7 @@ import functools
 import math
 from bisect import bisect_left
 from collections.abc import Iterator
+from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -24,6 +25,8 @@ from planner.solvers.heterogeneous_training.proof import StoppedError, proved
 
 Names = tuple[str, ...]
 _MAX_FRONT = 2_000
+_FAR = 1_000
+"""Times the floor, from where any plan is looked for."""
 
 
 class _Label(NamedTuple):
@@ -40,6 +43,12 @@ class _Cuts:
         self.given, self.run, self.cuts = given, run, given.cuts()
         self.tensors = sorted({tensor for _, tensor in given.variants})
         self.work = {x.name: min(y.time * y.tensor for y in x.variants) for x in given.layers}
+        self.leanest = {
+            key: (min(x.memory for x in own.values()), min(x.activations for x in own.values()))
+            for key, own in given.variants.items()
+        }
+        """By layer and tensor degree: the least bytes held once, and per micro-batch in flight."""
+        self.deepest = functools.lru_cache(200_000)(self._deepest)
         self.choices = functools.lru_cache(20_000)(self._choices)
         self.fastest = functools.lru_cache(200_000)(self._fastest)
         self.is_exact = True
@@ -91,41 +100,64 @@ class _Cuts:
                 front, self.is_exact = front[::-2][::-1], False
         return front[0][0] / data, front[0][2]
 
-    def _before(
-        self, names: Names, old: _Label, devices: float, ceiling: float
-    ) -> Iterator[_Label]:
-        """Yield a label with one more stage: for each tensor degree, with the fewest replicas."""
-        datas = self.given.datas
-        for tensor in self.tensors:
-            if math.isinf(least := self.choices(names, tensor)[0]):
-                continue
-            for data in datas[bisect_left(datas, least / ceiling) :]:
-                used, replicas = old.devices + data * tensor, old.replicas + data
-                if used > devices or replicas > self.given.micro_batches:
-                    break
-                time, variants = self.fastest(names, tensor, data, -(-replicas // data))
-                if time < ceiling:
-                    stages = (tensor, data, names, variants), *old.stages
-                    yield _Label(used, replicas, max(time, old.time), stages)
-                    break
+    def _deepest(self, names: Names, tensor: int) -> float:
+        """Return a number of micro-batches in flight above which a stage cannot fit."""
+        if any((name, tensor) not in self.leanest for name in names):
+            return 0.0
+        held, kept = map(sum, zip(*(self.leanest[name, tensor] for name in names), strict=True))
+        return float((self.given.room - held) / max(kept, 1e-30))
 
-    def below(self, ceiling: float) -> _Label | None:
-        """Return a plan whose stages all take less than the ceiling, if there is one."""
+    def _before(
+        self, names: Names, olds: list[_Label], devices: float, ceiling: float
+    ) -> Iterator[_Label]:
+        """Yield labels with one more stage: for each tensor degree, with the fewest replicas."""
+        work = sum(self.work[name] for name in names)
+        olds = [old for old in olds if old.devices + work / ceiling <= devices]
+        for tensor in self.tensors if olds else ():
+            if (deepest := self.deepest(names, tensor)) < 1:
+                continue
+            least = self.choices(names, tensor)[0]
+            datas = self.given.datas[bisect_left(self.given.datas, least / ceiling) :]
+            for old in olds:
+                for data in datas:
+                    used, replicas = old.devices + data * tensor, old.replicas + data
+                    if used > devices or replicas > self.given.micro_batches:
+                        break
+                    if (depth := -(-replicas // data)) > deepest:
+                        continue
+                    time, variants = self.fastest(names, tensor, data, depth)
+                    if time < ceiling:
+                        stages = (tensor, data, names, variants), *old.stages
+                        yield _Label(used, replicas, max(time, old.time), stages)
+                        break
+
+    def below(self, ceiling: float, *, is_quick: bool = False) -> _Label | None:
+        """Return a plan whose stages all take less than the ceiling, if there is one.
+
+        A quick search keeps three labels per cut, and may miss it.
+        """
         labels = {self.cuts[-1]: [_Label(0, 0, 0.0, ())]}
         for start in self.cuts[-2::-1]:
             devices = self.given.devices - sum(self.work[x] for x in start) / ceiling + 1e-9
-            found, kept = [], list[_Label]()
+            found, kept = list[_Label](), list[_Label]()
             for end in (x for x in labels if labels[x] and start < x):
                 self._tick()
                 names = tuple(x for x in self.work if x in end and x not in start)
-                found += [
-                    x for old in labels[end] for x in self._before(names, old, devices, ceiling)
-                ]
+                found += self._before(names, labels[end], devices, ceiling)
             for label in sorted(found):
                 if not kept or label.replicas < kept[-1].replicas:
                     kept.append(label)
-            labels[start] = kept
+            is_thinned = is_quick and len(kept) > 3
+            labels[start] = [kept[0], kept[len(kept) // 2], kept[-1]] if is_thinned else kept
         return min(labels[self.cuts[0]], key=lambda label: label.time, default=None)
+
+
+def _plan(label: _Label) -> GraphPlan:
+    stages = tuple(
+        GraphStage(tensor=tensor, data=data, layers=dict(zip(names, variants, strict=True)))
+        for tensor, data, names, variants in label.stages
+    )
+    return GraphPlan(stages=stages)
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
@@ -133,28 +165,27 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     given, left = instance.graph, run.remaining()
     assert given is not None
     cuts = _Cuts(given, Part(run, None if left is None else 0.7 * left))
-    low = bound = floor = graph_bound(given)
-    high, best, stopped_by = math.inf, None, None
+    bound = floor = graph_bound(given)
+    answer, high = Answer(certificate=WorkCertificate(value=floor)), math.inf
     try:
-        while low < high:
-            if best is None:
-                ceiling = 1.5 * low if low < 3 * floor else math.inf
-            else:
-                ceiling = (low + high) / 2 if high > 1.01 * low else high
-            if found := cuts.below(ceiling):
-                best, high = found, found.time / (1 + max(2e-10, run.budget.gap - 1e-6))
-            else:
-                low, bound = ceiling, ceiling if cuts.is_exact else bound
+        for is_quick in (True, False):
+            low, step = floor, 1.0
+            while high > (1.01 if is_quick else 1) * low:
+                if answer.plan is None:
+                    # Low ceilings are refuted quickly, and high ones give poor plans slowly.
+                    ceiling = 1.5 * low if 0 < low < _FAR * floor else math.inf
+                else:
+                    # The quick search leaves little to gain, so the exact one starts at its plan.
+                    middle = (low + high) / 2 if high > 1.01 * low else high
+                    ceiling = middle if is_quick else max(middle, high / step)
+                if found := cuts.below(ceiling, is_quick=is_quick):
+                    answer = replace(answer, plan=_plan(found), objective=found.time)
+                    high = found.time / (1 + max(2e-10, run.budget.gap - 1e-6))
+                    step *= 1.02
+                    run.report("search", answer=answer, bound=floor)
+                else:
+                    low = ceiling
+                    bound = ceiling if cuts.is_exact and not is_quick else bound
     except StoppedError:
-        stopped_by = cuts.run.stopping()
-    stages = tuple(
-        GraphStage(tensor=tensor, data=data, layers=dict(zip(names, variants, strict=True)))
-        for tensor, data, names, variants in (best.stages if best else ())
-    )
-    answer = Answer(
-        plan=GraphPlan(stages=stages) if best else None,
-        objective=best.time if best else None,
-        certificate=WorkCertificate(value=floor),
-        stopped_by=stopped_by,
-    )
+        answer = replace(answer, stopped_by=cuts.run.stopping())
     return proved(instance, answer, floor, min(bound, high), run)

@@ -3,19 +3,24 @@
 import contextlib
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from planner.models.heterogeneous_training.certificate import WorkCertificate
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.placements import SCOPE
+from planner.models.heterogeneous_training.iteration import places_of
+from planner.models.heterogeneous_training.placements import SCOPE, in_turn
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.view import Setting
+from planner.models.heterogeneous_training.pooled.pools import Pools
+from planner.models.heterogeneous_training.view import FEW_CLUSTERS, Setting
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
 from planner.solvers.heterogeneous_training.chains.exhaustion import MAX_STEPS, exhaust
 from planner.solvers.heterogeneous_training.chains.labels import promising
 from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
+from planner.solvers.heterogeneous_training.polish import polished
+from planner.solvers.heterogeneous_training.pooled import PooledSearch
 from planner.solvers.heterogeneous_training.proof import StoppedError, proved
 
 Order = tuple[int, ...] | None
@@ -23,6 +28,8 @@ STEPS_PER_SECOND = 2e8
 FIND_STEPS, PROOF_STEPS = 18 * STEPS_PER_SECOND, 8 * STEPS_PER_SECOND
 """Effort without a time limit; counted in steps, so that answers do not depend on the machine."""
 _TIE = 2e-10
+_FEW_GPUS = 64
+_POLISH_PASSES, _WORTH_LEAVING = 200_000, 0.005
 
 
 class Search:
@@ -51,6 +58,13 @@ class Search:
         """List the settings, which gives the first bound."""
         self.settings = floors(self.view, self.tick)
         self.certificate = WorkCertificate(value=self.settings[0][0] if self.settings else None)
+
+    def resume(self) -> None:
+        """Start from the plan of an earlier run, if it is valid and fills clusters in turn."""
+        if isinstance(plan := self.run.previous, PipelinePlan):
+            old = evaluate(self.instance, plan)
+            if not old.violations and old.scope == SCOPE and old.objective.value is not None:
+                self.offer(old.objective.value, plan)
 
     def answer(self) -> Answer:
         """Return what is known."""
@@ -104,21 +118,20 @@ class Search:
                 self.improve(chain)
 
     def find(self, orders: Sequence[Order], effort: float = math.inf) -> None:
-        """Look for plans in these orders of clusters, under a ceiling that rises until one is met.
-
-        Chains are small under a low ceiling, so the rounds before the last cost little.
-        """
+        """Look for plans in these orders of clusters, in the most promising settings first."""
         most, failed = self.steps + effort, self.too_large
-        for factor in (1.1, 1.3, 1.8, 3, 10, math.inf) if self.settings else ():
-            limit = self.target if self.plan else max(self.settings[0][0], 1e-30) * factor
-            # Short pipelines are quick to try, and lower the ceiling for the long ones.
-            for floor, setting in sorted(self.settings, key=lambda x: x[1].stages.bit_length()):
-                if self.plan and (self.steps > most or self.too_large > failed + 1):
-                    break
-                for order in orders if floor < min(limit, self.target) else ():
-                    self.attempt(setting, min(limit, self.target), order)
-            if self.plan and self.target <= limit:
-                return
+
+        def estimate(entry: tuple[float, Setting]) -> float:
+            # Floors say little of bubbles and boundaries, which grow with the number of stages.
+            floor, setting = entry
+            batches = self.view.batches(setting.data, setting.micro_batch) * setting.interleave
+            return floor * (1 + setting.stages / batches) * 1.03**setting.stages
+
+        for floor, setting in sorted(self.settings, key=estimate):
+            if self.plan and (self.steps > most or self.too_large > failed + 1):
+                break
+            for order in orders if floor < self.target else ():
+                self.attempt(setting, self.target, order)
 
     def reorder(self, effort: float) -> None:
         """Move one cluster at a time in the order of the best plan, with about the same degrees."""
@@ -167,6 +180,28 @@ class Search:
             self.offer(found.time, found.plan)
         self.proved[setting] = min(value, found.time / (1 + _TIE / 4))
 
+    def polish(self) -> Answer | None:
+        """Improve the best plan by free moves; return it if it no longer fills clusters in turn.
+
+        Then only the floor speaks of it, so a gain that is not worth the exhaustion is left out.
+        """
+        if (plan := self.plan) is None:
+            return None
+        passes = len(plan.stages) * (50 + self.view.batches(plan.data, plan.micro_batch))
+        time = self.time
+        with contextlib.suppress(StoppedError):
+            for found in polished(self.instance, plan, time, _POLISH_PASSES // passes, self.tick):
+                time, plan = found
+                if in_turn(self.view, places_of(self.view, plan)):
+                    self.offer(time, plan)
+        if time * (1 + _WORTH_LEAVING) >= self.time:
+            return None
+        note = (
+            "The plan does not fill clusters in turn, so only a bound for all placements applies. "
+            f"The best plan found that does takes {self.time / time - 1:.1%} longer."
+        )
+        return replace(self.answer(), plan=plan, objective=time, notes=(note,))
+
     def bound(self) -> float:
         """Return the time that no plan of any setting beats."""
         return min([self.target, *(self.proved.get(x, floor) for floor, x in self.settings)])
@@ -194,11 +229,30 @@ class Search:
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound; a time limit is used up to close the gap."""
+    if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
+        return _by_chains(instance, run)
+    search, view = PooledSearch(instance, pools, run), instance.view
+    pooled = search.solve()
+    is_small = view.gpus <= _FEW_GPUS and len(view.alive) <= FEW_CLUSTERS
+    if search.is_closed or pooled.stopped_by or (pooled.plan and not is_small):
+        return pooled
+    # Pools blur the differences between clusters; chains do not, but cover fewer placements.
+    chained = _by_chains(instance, run)
+    if (chained.objective or math.inf) > search.time * (1 + _TIE):
+        return pooled
+    if chained.infeasible or _claim(chained) > search.bound:
+        return chained
+    return replace(chained, certificate=pooled.certificate)
+
+
+def _claim(answer: Answer) -> float:
+    return getattr(answer.certificate, "value", None) or 0.0
+
+
+def _by_chains(instance: HeterogeneousTraining, run: Run) -> Answer:
+    """Return the best plan that fills clusters in turn with its proof, or a clearly faster one."""
     search, left = Search(instance, run), run.remaining()
-    if isinstance(run.previous, PipelinePlan):
-        old = evaluate(instance, run.previous)
-        if not old.violations and old.scope == SCOPE and old.objective.value is not None:
-            search.offer(old.objective.value, run.previous)
+    search.resume()
     begin, seconds = run.elapsed(), math.inf if left is None else left
     effort = min(PROOF_STEPS, 0.03 * seconds * STEPS_PER_SECOND) + 1
 
@@ -224,6 +278,9 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
             effort /= 8
         while search.prove(effort) < search.target and left and effort < 8 * MAX_STEPS:
             effort *= 4
+    with until(0.7):
+        if instance.profiles and len(search.view.alive) > 1 and (free := search.polish()):
+            return free
     if search.bound() >= search.target and search.certificate and search.stopped_by == "time":
         search.stopped_by = None
     return search.certified()

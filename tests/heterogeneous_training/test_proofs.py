@@ -1,6 +1,6 @@
 """Searches and bounds against plans that went through the evaluator one by one."""
 
-from itertools import islice, product
+from itertools import count, islice, product
 
 import numpy as np
 import pytest
@@ -52,6 +52,8 @@ def sample(seed):
         values := draw(rng, *((7, 2) if is_deep else (4 + seed % 3, 4 - seed % 3)))
     ):
         pass
+    if "model" in values:
+        values["cost_model"] = 1
     if is_deep:
         values["search"] |= {"pipeline": [5, 6, 7], "data": [1]}
         values["clusters"][0] |= {"nodes": 2, "gpus_per_node": 2}
@@ -75,6 +77,37 @@ def sample(seed):
 @repeated("seed", [*range(10), 22, 55, *range(100, 300)], quick=(0, 1, 2, 10, 11))
 def test_bounds_hide_no_plan(seed):
     check_every_setting(sample(seed))
+
+
+@repeated("seed", range(120), quick=(1, 3, 6))
+def test_bounds_hide_no_plan_where_sends_block(seed):
+    drawn = (sample(seed + 1_200 * turn) for turn in count())
+    values = next(x for x in drawn if "profiles" in x)
+    values.pop("sailor_network", None)
+    values["training"]["framework"], values["search"]["extra_warmup"] = "megatron", 0
+    check_every_setting(values)
+
+
+def test_blocking_sends_count_on_both_stages(shipped):
+    """The first stage makes 16 x 3 s of passes and 17 exchanges of 1 s."""
+    values = shipped("one_f_one_b_slow_link").data()
+    nic = {"fabric": "net", "protocol": "tcp", "bandwidth": "1 GB/s", "efficiency": 1, "latency": 0}
+    layers = [
+        {"forward": "1 s", "backward": "2 s", "output": "1 GB"},
+        {"forward": "0.25 s", "backward": "0.5 s"},
+    ]
+    values |= {
+        "clusters": [
+            {"name": "x", "nodes": 2, "gpus_per_node": 1, "gpu": "A100-80G", "nics": [nic]}
+        ],
+        "links": [],
+        "profiles": [{"gpu": "x", "layers": layers}],
+        "training": {"global_batch": 16, "framework": "megatron"},
+        "search": {"pipeline": [2]},
+    }
+    result = pl.solve(values)
+    assert (result.status, result.bound_verified) == ("optimal", True)
+    assert result.value == pytest.approx(65)
 
 
 def test_grids_against_all_arrangements():

@@ -13,33 +13,53 @@ BUCKET = 5e8
 """Bytes of gradients that are reduced at a time."""
 
 
-def _seconds(view: View, ends: tuple[int, int, int, int], size: Any) -> FloatArray:
-    """Return the time of a transfer; infinite where there is no fit, or it gives no bandwidth."""
-    rate = 1e9 * np.polyval(view.fits.get(ends, (0.0,)), np.log2(np.maximum(size, 1) / 1e6))
+def fit_of(view: View, ends: tuple[int, int, int, int]) -> tuple[float, ...]:
+    """Return the coefficients from a cluster and tensor degree to another; zeros without a fit."""
+    return view.fits.get(ends, (0.0, 0.0, 0.0))
+
+
+def transfer(fit: Any, size: Any) -> FloatArray:
+    """Return the seconds for `size` bytes; infinite where the fit gives no bandwidth.
+
+    The three coefficients and the size may be arrays, which broadcast.
+    """
+    square, linear, constant = fit
+    log = np.log2(np.maximum(size, 1) / 1e6)
+    rate = 1e9 * ((square * log + linear) * log + constant)
     return np.where(rate > 0, size / np.maximum(rate, 1e-30), np.where(size > 0, np.inf, 0.0))
 
 
 def send(view: View, one: Place, other: Place, size: Any) -> FloatArray:
     """Return the seconds to send `size` bytes from one stage to another."""
     ends = {(a.cluster, one.tensor, b.cluster, other.tensor) for a, b in facing(one, other)}
-    return np.asarray(np.max([_seconds(view, each, size) for each in ends], axis=0))
+    return np.asarray(np.max([transfer(fit_of(view, x), size) for x in ends], axis=0))
+
+
+def gradient_size(view: View, at: int, tensor: int, start: Any, end: Any) -> FloatArray:
+    """Return the bytes that a stage reduces for the layers from `start` to before `end`."""
+    names = view.clusters[at].name, view.clusters[at].gpu.name
+    least, micro_batch = min(key[1:] for key in view.profiles if key[0] in names)
+    whole = np.cumsum([0, *view.costs(at, least, micro_batch, "none").parameters]) * least
+    return np.asarray(view.training.gradient_bytes * (whole[end] - whole[start]) / min(4, tensor))
+
+
+def reduction(fit: Any, size: Any, data: int) -> FloatArray:
+    """Return the seconds of a ring of `data` > 1 replicas at the speed of a fit."""
+    full, rest = np.divmod(size, BUCKET)
+    buckets = full * np.where(full > 0, transfer(fit, BUCKET / data), 0.0)
+    return np.asarray(2 * (data - 1) * (buckets + transfer(fit, rest / data)))
 
 
 def sync(view: View, place: Place, start: Any, end: Any) -> FloatArray:
     """Return the seconds to reduce the gradients of the layers from `start` to before `end`."""
-    at, data = place.parts[0].cluster, sum(part.replicas for part in place.parts)
-    names = view.clusters[at].name, view.clusters[at].gpu.name
-    tensor, micro_batch = min(key[1:] for key in view.profiles if key[0] in names)
-    whole = np.cumsum([0, *view.costs(at, tensor, micro_batch, "none").parameters]) * tensor
-    size = view.training.gradient_bytes * (whole[end] - whole[start]) / min(4, place.tensor)
+    data = sum(part.replicas for part in place.parts)
+    size = gradient_size(view, place.parts[0].cluster, place.tensor, start, end)
     pairs = {(a.cluster, b.cluster) for a, b in pairwise(place.parts)}
     pairs |= {(part.cluster, part.cluster) for part in place.parts if part.replicas > 1}
-    full, rest = np.divmod(size, BUCKET)
     seconds = np.zeros(np.shape(size))
     for a, b in pairs:
-        bucket = _seconds(view, (a, 1, b, 1), (full > 0) * BUCKET / data)
-        seconds = np.maximum(seconds, full * bucket + _seconds(view, (a, 1, b, 1), rest / data))
-    return 2 * (data - 1) * seconds
+        seconds = np.maximum(seconds, reduction(fit_of(view, (a, 1, b, 1)), size, data))
+    return seconds
 
 
 def send_counts(stage: int, stages: int) -> tuple[int, int]:

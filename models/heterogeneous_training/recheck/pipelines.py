@@ -21,6 +21,7 @@ from planner.models.heterogeneous_training.recheck.waits import (
     Steps,
     Times,
     as_sailor,
+    blocking,
     one_f_one_b,
 )
 from planner.models.heterogeneous_training.view import Setting, View
@@ -53,7 +54,8 @@ class Family:
         self.supply = Supply(view, family, value, effort)
         self.rules = Placements(view, family.tensors, family.data)
         self.batches, self.chunks = self.supply.batches, family.interleave
-        self.waits = as_sailor if view.fits else one_f_one_b
+        schedule = blocking if view.blocks_sends(self.chunks) else one_f_one_b
+        self.waits = as_sailor if view.fits else schedule
         self.options, self.ends = functools.cache(self._options), functools.cache(self._ends)
         self.sums, self.seconds = functools.cache(self._sums), functools.cache(self._seconds)
         self.link, self.around = functools.cache(self._link), functools.cache(self._around)

@@ -71,6 +71,19 @@ def one_f_one_b(steps: Steps, last: Option, batches: int, chunks: int) -> Times:
     return Times(trip, passes, end)
 
 
+def blocking(steps: Steps, last: Option, batches: int, chunks: int) -> Times:
+    """Return the same where both stages wait for each exchange of a micro-batch."""
+    trip, passes, end = one_f_one_b(steps, last, batches, chunks)
+    lead = received = 0.0
+    for own, link in [*steps, (last, (0.0, 0.0))]:
+        exchange = sum(link)
+        passes = max(passes, lead + received + batches * (own.work + exchange))
+        lead += own.work + 2 * exchange
+        # The next stage receives all micro-batches but the first between its passes.
+        received = (batches - 1) * exchange
+    return Times(trip, passes, max(end, passes + steps[0][0].closing))
+
+
 def as_sailor(steps: Steps, last: Option, batches: int, chunks: int) -> Times:
     """Return the same for Sailor's sum of loads, in which the largest counts for every batch."""
     loads = [own.work + link[0] for own, link in steps] + [last.work]

@@ -125,20 +125,24 @@ def read(source: Path, options: Options) -> InstanceData:
             "parameter_bytes": 4,
             "optimizer_bytes": 16,
         },
-        "search": {"per_stage": ["tensor"], "mixed_stages": False},
+        "search": {"per_stage": ["tensor"], "mixed_stages": True},
     }
+    widest = {x["gpu"]["name"]: 0 for x in clusters}
+    for cluster in clusters:
+        gpu = cluster["gpu"]["name"]
+        widest[gpu] = max(widest[gpu], cluster["gpus_per_node"])
     try:
         values["profiles"] = [
             {
-                "gpu": cluster["name"],
+                "gpu": gpu,
                 "tensor": int(tensor),
                 "micro_batch": int(batch),
                 "layers": _layers(times, sizes[tensor], int(batch)),
             }
-            for cluster in clusters
-            for batch, by_tensor in profiles[cluster["gpu"]["name"]].items()
+            for gpu, width in widest.items()
+            for batch, by_tensor in profiles[gpu].items()
             for tensor, times in by_tensor.items()
-            if int(tensor) <= cluster["gpus_per_node"]
+            if int(tensor) <= width
         ]
         if network is not None:
             values |= {

@@ -15,7 +15,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.heterogeneous_training.chains.capacity import Capacity, Smallest
-from planner.solvers.heterogeneous_training.chains.paths import Ending, OneFOneB, SailorForm
+from planner.solvers.heterogeneous_training.chains.paths import (
+    Blocking,
+    Ending,
+    OneFOneB,
+    SailorForm,
+)
 from planner.solvers.heterogeneous_training.chains.tables import (
     Graph,
     Stages,
@@ -71,7 +76,8 @@ class Chain:
 
     def __init__(self, tables: Tables, ceiling: float, tick: Callable[[], None]) -> None:
         self.tables, self.setting, self.ceiling = tables, tables.setting, ceiling
-        self.paths = (SailorForm if tables.view.fits else OneFOneB)(tables)
+        schedule = Blocking if tables.view.blocks_sends(self.setting.interleave) else OneFOneB
+        self.paths = (SailorForm if tables.view.fits else schedule)(tables)
         self.stages: list[Stages] = []
         self.carried: list[FloatArray] = []
         self.crossings: list[Crossings] = []

@@ -34,6 +34,11 @@ def promising(
         if tables.view.fits:
             work, way = work + busy, delay / 2
             period = np.maximum(period, after + delay)
+        elif not is_closed_form and tables.view.blocks_sends(chunks):
+            # Each of the two stages waits for the exchange.
+            tail = tail - (own.lead[at] - own.lead_forward[at] + way)
+            period = np.maximum(period, after + way)
+            work, way = work + way, way / 2
         elif not is_closed_form:
             tail = tail - (own.lead[at] - own.lead_forward[at] + way)
             period = np.maximum(period, busy * chunks)

@@ -154,6 +154,7 @@ class OneFOneB:
                 depths,
                 self.batches,
                 tick,
+                blocking=self.tables.view.blocks_sends(self.chunks),
             )
         return np.asarray((ends + own.sync + own.update).max(axis=0))
 
@@ -174,6 +175,43 @@ class OneFOneB:
         return passes + [
             np.vstack([x[:-1], y] * chunks)[:-1] for x, y in zip(plans[1:], back, strict=True)
         ]
+
+
+class Blocking(OneFOneB):
+    """The same where both stages wait for every transfer between them.
+
+    From its first pass to its last, a stage also makes m exchanges with the next stage and m - 1
+    with the one before. The longest path through all of these is carried as one more row.
+    """
+
+    nothing = (*OneFOneB.nothing, 0.0)
+
+    def enter(self, stage: int, carried: FloatArray, own: Stages) -> tuple[FloatArray, FloatArray]:
+        """See `OneFOneB`."""
+        bound, new = super().enter(stage, carried, own)
+        new[-1] = (carried[-1] if stage else own.sync + own.update) + self.batches * own.work
+        return np.maximum(bound, new[-1]), new
+
+    def cross(
+        self, stage: int, carried: FloatArray, busy: FloatArray, delay: FloatArray
+    ) -> tuple[FloatArray, FloatArray]:
+        """See `OneFOneB`."""
+        bound, new = super().cross(stage, carried[:-1], busy, delay)
+        exchange = busy + delay
+        bound = np.maximum(bound, carried[-1] + self.batches * exchange)
+        return bound, np.vstack([new, new[0] + (self.batches - 1) * exchange])
+
+    def bound(
+        self, carried: FloatArray, ending: Ending, later: FloatArray
+    ) -> tuple[FloatArray, FloatArray]:
+        """See `OneFOneB`."""
+        bound, spans = super().bound(carried, ending, later)
+        work, exchange = ending.stages.work, ending.busy + ending.delay
+        loads = self.batches * (work + exchange)
+        reached = (work + 2 * exchange).cumsum(axis=0) + (self.batches - 1) * exchange
+        behind = (reached[:-1] + loads[1:]).max(axis=0, initial=0)
+        spans[0] = np.max([spans[0], loads[0], behind], axis=0)
+        return np.max([bound, carried[-1] + loads[0], carried[0] + behind], axis=0), spans
 
 
 class SailorForm(OneFOneB):

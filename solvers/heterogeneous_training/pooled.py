@@ -1,0 +1,209 @@
+"""Sailor's closed form over all placements: finds pipelines of pooled stages, gives them GPUs."""
+
+import contextlib
+import copy
+import math
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import product
+
+from planner.models.heterogeneous_training.certificate import (
+    PooledCertificate,
+    WorkCertificate,
+    work_bound,
+)
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.pooled.pipelines import Pipeline, explore, families
+from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
+from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
+from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort, SpentError
+from planner.models.heterogeneous_training.view import Setting, View
+from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.heterogeneous_training.polish import polished, seconds_of
+from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, StoppedError
+
+_WIDTHS = (200, 3_000, 30_000)
+"""Labels per stage in each round over the families that are still open."""
+_SAMPLED, _FIRST_WIDTH, _POLISH_MOVES = 12, 20, 200
+_TIE = 2e-10
+
+
+@dataclass
+class _Family:
+    """What is known of a family: a bound in seconds, and the steps that it takes to check."""
+
+    prefixes: Prefixes
+    bound: float
+    table_steps: int
+    label_steps: int = 0
+    is_settled: bool = False
+    """Whether no label was dropped, so that more of them tell nothing new."""
+
+
+def _replicas(
+    pools: Pools, family: Setting, kinds: list[Kind], order: Sequence[int], is_striped: bool
+) -> list[Counter[int]] | None:
+    """Return the replicas of each stage by cluster; `None` if the GPUs do not go round.
+
+    Stages use up the clusters in `order`, or if striped take about the same share of each.
+    """
+    view, found = pools.view, [Counter[int]() for _ in kinds]
+    free = [cluster.gpus for cluster in view.clusters]
+    # Stages with the least choice come first, and leave faster GPUs to the others.
+    turn = sorted(range(len(kinds)), key=lambda at: (*kinds[at].pool.rank, -kinds[at].tensor))
+    for done, at in enumerate(turn):
+        pool, tensor = kinds[at]
+        members = [
+            x
+            for x in sorted(order, key=lambda x: -pools.tier[x])
+            if x in pool.members and not view.cannot_run(x, tensor, family.micro_batch)
+        ]
+        stripe = sum(kinds[x].tensor for x in turn[done:] if kinds[x].pool == pool)
+        for gpus, cluster in product([stripe] * is_striped + [tensor], members):
+            count = min(family.data - found[at].total(), free[cluster] // gpus)
+            if count == family.data or (count and view.may_mix):
+                found[at][cluster] += count
+                free[cluster] -= count * tensor
+        if found[at].total() < family.data:
+            return None
+    return [Counter({x: own[x] for x in order if own[x]}) for own in found]
+
+
+def _placed(
+    view: View, family: Setting, pipeline: Pipeline, replicas: list[Counter[int]]
+) -> PipelinePlan:
+    """Return the plan with the numbers of its GPUs."""
+    kinds = [kind for kind, _ in pipeline.stages]
+    # In the order of the pipeline, unless gaps before tensor groups then make a cluster overflow.
+    for turn in (range(len(kinds)), sorted(range(len(kinds)), key=lambda at: -kinds[at].tensor)):
+        used, hosts = [0] * len(view.clusters), [list[Host]() for _ in kinds]
+        for at in turn:
+            for cluster, count in replicas[at].items():
+                first = used[cluster] + -used[cluster] % kinds[at].tensor
+                used[cluster] = first + count * kinds[at].tensor
+                name = view.clusters[cluster].name
+                hosts[at].append(Host(cluster=name, replicas=count, first_gpu=first))
+        if all(x <= cluster.gpus for x, cluster in zip(used, view.clusters, strict=True)):
+            break
+    stages = tuple(
+        Stage(hosts=tuple(own), layers=layers, tensor=kind.tensor)
+        for own, (kind, layers) in zip(hosts, pipeline.stages, strict=True)
+    )
+    return PipelinePlan(data=family.data, micro_batch=family.micro_batch, stages=stages)
+
+
+class PooledSearch:
+    """The best plan so far, and what is known of each family."""
+
+    def __init__(self, instance: HeterogeneousTraining, pools: Pools, run: Run) -> None:
+        self.instance, self.pools, self.run = instance, pools, run
+        left = run.remaining()
+        self.effort = Effort(math.inf, self._tick)
+        self.deadline = math.inf if left is None else run.elapsed() + 0.65 * left
+        self.time = math.inf
+        self.plan: PipelinePlan | None = None
+        self.stopped_by: StopReason | None = None
+        self.unopened = list(families(pools.view))
+        self.families: list[_Family] = []
+
+    def _tick(self) -> None:
+        # The check needs its share of the time.
+        if (why := self.run.stopping()) or (self.plan and self.run.elapsed() > self.deadline):
+            self.stopped_by = why or "time"
+            raise StoppedError
+
+    @property
+    def target(self) -> float:
+        """The time below which plans are still looked for."""
+        gap = self.run.budget.gap
+        return self.time / (1 + (0.999 * gap if gap > 1e-6 else _TIE))
+
+    @property
+    def bound(self) -> float:
+        """The time that no plan beats; 0 until all families are opened."""
+        return 0.0 if self.unopened else min([self.target, *(x.bound for x in self.families)])
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the best plan is proved good enough, or that there is none."""
+        return self.bound >= self.target / (1 + _TIE)
+
+    def offer(self, time: float, plan: PipelinePlan) -> None:
+        """Keep a plan if it is the best so far."""
+        if time < self.time * (1 - _TIE / 2):
+            self.time, self.plan = time, plan
+            self.run.report("search", answer=Answer(plan=plan, objective=time), bound=self.bound)
+
+    def _open(self, count: int) -> None:
+        """Make the first bounds of about so many families, spread evenly over those left."""
+        for entry in self.unopened[:: max(1, len(self.unopened) // count)]:
+            before = self.effort.steps
+            prefixes = Prefixes(self.pools, *entry, self.effort)
+            self.families.append(_Family(prefixes, prefixes.floor, self.effort.steps - before))
+            self.unopened.remove(entry)
+
+    def _plans(self, family: Setting, pipeline: Pipeline) -> list[PipelinePlan]:
+        """Return a few ways to give the pipeline GPUs, with clusters by region and size."""
+        pools = self.pools
+        order = sorted(pools.tier, key=lambda x: (pools.region[x], -pools.view.clusters[x].gpus))
+        kinds = [kind for kind, _ in pipeline.stages]
+        tried = []
+        for is_striped, each in product((False, True), (order, order[::-1])):
+            if replicas := _replicas(pools, family, kinds, each, is_striped):
+                tried.append(_placed(pools.view, family, pipeline, replicas))
+        return list(dict.fromkeys(tried))
+
+    def _explore(self, width: int, limit: float = math.inf) -> None:
+        """Look in every open family for plans that beat the best one and `limit` seconds."""
+        for family in sorted(self.families, key=lambda x: x.bound):
+            ceiling = min(self.target, limit)
+            if family.is_settled or family.bound >= ceiling:
+                continue
+            before = self.effort.steps
+            outcome = explore(copy.copy(family.prefixes), ceiling, width)
+            family.label_steps = self.effort.steps - before
+            family.is_settled = outcome.is_complete and (ceiling < limit or math.isinf(limit))
+            family.bound = max(family.bound, outcome.bound / (1 + _TIE / 4))
+            for pipeline in outcome.pipelines:
+                if pipeline.seconds < self.target:
+                    for plan in self._plans(family.prefixes.family, pipeline):
+                        self.offer(seconds_of(self.instance, plan), plan)
+
+    def _polish(self) -> None:
+        if self.plan is not None and not self.is_closed:
+            for found in polished(self.instance, self.plan, self.time, _POLISH_MOVES, self._tick):
+                self.offer(*found)
+
+    def solve(self) -> Answer:
+        """Return the best plan found, and the bound that is reached."""
+        if isinstance(previous := self.run.previous, PipelinePlan):
+            self.offer(seconds_of(self.instance, previous), previous)
+        with contextlib.suppress(StoppedError):
+            with contextlib.suppress(SpentError):
+                # A sample of families gives a plan at once, and with it a ceiling for the others.
+                self._open(_SAMPLED)
+                self._explore(_FIRST_WIDTH, 2.5 * min((x.bound for x in self.families), default=0))
+                self._open(len(self.unopened) or 1)
+                most = CHECK_STEPS if self.run.remaining() is None else MAX_STEPS / 2
+                self.effort.most = self.effort.steps + most
+                for width in _WIDTHS:
+                    self._explore(width)
+            self._polish()
+        certificate: WorkCertificate | PooledCertificate
+        if (bound := self.bound) == 0:
+            floor = work_bound(self.instance)
+            certificate = WorkCertificate(value=floor if floor < math.inf else None)
+        else:
+            steps = sum(
+                x.table_steps + x.label_steps * (x.prefixes.floor < bound) for x in self.families
+            )
+            certificate = PooledCertificate(value=bound if bound < math.inf else None, steps=steps)
+        return Answer(
+            plan=self.plan,
+            objective=self.time if self.plan else None,
+            certificate=certificate,
+            infeasible=certificate.value is None,
+            stopped_by=self.stopped_by,
+        )

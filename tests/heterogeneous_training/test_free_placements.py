@@ -1,0 +1,200 @@
+"""Bounds and searches for profiles against every placement, also those that re-enter clusters."""
+
+import math
+from itertools import combinations, groupby, pairwise, product
+
+import numpy as np
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.models.heterogeneous_training import check_certificate
+from planner.models.heterogeneous_training.certificate import PooledCertificate, WorkCertificate
+from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.pooled.pipelines import explore, families
+from planner.models.heterogeneous_training.pooled.pools import Pools
+from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
+from planner.models.heterogeneous_training.recheck import Effort
+
+
+def zoned(seed, clusters=3, layers=4):
+    """Return clusters of two kinds of GPU in two regions, priced as Sailor does."""
+    rng = np.random.default_rng(seed)
+    tensors = [[1], [1, 2]][seed % 2]
+    names = "abcd"[:clusters]
+    region = dict(zip(names, rng.integers(2, size=clusters), strict=True))
+
+    def profile(gpu, tensor):
+        rows = [
+            {
+                "forward": f"{rng.uniform(2, 6) * (1 + (gpu == 'slow')) / tensor} ms",
+                "backward": f"{rng.uniform(4, 12) / tensor} ms",
+                "update": f"{rng.uniform(1, 5)} ms",
+                "parameters": rng.choice([1e7, 4e7]) / tensor,
+                "activations": f"{rng.uniform(50, 500)} MB",
+                "output": f"{rng.uniform(1, 20)} MB",
+            }
+            for _ in range(layers)
+        ]
+        return {"gpu": gpu, "tensor": tensor, "layers": rows}
+
+    def fit(a, b):
+        rate = rng.uniform(7, 9) / (1 if region[a] == region[b] else 4)
+        return [0.02 * rate * rng.random(), 0.1 * rate * rng.random(), rate]
+
+    return {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": "zoned",
+        "clusters": [
+            {
+                "name": name,
+                "nodes": 1,
+                "gpus_per_node": int(rng.integers(1, 3)),
+                "gpu": {
+                    "name": str(rng.choice(["fast", "slow"])),
+                    "memory": f"{rng.choice([4.5, 8])} GB",
+                },
+            }
+            for name in names
+        ],
+        "profiles": [profile(*pair) for pair in product(("fast", "slow"), tensors)],
+        "training": {"global_batch": int(rng.choice([2, 5, 24])), "pad": True},
+        "search": {
+            "data": [1, 2, 3],
+            "per_stage": ["tensor"] * (seed % 3 > 0),
+            "mixed_stages": seed % 5 > 0,
+        },
+        "sailor_network": [
+            {"sender": a, "senders": x, "receiver": b, "receivers": y, "coefficients": fit(a, b)}
+            for a, x, b, y in product(names, tensors, repeat=2)
+        ],
+    }
+
+
+def free_replicas(view, tensor, free, count):
+    """Yield cluster and first GPU of so many replicas, with the GPUs that stay free."""
+    if not count:
+        yield (), free
+        return
+    for at, first in sorted(free):
+        group = {(at, first + x) for x in range(tensor)}
+        # In Sailor's form the GPUs of a cluster are alike.
+        is_repeated = view.fits and view.clusters[at].gpus == 2 and first and (at, 0) in free
+        if first % tensor or not group <= free or view.cannot_run(at, tensor, 1) or is_repeated:
+            continue
+        for others, left in free_replicas(view, tensor, free - group, count - 1):
+            yield ((at, first), *others), left
+
+
+def hosts_of(view, tensor, replicas):
+    """Return one host for each run of consecutive replicas."""
+    runs = groupby(enumerate(replicas), lambda x: (x[1][0], x[1][1] - x[0] * tensor))
+    return [
+        {"cluster": view.clusters[at].name, "first_gpu": own[0][1][1], "replicas": len(own)}
+        for (at, _), run in runs
+        for own in [list(run)]
+    ]
+
+
+def free_layouts(view, family, free, most):
+    """Yield tensor degree and hosts of up to `most` stages: each replica on any free GPUs."""
+    for tensor in family.tensors if most else ():
+        for replicas, left in free_replicas(view, tensor, free, family.data):
+            if view.may_mix or len({at for at, _ in replicas}) == 1:
+                stage = tensor, hosts_of(view, tensor, replicas)
+                yield [stage]
+                for later in free_layouts(view, family, left, most - 1):
+                    yield [stage, *later]
+
+
+def fastest(view, family):
+    """Return the least seconds of a family over all placements and cuts."""
+    gpus = {(at, x) for at, cluster in enumerate(view.clusters) for x in range(cluster.gpus)}
+    best = math.inf
+    for layout in free_layouts(view, family, gpus, view.layers):
+        for cuts in combinations(range(1, view.layers), len(layout) - 1):
+            spans = pairwise((0, *cuts, view.layers))
+            stages = [
+                {"tensor": tensor, "hosts": hosts, "layers": end - start}
+                for (tensor, hosts), (start, end) in zip(layout, spans, strict=True)
+            ]
+            played = Iteration(view, PipelinePlan(data=family.data, stages=stages))
+            if all(stage.memory <= stage.room for stage in played.stages):
+                best = min(best, played.time)
+    return best
+
+
+@repeated("seed", range(60), quick=(1, 2, 4))
+def test_pooled_bound_hides_no_placement(seed):
+    instance = pl.load(zoned(seed, 3 + (seed % 7 == 6)))
+    view, pools = instance.view, Pools(instance.view)
+    best = {family: fastest(view, family) for family in view.families()}
+    for family, datas in families(view):
+        least = min(best[family._replace(data=data)] for data in datas)
+        for ceiling, width in ((least * (1 + 1e-9), None), (math.inf, None), (2 * least, 1)):
+            outcome = explore(Prefixes(pools, family, datas, Effort()), ceiling, width)
+            assert outcome.bound <= least * (1 + 1e-12)
+    optimum = min(best.values())
+    assert min((x for x, _ in floors(view)), default=math.inf) <= optimum
+    result = pl.solve(instance)
+    assert result.verified
+    assert optimum * (1 - 1e-12) <= (result.value or math.inf) <= 1.05 * optimum
+
+
+def test_pooled_bound_is_exact_on_one_cluster():
+    """Five stages, so that the first is charged with its send twice."""
+    values = zoned(0, clusters=1, layers=7)
+    values["clusters"][0] |= {
+        "nodes": 5,
+        "gpus_per_node": 1,
+        "gpu": {"name": "fast", "memory": "40 GB"},
+    }
+    values["search"] |= {"pipeline": [5], "data": [1]}
+    instance = pl.load(values)
+    times = [
+        pl.evaluate(instance, PipelinePlan(stages=stages)).value
+        for cuts in combinations(range(1, 7), 4)
+        for stages in [
+            [{"hosts": [{"cluster": "a"}], "layers": b - a} for a, b in pairwise((0, *cuts, 7))]
+        ]
+    ]
+    result = pl.solve(instance)
+    assert (result.status, result.certificate.kind, result.bound_scope) == (
+        "optimal",
+        "pooled",
+        None,
+    )
+    assert result.value == pytest.approx(min(times), rel=1e-12)
+    for value in (None, result.value * (1 + 1e-7)):
+        refused = check_certificate(instance, PooledCertificate(value=value))
+        assert [x.code for x in refused.violations] == ["certificate-value"]
+
+
+def test_pooled_certificate_needs_sailors_form(shipped):
+    refused = check_certificate(shipped("one_f_one_b_order"), PooledCertificate(value=1))
+    assert [x.code for x in refused.violations] == ["certificate-kind"]
+
+
+def test_a_weaker_floor_proves_what_it_claims(shipped):
+    checked = check_certificate(shipped("one_f_one_b_order"), WorkCertificate(value=2.0))
+    assert checked.bounds == {"iteration_time": pytest.approx(2.0)}
+
+
+def test_a_cluster_is_entered_twice(shipped):
+    """Only the one GPU of `y` is quick on the middle layer."""
+    values = shipped("one_f_one_b_order").data()
+    light = {"forward": "1 s", "backward": "2 s"}
+    heavy = {"forward": "3 s", "backward": "6 s"}
+    values["links"] = []
+    values["profiles"] = [
+        {"gpu": "x", "layers": [light, heavy, light]},
+        {"gpu": "y", "layers": [light, light, light]},
+    ]
+    result = pl.solve(values)
+    assert result.metrics["stage_clusters"] == ["x", "y", "x"]
+    assert (result.verified, result.bound_source, result.bound_scope) == (True, "certificate", None)
+    assert result.bound == pytest.approx(8 * 9 / (1 - (7 / 8) ** 3) / 8)
+    assert any("does not fill clusters in turn" in note for note in result.provenance.notes)
