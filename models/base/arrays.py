@@ -29,6 +29,7 @@ FAULTS = {
 
 IntArray = NDArray[np.int64]
 FloatArray = NDArray[np.float64]
+BoolArray = NDArray[np.bool_]
 
 _FIX = "Give a list of numbers of equal length, or leave the field out."
 

@@ -14,6 +14,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layer_graph import (
     graph_bound,
 )
+from planner.models.heterogeneous_training.layouts.exhaustion import faster_layout
+from planner.models.heterogeneous_training.layouts.table import table_of
 from planner.models.heterogeneous_training.placements import SCOPE
 from planner.models.heterogeneous_training.pooled.pipelines import has_faster_pooled
 from planner.models.heterogeneous_training.pooled.pools import Pools
@@ -55,7 +57,15 @@ class PooledCertificate(Certificate):
     """How much work the check is, at about a million steps a second; no claim."""
 
 
-CERTIFICATES = (WorkCertificate, ExhaustionCertificate, PooledCertificate)
+class PeriodCertificate(Certificate):
+    """No plan of a `model` is faster than `value`: its stages could not hold all layers in time."""
+
+    kind: Literal["period"] = "period"
+    value: Number | None
+    """Seconds; `null` where there is no plan."""
+
+
+CERTIFICATES = (WorkCertificate, ExhaustionCertificate, PooledCertificate, PeriodCertificate)
 
 
 def work_bound(instance: HeterogeneousTraining) -> float:
@@ -64,18 +74,19 @@ def work_bound(instance: HeterogeneousTraining) -> float:
         return neighbour_bound(instance.scattered)
     if instance.graph is not None:
         return graph_bound(instance.graph)
+    if instance.view.has_layouts:
+        table = table_of(instance.view)
+        return float(table.floors[table.below(math.inf)].min(initial=math.inf))
     return min((floor for floor, _ in floors(instance.view)), default=math.inf)
 
 
 def check_certificate(
     instance: HeterogeneousTraining,
-    certificate: WorkCertificate | ExhaustionCertificate | PooledCertificate,
+    certificate: WorkCertificate | ExhaustionCertificate | PooledCertificate | PeriodCertificate,
 ) -> CheckedBound:
     """Return what a certificate proves, recomputed from its value and the instance alone."""
     value = math.inf if certificate.value is None else certificate.value
-    is_work = isinstance(certificate, WorkCertificate)
-    is_pooled = isinstance(certificate, PooledCertificate)
-    if is_work:
+    if isinstance(certificate, WorkCertificate):
         # A lower claim is accepted as it stands: stored results have weaker floors.
         floor = work_bound(instance)
         if value > floor and math.isinf(value):
@@ -83,28 +94,38 @@ def check_certificate(
         if value > floor and (faults := tuple(compare_values("value", value, floor))):
             return CheckedBound(bounds={}, violations=faults)
         value = min(value, floor)
-    elif is_pooled:
-        if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
-            return refused("certificate-kind", "it needs `sailor_network`, and not too many layers")
-        try:
-            if has_faster_pooled(pools, value, Effort()):
-                return refused("certificate-value", f"pooled stages take less than {value!r} s")
-        except SpentError:
-            return refused("certificate-value", f"too many plans may be faster than {value!r} s")
     else:
         try:
-            if has_faster(instance, value, Effort()):
-                return refused("certificate-value", f"a plan takes less than {value!r} s")
+            if refusal := _refusal(instance, certificate.kind, value):
+                return refusal
         except SpentError:
             return refused("certificate-value", f"too many plans may be faster than {value!r} s")
     is_none = math.isinf(value)
+    is_in_turn = certificate.kind == "exhaustion" and bool(instance.clusters)
     return CheckedBound(
         bounds={} if is_none else {instance.objective_name: lower(value, _OPERATIONS)},
-        scope=None if is_work or is_pooled or not instance.clusters else SCOPE,
-        source="certificate" if is_work else "enumeration",
+        scope=SCOPE if is_in_turn else None,
+        source="certificate" if certificate.kind in ("work", "period") else "enumeration",
         infeasible=is_none,
         reasons=why_none(instance) if is_none else (),
     )
+
+
+def _refusal(instance: HeterogeneousTraining, kind: str, value: float) -> CheckedBound | None:
+    """Return why a certificate of this kind does not prove `value`; raises `SpentError`."""
+    if kind == "period":
+        if instance.cost_model != 2:
+            return refused("certificate-kind", "it needs a `model` under cost model 2")
+        if not table_of(instance.view).refutes(value):
+            return refused("certificate-value", f"the period bound does not reach {value!r} s")
+    elif kind == "pooled":
+        if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
+            return refused("certificate-kind", "it needs `sailor_network`, and not too many layers")
+        if has_faster_pooled(pools, value, Effort()):
+            return refused("certificate-value", f"pooled stages take less than {value!r} s")
+    elif has_faster(instance, value, Effort()):
+        return refused("certificate-value", f"a plan takes less than {value!r} s")
+    return None
 
 
 def has_faster(instance: HeterogeneousTraining, value: float, effort: Effort) -> bool:
@@ -113,4 +134,6 @@ def has_faster(instance: HeterogeneousTraining, value: float, effort: Effort) ->
         return faster_grid(instance.scattered, value, effort) is not None
     if instance.graph is not None:
         return has_faster_graph(instance.graph, value, effort)
+    if instance.view.has_layouts:
+        return faster_layout(instance.view, value, effort) is not None
     return faster_pipeline(instance.view, value, effort) is not None

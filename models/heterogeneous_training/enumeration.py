@@ -1,6 +1,6 @@
 """Every plan of a small instance through the evaluator, without bounds or tables."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import (
     combinations,
     combinations_with_replacement,
@@ -9,9 +9,11 @@ from itertools import (
     permutations,
     product,
 )
+from typing import Any
 
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.layouts.ranges import FSDP
 from planner.models.heterogeneous_training.placements import SCOPE, Placements
 from planner.models.heterogeneous_training.plan import GridPlan, Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.view import Setting, View
@@ -20,14 +22,19 @@ SCOPES = (SCOPE, None)
 MAX_PLANS = 20_000
 
 
-def plans_of(view: View, setting: Setting) -> Iterator[PipelinePlan]:
-    """Yield all plans of a setting that fill clusters in turn, whatever limits they break."""
-    count, rules = setting.stages, Placements(view, setting.tensors, setting.data)
+def plans_of(view: View, setting: Setting, **further: Any) -> Iterator[PipelinePlan]:
+    """Yield all plans of a setting that fill clusters in turn, whatever limits they break.
+
+    `further` are the fields of the plans that a `Setting` does not have.
+    """
+    context = further.get("context", 1)
+    count, rules = setting.stages, Placements(view, setting.tensors, setting.data * context)
     if view.indivisible(setting.data, setting.micro_batch, setting.interleave, count):
         return
     layouts = [[state] for state in rules.first(count)]
     for _ in range(count - 1):
         layouts = [[*states, new] for states in layouts for new in rules.after(states[-1])]
+    layouts = [x for x in layouts if not any(n % context for y in x for *_, n in y.place.parts)]
     for states, cuts, recomputes, extras in product(
         layouts,
         combinations(range(1, view.layers), count - 1),
@@ -37,7 +44,7 @@ def plans_of(view: View, setting: Setting) -> Iterator[PipelinePlan]:
         stages = tuple(
             Stage(
                 hosts=tuple(
-                    Host(cluster=view.clusters[at].name, first_gpu=first, replicas=n)
+                    Host(cluster=view.clusters[at].name, first_gpu=first, replicas=n // context)
                     for at, first, n in state.place.parts
                 ),
                 layers=end - start,
@@ -55,13 +62,35 @@ def plans_of(view: View, setting: Setting) -> Iterator[PipelinePlan]:
             interleave=setting.interleave,
             sharded_optimizer=setting.sharded,
             stages=stages,
+            **further,
         )
+
+
+def _further_degrees(view: View) -> list[dict[str, Any]]:
+    if not view.has_layouts:
+        return [{}]
+    ranges = view.ranges
+    values: dict[str, Sequence[Any]] = {
+        "context": ranges.contexts,
+        "expert": ranges.experts,
+        "expert_tensor": ranges.expert_tensors,
+    }
+    return [
+        dict(zip(values, degrees, strict=True), sharding=sharding, shard_group=group)
+        for degrees in product(*values.values())
+        for sharding in ranges.shardings
+        for group in [None, *(ranges.shard_groups if sharding in FSDP else ())]
+    ]
 
 
 def _plans(instance: HeterogeneousTraining) -> Iterator[PipelinePlan | GridPlan]:
     if (grid := instance.scattered) is None:
-        for family, stages in product(instance.view.families(), instance.view.pipelines):
-            yield from plans_of(instance.view, family._replace(stages=stages))
+        view = instance.view
+        for family, stages, more in product(
+            view.families(), view.pipelines, _further_degrees(view)
+        ):
+            sharded = more.get("sharding", "optimizer") != "none" and family.sharded
+            yield from plans_of(view, family._replace(stages=stages, sharded=sharded), **more)
         return
     names = [region.name for region in grid.regions for _ in range(region.devices)]
     for pick in permutations(names, grid.stages * grid.replicas):

@@ -150,7 +150,7 @@ class Search(Record):
     micro_batch: Degrees | None = None
     """Samples of a micro-batch; those of the profiles, or 1, 2, 4 and 8, if not given."""
     interleave: Degrees = (1,)
-    """Chunks of layers per stage; above 1 only for a `model`, which gets 1 to 16 if not given."""
+    """Chunks of layers per stage; above 1 only for a `model`. More chunks shorten the bubble."""
     recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), _LISTED] | None = None
     """If not given: `none` for profiles, else also `full` and, without FlashAttention,
     `selective`."""

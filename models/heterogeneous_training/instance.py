@@ -8,11 +8,11 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.faults import find_faults, issue
 from planner.models.heterogeneous_training.fields import Fields
+from planner.models.heterogeneous_training.layouts.families import count_families
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
 
 MAX_FAMILIES = 100_000
-MAX_INTERLEAVE = 16
-"""The most chunks per stage that a `model` is offered by default."""
+MAX_LAYOUTS = 1_000_000
 
 
 class HeterogeneousTraining(Fields):
@@ -42,25 +42,13 @@ class HeterogeneousTraining(Fields):
         return "iteration_time" if self.scattered is None else "communication_time"
 
     def corrected(self) -> Self:
-        """Give a `model` cost model 2 and interleaving, and mix stages among many clusters."""
+        """Give a `model` cost model 2, and let stages mix among any number of clusters."""
         changes: dict[str, Any] = {}
-        offered: dict[str, Any] = {}
-        if self.model is not None and self.cost_model != 1:
+        if self.model is not None and self.cost_model is None:
             changes["cost_model"] = 2
-            if "interleave" not in self.search.model_fields_set:
-                offered["interleave"] = tuple(range(1, MAX_INTERLEAVE + 1))
         if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
-            offered["mixed_stages"] = True
-        if offered:
-            changes["search"] = self.search.model_copy(update=offered)
+            changes["search"] = self.search.model_copy(update={"mixed_stages": True})
         return self.model_copy(update=changes) if changes else self
-
-    def data(self) -> dict[str, Any]:
-        """Return the canonical JSON values, with `search.interleave` wherever it is no default."""
-        values = super().data()
-        if self.cost_model == 2:
-            values.setdefault("search", {})["interleave"] = list(self.search.interleave)
-        return values
 
     def _named_figures(self) -> dict[str, Any]:
         clusters = []
@@ -93,12 +81,15 @@ class HeterogeneousTraining(Fields):
         faults = list(find_faults(self))
         yield from faults
         if not faults and self.clusters:
-            count = View(self).combinations
-            if count > MAX_FAMILIES:
+            view = View(self)
+            count, most = view.combinations, MAX_FAMILIES
+            if view.has_layouts:
+                count, most = count_families(view), MAX_LAYOUTS
+            if count > most:
                 message = f"the ranges have {count:,} combinations beside the number of stages"
                 yield issue(
                     "training-too-large",
                     ("search",),
                     message,
-                    f"List values of `search.data`, for at most {MAX_FAMILIES:,}.",
+                    f"List values of `search.data`, for at most {most:,}.",
                 )

@@ -7,9 +7,11 @@ from typing import NamedTuple
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import SIZE
-from planner.models.base.readable import readable
+from planner.models.base.readable import counted, readable
 from planner.models.heterogeneous_training.floors import memory_shortfalls, work_bounds
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.layouts.shortage import closest, obstacles
+from planner.models.heterogeneous_training.layouts.table import table_of
 from planner.models.heterogeneous_training.view import Setting, View
 
 REASONS = {
@@ -79,18 +81,13 @@ def why_none(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
             ),
         )
     view = instance.view
+    if view.has_layouts:
+        return _without_layout(view)
     found = list(verdicts(view))
     if any(each.reason is None for each in found):
         return tuple(_apart(view)) or (_crowded(view),)
     if over := [(each.shortfall, each.setting) for each in found if each.shortfall]:
-        lacking, setting = min(over)
-        message = (
-            f"Every setting is out of memory; the closest lacks at least {readable(lacking, SIZE)} "
-            "per GPU. Add nodes, or allow more in `search`."
-        )
-        return (
-            Reason(code="nothing-fits", constraint="clusters", where=str(setting), message=message),
-        )
+        return (_out_of_memory(*min(over)),)
     return tuple(
         Reason(
             code="no-setting",
@@ -100,6 +97,38 @@ def why_none(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
         )
         for reason, count in Counter(each.reason for each in found).most_common(3)
     )
+
+
+def _without_layout(view: View) -> tuple[Reason, ...]:
+    if nearest := closest(table_of(view)):
+        lacking, degrees = nearest
+        if apart := tuple(_apart(view)):
+            return apart
+        return (_out_of_memory(lacking, degrees) if lacking else _crowded(view),)
+    broken = tuple(
+        Reason(
+            code="no-setting",
+            constraint=field,
+            where=counted(count, "layout"),
+            message=f"Here {text}. Change `{field}`, or allow other values in `search`.",
+        )
+        for field, text, count in obstacles(view)
+    )
+    message = (
+        "None has at most the GPUs that there are, a layer for each chunk, and a global batch that "
+        "data degree times micro-batch divides (with interleaving, times the stages too). "
+        "Allow other values in `search`."
+    )
+    other = Reason(code="no-setting", constraint="search", where="all settings", message=message)
+    return tuple(_apart(view)) or (broken if not len(table_of(view).floors) else ()) or (other,)
+
+
+def _out_of_memory(lacking: float, setting: object) -> Reason:
+    message = (
+        f"Every setting is out of memory; the closest lacks at least {readable(lacking, SIZE)} "
+        "per GPU. Add nodes, or allow more in `search`."
+    )
+    return Reason(code="nothing-fits", constraint="clusters", where=str(setting), message=message)
 
 
 def _apart(view: View) -> Iterator[Reason]:

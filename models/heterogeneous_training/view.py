@@ -79,6 +79,7 @@ class View:
             set(search.micro_batch or [key[2] for key in self.profiles] or _USUAL)
         )
         self.pipelines = sorted(set(search.pipeline or range(1, 65)))
+        self.interleaves = sorted(set(search.interleave))
         batch = self.training.global_batch
         every = range(1, min(batch, max(self.gpus, 1)) + 1)
         self.datas = sorted(
@@ -93,6 +94,8 @@ class View:
             else search.mixed_stages
         )
         self._costs: dict[tuple[int, int, int, str], Layers] = {}
+        self.table: Any = None
+        """What `layouts.table.table_of` has made."""
         self._state_bytes: dict[tuple[int, bool], float] = {}
 
     @property
@@ -145,7 +148,7 @@ class View:
             choices("tensor", self.tensors),
             self.datas,
             self.micro_batches,
-            sorted(set(self.search.interleave)),
+            self.interleaves,
             choices("recompute", self.recomputes),
             self.shardings,
         ]

@@ -17,6 +17,14 @@ from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.chains.chain import Chain
 from planner.solvers.heterogeneous_training.chains.labels import promising
+from planner.solvers.heterogeneous_training.layouts.baselines import (
+    ClosedForm,
+    Holmes,
+    Uniform,
+    evenly,
+    in_one_cluster,
+)
+from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 from planner.solvers.heterogeneous_training.proof import StoppedError
 from planner.solvers.heterogeneous_training.search import FIND_STEPS, Order, Search
 
@@ -25,18 +33,18 @@ Split = Callable[[View, Setting, list[Place]], list[int]]
 
 def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan by the rule of Yang et al. 2024 (arXiv 2312.03549); no stage is mixed."""
+    if instance.view.has_layouts:
+        return _answer(Holmes(instance, run).found())
     return _by_rule(instance, run, _by_speed, may_mix=False)
 
 
 def uniform(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan with equal stages; layers that are left over go to the first ones."""
+    if instance.view.has_layouts:
+        return _answer(Uniform(instance, run).found())
     return _by_rule(
-        instance, run, lambda view, _, places: _evenly(view.layers, len(places)), may_mix=True
+        instance, run, lambda view, _, places: evenly(view.layers, len(places)), may_mix=True
     )
-
-
-def _evenly(layers: int, stages: int) -> list[int]:
-    return [(layers + stages - 1 - at) // stages for at in range(stages)]
 
 
 def _by_speed(view: View, setting: Setting, places: list[Place]) -> list[int]:
@@ -57,7 +65,7 @@ def _by_speed(view: View, setting: Setting, places: list[Place]) -> list[int]:
     return [
         n
         for count, own in zip(layers, speeds.values(), strict=True)
-        for n in _evenly(count, len(own))
+        for n in evenly(count, len(own))
     ]
 
 
@@ -132,7 +140,7 @@ def _by_rule(instance: HeterogeneousTraining, run: Run, split: Split, *, may_mix
     return _answer(search, spare)
 
 
-def _answer(search: Search, spare: PipelinePlan | None = None) -> Answer:
+def _answer(search: Search | LayoutSearch, spare: PipelinePlan | None = None) -> Answer:
     """Return the answer; a rule that has no plan within the limits shows one that breaks them."""
     answer, view = search.answer(), search.view
     if answer.plan or answer.infeasible or answer.stopped_by:
@@ -147,6 +155,8 @@ def _answer(search: Search, spare: PipelinePlan | None = None) -> Answer:
 
 def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found that stays inside one cluster."""
+    if instance.view.has_layouts:
+        return _answer(in_one_cluster(instance, run))
     search = Search(instance, run)
     with contextlib.suppress(StoppedError):
         search.start()
@@ -184,6 +194,8 @@ class _ClosedForm(Search):
 
 def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan with the least sum a + 2 sum c + (m - 1) max a + max sync that is found."""
+    if instance.view.has_layouts:
+        return _answer(ClosedForm(instance, run).found())
     search = _ClosedForm(instance, run)
     with contextlib.suppress(StoppedError):
         search.start()

@@ -19,6 +19,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.chains.chain import Chain, label
+from planner.solvers.heterogeneous_training.layouts.programme import ByProgramme
+from planner.solvers.heterogeneous_training.layouts.search import searched
 from planner.solvers.heterogeneous_training.proof import StoppedError
 from planner.solvers.heterogeneous_training.search import PROOF_STEPS, Search
 
@@ -100,10 +102,15 @@ class _ByProgramme(Search):
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best of the programmes' plans, with the bound that the chains give."""
-    search = _ByProgramme(instance, run)
-    with contextlib.suppress(StoppedError):
-        search.start()
-        search.find([None])
-        if search.plan is None:
-            search.prove(PROOF_STEPS)
-    return replace(search.certified(), backends={"highs": search.version} if search.version else {})
+    if instance.view.has_layouts:
+        layouts = ByProgramme(instance, run)
+        answer, version = searched(layouts).answer(), layouts.version
+    else:
+        search = _ByProgramme(instance, run)
+        with contextlib.suppress(StoppedError):
+            search.start()
+            search.find([None])
+            if search.plan is None:
+                search.prove(PROOF_STEPS)
+        answer, version = search.certified(), search.version
+    return replace(answer, backends={"highs": version} if version else {})

@@ -38,8 +38,8 @@ METHODS = (
     Method(
         name="chain",
         proves="exact",
-        summary="A dynamic programme over stages, then all plans that bounds leave open.",
-        entry=f"{_ROOM}.search:solve",
+        summary="Good plans first, then all plans that bounds leave open.",
+        entry=f"{_ROOM}.chain:solve",
         uses_seed=True,
         is_quick=_is_quick,
         refuses=_needs_clusters,

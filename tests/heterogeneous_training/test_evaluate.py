@@ -89,7 +89,7 @@ def test_broken_plans(shipped, broken, change, code):
         ("clusters[0].hosts=[a]", "missing-key"),
         ("training.global_batch=4194304", "training-too-large"),
         ("model.architecture=llama", "architecture-unknown"),
-        ("model.architecture=mixtral-8x7b", "model-unsupported"),
+        ("search={sharding: none, sharded_optimizer: true}", "choice-unsupported"),
     ],
 )
 def test_faults(shipped, change, code):

@@ -154,7 +154,7 @@ def test_trace(shipped, export):
 
 
 def test_settings_say_by_how_much_memory_is_short(shipped, export):
-    changes = *SMALL, "search.recompute=none"
+    changes = *SMALL, "search.recompute=none", "search.context=1", "search.sharding=optimizer"
     result = pl.solve(shipped("ib_roce_7b5", *changes, "search.micro_batch=[1, 3, 16]"))
     chosen, over, odd = csv.DictReader(export(result, "settings-csv")[0].splitlines())
     assert (chosen["verdict"], over["verdict"]) == ("chosen", "out of memory")

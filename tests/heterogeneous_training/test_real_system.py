@@ -85,7 +85,7 @@ def test_costs_that_are_left_out():
         {"gpu": "a", "layers": [layer | {"activations": "1 MB"}]},
         {"gpu": "b", "layers": [layer]},
     ]
-    assert fields(data) == ["profiles[1].layers"]
+    assert fields(data) == ["profiles[1].layers", "training.framework"]
 
 
 def test_the_data_sheet_is_no_calibration():

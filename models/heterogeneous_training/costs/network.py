@@ -134,6 +134,20 @@ class Network:
             latency + max((link.latency for link in links), default=0.0),
         )
 
+    def mixed_rate(self, at: int, tensor: Any) -> Any:
+        """Return the most B/s of each of `tensor` rings through a cluster and any others, or 0."""
+        best = 0.0 * tensor
+        for other in range(len(self.nics)):
+            for fabric in self.nics[at] if other != at else ():
+                if hop := self._over((at, other), fabric):
+                    rate = hop.trunk / tensor
+                    for member, cards in zip((at, other), hop.cards, strict=True):
+                        nodes = self.width[member] // self._per_node[member]
+                        rings = np.minimum(tensor, self.width[member])
+                        rate = np.minimum(rate, cards * nodes / rings)
+                    best = np.maximum(best, rate)
+        return best
+
     def tensor_ring(self, at: int, tensor: int) -> tuple[float, float]:
         """Return s and s/B of one pass round a tensor group."""
         ring = self._flat(1, (Part(at, 0, tensor),))

@@ -1,7 +1,8 @@
 """Every combination of degrees, and what speaks against it."""
 
+from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
@@ -17,11 +18,17 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="settings-csv",
-    summary="Each setting with its bound, and why it is rejected: out of memory by how much.",
+    summary="Up to 20,000 settings with their bounds, and why each is rejected.",
     problems=PROBLEMS,
     suffixes=(".csv",),
     write="planner.formats.heterogeneous_training.settings_csv:write",
 )
+_COLUMNS = (
+    *("tensor", "pipeline", "data", "micro_batch", "interleave", "recompute", "sharded_optimizer"),
+    *("verdict", "bytes_lacking", "bound", "iteration_time"),
+    *("context", "expert", "expert_tensor", "sharding", "shard_group"),
+)
+_MOST_ROWS = 20_000
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
@@ -34,6 +41,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         raise CapabilityError("only an instance with `clusters` has settings; export `table`")
     plan, rows = result.plan, []
     time = result.value if not result.violations else None
+    if instance.view.has_layouts:
+        return write_csv(path, _COLUMNS, _layout_rows(instance, plan if time else None, time))
     near = runners_up(instance, 1.1 * time) if time else {}
     for setting, reason, lacking, bound in verdicts(instance.view):
         tensors, data, batch, chunks, recomputes, sharded, stages = setting
@@ -75,13 +84,61 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             )
         )
     rows.sort(key=lambda row: (row[-1] is None, row[-1] or row[-2] or float("inf")))
-    degrees = (
-        "tensor",
-        "pipeline",
-        "data",
-        "micro_batch",
-        "interleave",
-        "recompute",
-        "sharded_optimizer",
-    )
-    return write_csv(path, (*degrees, "verdict", "bytes_lacking", "bound", "iteration_time"), rows)
+    return write_csv(path, _COLUMNS[:11], rows)
+
+
+def _layout_rows(instance: "Instance", plan: Any, time: float | None) -> list[list[object]]:
+    """Return the rows of a `model`: of the settings that its framework can run, the best."""
+    import numpy as np
+
+    from planner.models.heterogeneous_training.layouts.ranges import Degrees
+    from planner.models.heterogeneous_training.layouts.shortage import shortfalls
+    from planner.models.heterogeneous_training.layouts.table import table_of
+    from planner.solvers.heterogeneous_training.layouts.search import alternatives
+
+    view = instance.view
+    table = table_of(view)
+    settings = table.settings(np.flatnonzero(np.isfinite(table.floors)))
+    settings = settings.take(np.argsort(settings.bound, kind="stable")[:_MOST_ROWS])
+    settings, lacking = shortfalls(table, settings, precision=1e-8)
+    bounds = dict(zip(table.degrees(settings), settings.bound.tolist(), strict=True))
+    lacks = dict(zip(bounds, lacking.tolist(), strict=True))
+    times = {x: found[0] for x, found in alternatives(instance, 1.1 * time).items()} if time else {}
+    chosen = None
+    if time:
+        chosen = Degrees.of(plan)
+        if "tensor" in view.search.per_stage:
+            chosen = chosen._replace(tensors=tuple(view.tensors))
+        if "recompute" in view.search.per_stage:
+            chosen = chosen._replace(recomputes=tuple(view.recomputes))
+        times[chosen] = time
+
+    def verdict(degrees: Degrees) -> str:
+        if degrees in times:
+            return "chosen" if degrees == chosen else "alternative"
+        if lacks[degrees]:
+            return "out of memory" if lacks[degrees] < np.inf else "no GPUs suit these degrees"
+        if time and bounds[degrees] > time:
+            return "its bound is above the plan's time"
+        return "no plan found" + " within 10 %" * bool(time)
+
+    rows: list[list[object]] = [
+        [
+            "/".join(map(str, x.tensors)),
+            *(x.stages, x.data, x.micro_batch, x.interleave),
+            "/".join(x.recomputes),
+            x.sharding != "none",
+            verdict(x),
+            lacks[x] if 0 < lacks.get(x, 0) < np.inf else None,
+            *(bounds.get(x), times.get(x)),
+            *(x.context, x.expert, x.expert_tensor, x.sharding, x.shard_group),
+        ]
+        for x in dict.fromkeys(
+            [*sorted(times, key=times.__getitem__), *sorted(bounds, key=bounds.__getitem__)]
+        )
+    ]
+    for data, micro_batch in product(view.datas, view.micro_batches):
+        if why := view.indivisible(data, micro_batch, 1, 1):
+            known = {"data": data, "micro_batch": micro_batch, "verdict": why}
+            rows.append([known.get(column) for column in _COLUMNS])
+    return rows

@@ -1,0 +1,122 @@
+"""Every plan of a setting that fills clusters in turn, unless its bounds rule it out."""
+
+from collections.abc import Iterator
+from itertools import combinations_with_replacement
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.layouts.line import Line, Lines
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.layouts.table import table_of
+from planner.models.heterogeneous_training.placements import Placements, State
+from planner.models.heterogeneous_training.recheck import Effort, SpentError
+from planner.models.heterogeneous_training.view import View
+
+MAX_DIVISIONS = 200_000
+"""Of the layers of one line."""
+PRICING_STEPS = 500
+_AT_ONCE = 20_000
+"""Chunks that are priced in one call."""
+
+
+class Found(NamedTuple):
+    """A plan and its seconds."""
+
+    time: float
+    line: Line
+    layers: IntArray
+
+
+def faster_layout(view: View, value: float, effort: Effort) -> float | None:
+    """Return the seconds of a plan that takes less than `value`, or `None`; raises `SpentError`."""
+    table, lines = table_of(view), Lines(view)
+    left_open = table.open_at(table.settings(table.below(value)), value, lambda: effort.spend(0))
+    for degrees in table.degrees(left_open):
+        if found := fastest(lines, degrees, value, effort):
+            return found.time
+    return None
+
+
+def fastest(lines: Lines, degrees: Degrees, ceiling: float, effort: Effort) -> Found | None:
+    """Return the best plan of a setting below a ceiling, or `None`; raises `SpentError`."""
+    best, seen = None, set[bytes]()
+    most_extra = lines.view.search.extra_warmup if degrees.interleave == 1 else 0
+    for places in _placements(lines.view, degrees, effort):
+        for extras in combinations_with_replacement(range(most_extra, -1, -1), len(places) - 1):
+            priced = lines.priced
+            line = lines.line(degrees, places, (*extras, 0))
+            effort.spend(100 + 15 * len(places) + PRICING_STEPS * (lines.priced - priced))
+            if line is None:
+                break
+            figures = line.parts, line.room, line.busy, line.delay, line.depths
+            if (costs := b"".join(each.tobytes() for each in figures)) not in seen:
+                seen.add(costs)
+                best = _fastest_on(line, best.time if best else ceiling, effort) or best
+    return best
+
+
+def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[Place]]:
+    """Yield the places of all stages, for every way to fill the clusters in turn."""
+    rules = Placements(view, degrees.tensors, degrees.data * degrees.context)
+    least = degrees.tensors[0] * rules.data
+    waiting: list[list[State]] = [[]]
+    while waiting:
+        states = waiting.pop()
+        if len(states) == degrees.stages:
+            if not (view.search.every_cluster and rules.unused(states[-1].entered)):
+                yield [state.place for state in states]
+            continue
+        for state in rules.after(states[-1]) if states else rules.first(degrees.stages):
+            effort.spend(15)
+            tensor, parts = state.place
+            left = sum(rules.gpus[at] for at in rules.unused(state.entered))
+            left += sum(rules.gpus[at] - first - count * tensor for at, first, count in parts)
+            if left >= least * (degrees.stages - len(states) - 1):
+                waiting.append([*states, state])
+
+
+def _fastest_on(line: Line, ceiling: float, effort: Effort) -> Found | None:
+    effort.spend(150)
+    divisions, best = _divisions(line, ceiling), None
+    size = max(_AT_ONCE // (line.stages * line.chunks), 64)
+    for start in range(0, len(divisions), size):
+        layers = divisions[start : start + size]
+        effort.spend(300 + layers.size * (3 + line.chunks) * line.handoff[:, :, 0].size // 16)
+        priced = line.price(layers)
+        is_left = (priced.overflow <= 0).all(axis=0)
+        is_left &= line.paths(priced).max(axis=0) * (1 - 1e-12) < ceiling
+        if is_left.any():
+            effort.spend(line.steps(int(is_left.sum())))
+            times = line.times(priced.take(is_left), lambda: effort.spend(0))
+            if times.min() < ceiling:
+                ceiling = float(times.min())
+                best = Found(ceiling, line, layers[is_left][times.argmin()])
+    return best
+
+
+def _divisions(line: Line, ceiling: float) -> IntArray:
+    """Return all divisions of the layers that no single stage rules out, as `[plan, stage]`."""
+    load, closing = line.by_layers()
+    count, batches, total = np.arange(load.shape[1]), line.batches, line.view.layers
+    ceiling *= 1 + 1e-12
+    is_allowed = (batches * load + closing < ceiling) & (count >= line.fewest[:, None])
+    if line.chunks == 1 and batches > line.depths[0] and is_allowed[:, 1].all():
+        # Loads grow faster and faster with the layers, so the cheapest ones make the least trip.
+        growth = np.diff(np.where(is_allowed, load, ceiling)[:, 1:])[is_allowed[:, 2:]]
+        trip = load[:, 1].sum() + np.sort(growth)[: total - line.stages].sum()
+        is_allowed &= (
+            2 * trip + (batches - line.depths[0] - 1) * np.minimum(load, ceiling) < ceiling
+        )
+    most = (is_allowed * count).max(axis=1)
+    found = np.zeros((int(most.sum() >= total), 0), np.int64)
+    for stage in range(line.stages if len(found) else 0):
+        left = total - found.sum(axis=1, keepdims=True) - count
+        can_end = (left >= line.fewest[stage + 1 :].sum()) & (left <= most[stage + 1 :].sum())
+        plan, layers = np.nonzero(can_end & is_allowed[stage])
+        if len(plan) > MAX_DIVISIONS // (1 if stage == line.stages - 1 else 2):
+            raise SpentError
+        found = np.column_stack([found[plan], layers])
+    return found

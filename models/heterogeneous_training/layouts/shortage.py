@@ -1,0 +1,71 @@
+"""Why an instance has no plan under cost model 2, and how much memory its settings lack."""
+
+import math
+from collections import Counter
+from functools import partial
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.heterogeneous_training.frameworks import broken_rules
+from planner.models.heterogeneous_training.layouts.families import Settings, candidates, variants
+from planner.models.heterogeneous_training.layouts.period import fits_memory
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.layouts.slots import Known, known_of, pipelines_of
+from planner.models.heterogeneous_training.layouts.table import Table
+from planner.models.heterogeneous_training.view import View
+
+_MOST_BYTES = 2.0**53
+_CLOSEST_FAMILIES = 300
+
+
+def shortfalls(
+    table: Table, settings: Settings, precision: float, most: float = _MOST_BYTES
+) -> tuple[Settings, FloatArray]:
+    """Return the settings in another order, and the bytes that some GPU lacks at least in each.
+
+    That is 0 where the stages may hold the model, and infinite where `most` bytes are not enough.
+    """
+    ordered, found = [], [np.zeros(0)]
+    for batch in table.batches(settings):
+        fits = partial(_fits, table, batch, known_of(table.least, table.families, batch.family))
+        lacks, can_fit = ~fits(0.0), fits(most)
+        low, high = np.ones(len(lacks)), np.full(len(lacks), most)
+        while (lacks & can_fit & (high > low * (1 + precision))).any():
+            middle = np.sqrt(low * high)
+            is_enough = fits(middle)
+            low, high = np.where(is_enough, low, middle), np.where(is_enough, middle, high)
+        ordered.append(batch)
+        found.append(np.where(can_fit, low * lacks, np.inf))
+    return Settings.joined(ordered), np.concatenate(found)
+
+
+def _fits(table: Table, settings: Settings, known: Known, more: FloatArray | float) -> BoolArray:
+    """Return whether settings may fit into GPUs with so many bytes more."""
+    larger = known._replace(costs=known.costs._replace(free=known.costs.free + more))
+    return fits_memory(pipelines_of(table.least, table.families, settings, larger))
+
+
+def closest(table: Table) -> tuple[float, Degrees] | None:
+    """Return the setting that lacks the least memory, with the bytes; `None` if none can run."""
+    families = np.flatnonzero(np.isfinite(table.floors))
+    families = families[np.argsort(table.lacking[families], kind="stable")]
+    _, first = shortfalls(table, table.settings(families[:_CLOSEST_FAMILIES]), precision=0.02)
+    most = min(1.03 * first.min(initial=math.inf) + 1, _MOST_BYTES)
+    settings = table.settings(families[table.lacking[families] <= most])
+    settings, lacking = shortfalls(table, settings, math.inf, most)
+    settings, lacking = shortfalls(table, settings.take(np.isfinite(lacking)), 1e-3, most)
+    if not len(lacking):
+        return None
+    return float(lacking.min()), next(table.degrees(settings.take(lacking == lacking.min())))
+
+
+def obstacles(view: View) -> list[tuple[str, str, int]]:
+    """Return the field and text of the rules that most families break, and how many do."""
+    counts = Counter[tuple[str, str]]()
+    for style, families in candidates(view):
+        layout = variants(view, style, families)[0]
+        for rule in broken_rules(view.transformer, view.prices.sequence, layout):
+            is_broken = np.broadcast_to(rule.is_broken, families.data.shape)
+            counts[rule.field, rule.text] += int(is_broken.sum())
+    return [(*rule, count) for rule, count in counts.most_common(3) if count]

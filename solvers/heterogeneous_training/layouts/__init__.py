@@ -1,0 +1,1 @@
+"""The search for a `model` under cost model 2."""
