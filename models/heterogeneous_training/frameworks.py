@@ -137,9 +137,6 @@ def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) 
         "model.sequence",
         f"in {name}, twice the context degree must divide the sequence ({sequence})",
     )
-    if layout.overlap_tensor and not layout.sequence_parallel:
-        text = f"in {name}, `overlap_tensor` needs sequence parallelism"
-        yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
     if layout.precision == "bf16":
         return
     multiple = _ALIGNMENT[layout.precision]
@@ -212,6 +209,8 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     yield Rule((layout.sharding == "optimizer") & (layout.replicas > 1), "search.sharding", text)
     text = "TorchTitan always shards over the context ranks"
     yield Rule((layout.sharding == "none") & (layout.context > 1), "search.sharding", text)
+    text = f"in TorchTitan, the tensor degree must divide the vocabulary ({model.vocabulary})"
+    yield Rule(model.vocabulary % layout.tensor != 0, "model.vocabulary", text)
     if not model.key_value_rank:
         groups = model.effective_key_value_heads
         text = f"in TorchTitan, the tensor degree must divide the key-value heads ({groups})"

@@ -96,7 +96,14 @@ def test_hosts_give_megatrons_ranks(result, export):
 
 def test_nccl_groups(result, export):
     groups, script = export(result, "nccl-groups")
-    assert [yaml.safe_load(groups)[x]["net_name"] for x in ("dp", "pp")] == ["IB", "Socket"]
+    networks = {name: x["net_name"] for name, x in yaml.safe_load(groups).items()}
+    assert [networks[x] for x in ("dp", "pp", "intra_dist_opt_instance")] == [
+        "IB",
+        "Socket",
+        "Socket",
+    ]
+    assert "GID" not in script
+    _, script = export(result, "nccl-groups", gid_index=3)
     told = subprocess.check_output(
         ["sh", "-c", f'CLUSTER=roce\n{script}echo "$NCCL_IB_HCA $NCCL_IB_GID_INDEX"'], text=True
     )

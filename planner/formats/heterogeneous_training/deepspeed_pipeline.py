@@ -14,6 +14,7 @@ from planner.formats.heterogeneous_training.launch import (
 from planner.formats.json_text import json_text
 from planner.formats.launch.deepspeed import deepspeed_config
 from planner.formats.launch.megatron import arguments
+from planner.formats.launch.obstacles import Obstacle
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -29,26 +30,21 @@ FORMAT = Format(
     options=OPTIONS,
 )
 
-_KEYS = (
-    "train_micro_batch_size_per_gpu",
-    "gradient_accumulation_steps",
-    "zero_optimization",
-    "bf16",
-)
-
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write both; raises `CapabilityError` for stages that differ."""
     launch = Launch(result, instance, "DeepSpeed's pipeline")
     layers = launch.layers(options)
+    obstacles = list(launch.byte_obstacles())
     if len(set(layers)) > 1:
-        raise launch.refusal("uneven layers", "export `megatron`, or solve with `--method uniform`")
-    launch.allow_only("mixed")
+        advice = "export `megatron` instead, or solve with `--method uniform`"
+        obstacles.insert(0, Obstacle("uneven layers", advice=advice))
+    launch.allow_only("mixed", obstacles=obstacles)
     layout = launch.layout()
     # The predicted times are those of 16-bit products, however wide the weights are kept.
     whole = deepspeed_config(replace(layout, parameter_bytes=2))
-    config = {"train_batch_size": layout.global_batch} | {key: whole[key] for key in _KEYS}
-    # ZeRO takes the place of Megatron's optimizer and its overlap.
-    without_zero = replace(layout, sharding="none", overlap_gradients=False)
+    config = {"train_batch_size": layout.global_batch} | whole
+    # ZeRO takes the place of Megatron's optimizer, its overlap and its gradient buffers.
+    without_zero = replace(layout, sharding="none", overlap_gradients=False, gradient_bytes=4)
     settings = launch.megatron_settings(sum(layers), without_zero)
     return save(path, json_text(config) + "\n", args=arguments(settings))

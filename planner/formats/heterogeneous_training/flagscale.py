@@ -31,8 +31,8 @@ FORMAT = Format(
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write both; raises `CapabilityError` for a plan that FlagScale cannot run."""
-    launch = Launch(result, instance, "FlagScale")
-    launch.allow_only("tensor", "selective")
+    launch = Launch(result, instance, "The export for FlagScale")
+    launch.allow_only("tensor", "selective", obstacles=launch.byte_obstacles())
     plan, layers = launch.plan, launch.layers(options)
     system = launch.megatron_settings(sum(layers))
     if launch.first.tensor != plan.stages[-1].tensor:
@@ -47,6 +47,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     ]
     names = (
         "num_layers",
+        "seq_length",
         "micro_batch_size",
         "global_batch_size",
         "untie_embeddings_and_output_weights",

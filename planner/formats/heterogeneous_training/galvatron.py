@@ -1,5 +1,6 @@
 """The strategy file of Galvatron: one value per layer, joined by commas."""
 
+import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,16 +27,14 @@ FORMAT = Format(
     options=OPTIONS,
 )
 
+log = logging.getLogger(__name__)
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write the strategy; raises `CapabilityError` for a plan that Galvatron cannot run."""
-    launch = Launch(result, instance, "Galvatron")
-    launch.allow_only("recompute", "mixed")
+    launch = Launch(result, instance, "The export for Galvatron")
+    launch.allow_only("recompute", "mixed", obstacles=launch.byte_obstacles())
     plan, layers, tensor = launch.plan, launch.layers(options), launch.first.tensor
-    if launch.batch % (plan.data * tensor):
-        raise launch.refusal(
-            "a batch that the GPUs of a stage do not divide", "allow fewer in `search.data`"
-        )
     alike = {
         "tp_sizes_enc": tensor,
         "tp_consecutive_flags": 1,
@@ -55,9 +54,18 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "chunks": launch.costs.batches,
         "pp_division": ",".join(map(str, layers)),
         "pipeline_type": "pipedream_flush",
-        "default_dp_type": "zero2" if plan.sharded_optimizer else "ddp",
+        "default_dp_type": "ddp" if plan.effective_sharding == "none" else "zero2",
         "vtp": tensor,
         "vsp": 0,
         "vcp": 1,
     }
-    return save(path, json_text(strategy) + "\n")
+    written = save(path, json_text(strategy) + "\n")
+    layout = launch.layout()
+    log.warning(
+        "A strategy of Galvatron holds neither model nor precision. The plan counts on bf16, "
+        "%g-byte gradients%s, and %s sequence parallelism.",
+        layout.gradient_bytes,
+        f", {launch.sequence} tokens" if launch.sequence else "",
+        "has" if layout.sequence_parallel else "has no",
+    )
+    return written

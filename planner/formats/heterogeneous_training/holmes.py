@@ -1,11 +1,13 @@
 """The network settings and arguments of Holmes (Yang et al. 2024)."""
 
+from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.heterogeneous_training.launch import (
+    GID_OPTION,
     OPTIONS,
     PROBLEMS,
     Launch,
@@ -26,14 +28,15 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.heterogeneous_training.holmes:write",
-    options=OPTIONS,
+    options=OPTIONS | GID_OPTION,
 )
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write both; each node adds `--hetero-current-device-type` with the name of its cluster."""
-    launch = Launch(result, instance, "Holmes")
-    launch.allow_only("selective")
+    launch = Launch(result, instance, "The export for Holmes")
+    # Its Megatron-LM predates `--grad-reduce-in-bf16`.
+    launch.allow_only("selective", obstacles=launch.byte_obstacles(gradient_bytes=(4,)))
     launch.check_cluster_names()
     layers, names = launch.layers(options), [x.hosts[0].cluster for x in launch.plan.stages]
     runs = [
@@ -54,10 +57,11 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
                 "CLUSTER_NAME": name,
                 "NCCL_NET": net,
                 "NCCL_IB_DISABLE": is_off,
-                **nccl_variables(nic),
+                **nccl_variables(nic, options),
             }
         )
-    settings = launch.megatron_settings(sum(layers)) | {
+    layout = replace(launch.layout(), gradient_bytes=4)
+    settings = launch.megatron_settings(sum(layers), layout) | {
         "use_hetnet": True,
         "hetero_mode": "pp",
         "hetero_device_types": list(groups),

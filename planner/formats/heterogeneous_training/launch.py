@@ -1,14 +1,17 @@
 """What all launch files need of a plan: its ranks and hosts, and what a framework cannot run."""
 
-import shlex
-from collections.abc import Iterator
+import logging
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from planner.formats.heterogeneous_training.features import FeatureName, features_of
 from planner.formats.heterogeneous_training.names import check_word, host_name
 from planner.formats.launch.megatron import megatron_settings
+from planner.formats.launch.obstacles import USUAL_BYTES, Obstacle, described, other_bytes
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
@@ -16,6 +19,9 @@ from planner.models.base.errors import CapabilityError
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
     from planner.models.costs.layout import Layout
+    from planner.models.descriptions.job import Framework
+    from planner.models.descriptions.transformer import Transformer
+    from planner.models.heterogeneous_training.fields import Model
     from planner.models.heterogeneous_training.machines import Nic
     from planner.results.result import Result
 
@@ -23,6 +29,9 @@ PROBLEMS = ("heterogeneous_training",)
 OPTIONS = {
     "ends": "whether the first and last profiled layer are embedding and loss (asked if needed)"
 }
+GID_OPTION = {"gid_index": "`NCCL_IB_GID_INDEX` of RoCE NICs, for NCCL before 2.21 (not set)"}
+
+log = logging.getLogger(__name__)
 
 
 class Rank(NamedTuple):
@@ -33,7 +42,11 @@ class Rank(NamedTuple):
     gpu: int
     stage: int
     replica: int
+    """Its data-parallel rank."""
     tensor_rank: int
+    context_rank: int
+    expert_rank: int
+    expert_tensor_rank: int
 
 
 class Launch:
@@ -50,9 +63,12 @@ class Launch:
             )
         assert isinstance(instance, HeterogeneousTraining)
         self.target, self.plan, self.view = target, result.plan, instance.view
+        self.model = _transformer(instance.model, result) if instance.model else None
+        self.sequence = instance.model.sequence if instance.model else None
+        self.has_layouts = self.view.has_layouts
         self.costs = Iteration(self.view, self.plan, play=False)
         self.first, self.stages = self.plan.stages[0], len(self.plan.stages)
-        self.batch = self.costs.batches * self.plan.data * self.plan.micro_batch
+        self.batch = self.costs.layouts[0].global_batch
         self.members = tuple(
             dict.fromkeys(x.cluster for place in self.costs.places for x in place.parts)
         )
@@ -61,55 +77,55 @@ class Launch:
         """Return the error for what the target cannot express."""
         return CapabilityError(f"{self.target} cannot express {what}; {way_out}")
 
-    def allow_only(self, *features: str) -> None:
-        """Refuse a plan that has other features than these."""
-        stages = self.plan.stages
-        for name, is_used, what, change in (
-            (
-                "tensor",
-                len({x.tensor for x in stages}) > 1,
-                "a tensor degree per stage (FlagScale can)",
-                "search.per_stage=[]",
-            ),
-            (
-                "recompute",
-                len({x.recompute for x in stages}) > 1,
-                "recomputation per stage (Galvatron can)",
-                "search.per_stage=[]",
-            ),
-            (
-                "selective",
-                any(x.recompute == "selective" for x in stages),
-                "the recomputation of attention alone",
-                "search.recompute=[none,full]",
-            ),
-            (
-                "interleave",
-                self.plan.interleave > 1,
-                "an interleaved schedule",
-                "search.interleave=1",
-            ),
-            (
-                "mixed",
-                any(len(x.hosts) > 1 for x in stages),
-                "a stage in several clusters",
-                "search.mixed_stages=false",
-            ),
-            (
-                "warmup",
-                self.first.extra_warmup > 0,
-                "a deeper warm-up than that of 1F1B",
-                "search.extra_warmup=0",
-            ),
-            (
-                "hierarchy",
-                any(x.ring and x.ring.is_hierarchical for x in self.costs.stages),
-                "a hierarchical reduction of gradients",
-                "training.collectives=flat",
-            ),
-        ):
-            if is_used and name not in features:
-                raise self.refusal(what, f"solve with `--set {shlex.quote(change)}`")
+    def allow_only(self, *features: FeatureName, obstacles: Iterable[Obstacle] = ()) -> None:
+        """Refuse a plan with other features than these, or with further obstacles.
+
+        The error names every `--set` that the target needs, also against features that only the
+        next plan might have. What changes only time or memory is a warning for profiles and for
+        results of cost model 1, which have always been exported.
+        """
+        lacking = [each for each in features_of(self) if each.name not in features]
+        found = [*(each.obstacle for each in lacking if each.is_used), *obstacles]
+        if any(each.is_fatal or self.has_layouts for each in found):
+            further = [x for each in lacking if each.is_searched for x in each.obstacle.changes]
+            raise CapabilityError(f"{self.target} cannot express {described(found, further)}")
+        if found:
+            log.warning(
+                "Time and memory will differ from the plan, as %s cannot express %s.",
+                self.target,
+                described(found),
+            )
+
+    def broken_rules(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
+        """Yield the rules of a framework that the model breaks in a layout."""
+        from planner.models.heterogeneous_training.frameworks import broken_rules
+
+        if self.model is None or self.sequence is None:
+            return
+        for rule in broken_rules(self.model, self.sequence, replace(layout, framework=framework)):
+            if rule.is_broken:
+                what = f"this layout with this `{rule.field}` ({rule.text})"
+                changes = [f"training.framework={framework}"]
+                if rule.field == "search.sharding" and framework == "megatron":
+                    changes.append("search.sharding=optimizer")
+                yield Obstacle(what, tuple(changes))
+
+    def byte_obstacles(self, gradient_bytes: tuple[int, ...] = (2, 4)) -> Iterator[Obstacle]:
+        """Yield an obstacle unless parameters are in bfloat16 and the optimizer is in float32."""
+        training = self.view.training
+        widths = training.parameter_bytes, training.gradient_bytes, training.optimizer_bytes
+        if widths not in [(2, each, 12) for each in gradient_bytes]:
+            yield Obstacle(other_bytes(*widths), USUAL_BYTES, is_fatal=False)
+
+    def framework_notes(self, framework: "Framework") -> list[str]:
+        """Return a note if the plan was priced for another framework."""
+        priced = self.layout().framework
+        if not self.has_layouts or priced == framework:
+            return []
+        return [
+            f"Time and memory were predicted for `{priced}`; for `{framework}`, solve with "
+            f"`--set training.framework={framework}`."
+        ]
 
     def layers(self, options: Options) -> list[int]:
         """Return the transformer layers of each chunk, in the order of the model."""
@@ -130,7 +146,8 @@ class Launch:
         return counts
 
     def ranks(self) -> Iterator[Rank]:
-        """Yield the GPUs in Megatron's order: by stage, then replica, then tensor rank."""
+        """Yield the GPUs in Megatron's order: by stage, replica, context and tensor rank."""
+        plan = self.plan
         nodes: dict[str, tuple[int, int]] = {}
         for stage, (tensor, parts) in enumerate(self.costs.places):
             gpus = (
@@ -145,26 +162,41 @@ class Launch:
                 if nodes.setdefault(host.lower(), (at, node)) != (at, node):
                     fix = f"give each its own name in `clusters[{at}].hosts`"
                     raise self.refusal(f"two nodes called `{host}`", fix)
-                yield Rank(cluster.name, host, local, stage, *divmod(number, tensor))
+                yield Rank(
+                    cluster.name,
+                    host,
+                    local,
+                    stage,
+                    replica=number // (tensor * plan.context),
+                    tensor_rank=number % tensor,
+                    context_rank=number // tensor % plan.context,
+                    expert_rank=number // plan.expert_tensor % plan.expert,
+                    expert_tensor_rank=number % plan.expert_tensor,
+                )
 
     def check_cluster_names(self) -> None:
         """Refuse the names of the plan's clusters unless they can stand in a shell command."""
         for at in self.members:
             check_word(self.view.clusters[at].name, f"`clusters[{at}].name`")
 
-    def hostfile(self, *, with_types: bool = False) -> str:
-        """Return a line per node, in the order of its ranks."""
-        nodes = [(*key, len(list(own))) for key, own in groupby(self.ranks(), lambda x: x[:2])]
-        if len({host for _, host, _ in nodes}) < len(nodes):
+    def nodes(self) -> list[list[Rank]]:
+        """Return the ranks of each node; a launcher numbers them node by node."""
+        nodes = [list(own) for _, own in groupby(self.ranks(), lambda rank: rank.host)]
+        if len({node[0].host for node in nodes}) < len(nodes):
             raise self.refusal(
                 "a node whose ranks are not consecutive",
                 "start each rank by `rank-table`, or solve with `--set search.mixed_stages=false`",
             )
+        return nodes
+
+    def hostfile(self, *, with_types: bool = False) -> str:
+        """Return a line per node, in the order of its ranks."""
+        nodes = self.nodes()
         if with_types:
             self.check_cluster_names()
         return "".join(
-            f"{host} slots={slots}" + with_types * f" type={name}" + "\n"
-            for name, host, slots in nodes
+            f"{node[0].host} slots={len(node)}" + with_types * f" type={node[0].cluster}" + "\n"
+            for node in nodes
         )
 
     def nic(self, at: int, members: tuple[int, ...]) -> "Nic | None":
@@ -173,34 +205,45 @@ class Launch:
         return self.view.network.nics[at][hop.fabric] if hop else None
 
     def layout(self) -> "Layout":
-        """Return the plan as launchers take it: degrees and recomputation of the first stage."""
-        from planner.models.costs.layout import Layout
-
-        plan = self.plan
-        layout = Layout.of(
-            self.view.training,
-            tensor=self.first.tensor,
-            pipeline=self.stages,
-            data=plan.data,
-            interleave=plan.interleave,
-            micro_batch=plan.micro_batch,
-            micro_batches=self.costs.batches,
-            sharding="optimizer" if plan.sharded_optimizer else "none",
-            recompute=self.first.recompute,
-        )
-        has_tensor_groups = any(stage.tensor > 1 for stage in plan.stages)
+        """Return the layout of the first stage, as it was priced."""
+        layout = self.costs.layouts[0]
+        has_tensor_groups = any(stage.tensor > 1 for stage in self.plan.stages)
         return replace(layout, sequence_parallel=layout.sequence_parallel and has_tensor_groups)
 
     def megatron_settings(self, layers: int, layout: "Layout | None" = None) -> dict[str, object]:
-        """Return Megatron's arguments for so many layers, in the plan's layout or another."""
-        model = self.view.model
-        is_untied = model is not None and not model.tied
-        return megatron_settings(layout or self.layout(), layers=layers, is_untied=is_untied)
+        """Return the arguments that forks of Megatron-LM share; those of the model are left out."""
+        settings = megatron_settings(
+            layout or self.layout(),
+            layers=layers,
+            sequence=self.sequence,
+            is_untied=self.model is not None and not self.model.tied,
+            with_precision=True,
+        )
+        # The predicted times are those of 16-bit products, however wide the weights are kept.
+        return settings | {"bf16": True}
 
 
-def nccl_variables(nic: "Nic | None") -> dict[str, str]:
+def _transformer(model: "Model", result: "Result") -> "Transformer":
+    """Return the model with its biases and learned positions.
+
+    No cost depends on them, so that only the name or description that the user wrote has them.
+    """
+    transformer = model.transformer()
+    written = (result.instance.written or result.instance.data).get("model")
+    given = written if isinstance(written, Mapping) else {"architecture": written}
+    known = {"biases": given.get("biases") is True, "positions": model.positions}
+    with suppress(ValueError):  # It is not named after a model of the catalog.
+        named = transformer.named(str(given.get("architecture")))
+        known = {"biases": named.biases, "positions": model.positions or named.positions}
+    return transformer.model_copy(update=known)
+
+
+def nccl_variables(nic: "Nic | None", options: Options) -> dict[str, str]:
     """Return the variables with which NCCL picks these cards; `=` asks for exact names."""
-    found = {"NCCL_IB_GID_INDEX": "3"} if nic and nic.protocol == "roce" else {}
+    found = {}
+    gid_index = options.whole("gid_index", 0, least=0, most=255)
+    if "gid_index" in options and nic and nic.protocol == "roce":
+        found["NCCL_IB_GID_INDEX"] = str(gid_index)
     if nic and nic.devices:
         for device in nic.devices:
             check_word(device, f"`devices` of the NIC on fabric `{nic.fabric}`")

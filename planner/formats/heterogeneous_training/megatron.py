@@ -1,5 +1,8 @@
-"""Arguments of Megatron-LM, with the layers of each stage as a layout string."""
+"""The arguments of Megatron-LM, as one line or inside a script that starts torchrun."""
 
+import logging
+import shlex
+import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +14,8 @@ from planner.formats.heterogeneous_training.launch import (
     save,
 )
 from planner.formats.launch.megatron import arguments
+from planner.formats.launch.megatron_job import EXPERT_CAPACITY, VERSION, MegatronJob
+from planner.formats.launch.megatron_model import has_window, program, unknown_settings
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -19,20 +24,107 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="megatron",
-    summary="Arguments of Megatron-LM: degrees, batch, recomputation and the layout of layers.",
+    summary="Arguments of Megatron-LM 0.21: model, precision, degrees. FILE.sh starts torchrun.",
     problems=PROBLEMS,
-    suffixes=(".txt",),
+    suffixes=(".txt", ".sh"),
     write="planner.formats.heterogeneous_training.megatron:write",
     options=OPTIONS,
 )
 
+log = logging.getLogger(__name__)
+
+_TRIAL = (
+    "--mock-data --tokenizer-type NullTokenizer --split 100,0,0 --lr 1e-4 --train-iters 20 "
+    "--eval-iters 0 --log-interval 1"
+)
+"""What the script adds if it is given no arguments: some steps on random tokens."""
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write one line; raises `CapabilityError` for a plan that stock Megatron-LM cannot run."""
+    """Write one file; raises `CapabilityError` for a plan that stock Megatron-LM cannot run."""
     launch = Launch(result, instance, "Megatron-LM")
-    launch.allow_only("selective", "interleave", "mixed")
-    layers = launch.layers(options)
-    settings = launch.megatron_settings(sum(layers))
-    if launch.stages > 1:
-        settings["pipeline_model_parallel_layout"] = "E" + "|".join(f"t*{x}" for x in layers) + ",L"
-    return save(path, arguments(settings))
+    job = MegatronJob(launch.layout(), launch.layers(options), launch.model, launch.sequence)
+    launch.allow_only(
+        *("selective", "interleave", "mixed", "context", "fsdp", "experts", "software"),
+        obstacles=[*launch.broken_rules("megatron", job.layout), *job.obstacles()],
+    )
+    notes = [*_notes(job), *launch.framework_notes("megatron")]
+    if path.suffix.lower() == ".sh":
+        written = save(path, _script(launch, job, notes))
+        usage = f"A script for {VERSION}; its first lines say how to start it."
+    else:
+        # The line has no room for a comment: it is pasted, or read by `xargs`.
+        written = save(path, arguments(job.settings()))
+        variables = " ".join(f"{name}={value}" for name, value in job.environment().items())
+        usage = f"Arguments for {program(job.model)} of {VERSION}. Set {variables}."
+    for note in (usage, *notes):
+        log.warning("%s", note)
+    return written
+
+
+def _notes(job: MegatronJob) -> list[str]:
+    """Return what is left to the user."""
+    model = job.model
+    notes = ["Add your data, tokenizer, learning rate and number of steps."]
+    if model is None or job.sequence is None:
+        return [*notes, "Add the model, sequence length and kernels that were profiled."]
+    unknown = "; ".join(unknown_settings(model))
+    notes.append(f"Not part of a planned model, so at Megatron's defaults: {unknown}.")
+    if job.layout.cuda_graphs == "full" and model.moe_layers:
+        notes.append(
+            f"A step runs twice if a GPU gets over {EXPERT_CAPACITY} times its share of tokens; "
+            "adjust --moe-expert-rank-capacity-factor."
+        )
+    if job.layout.context > 1 and (model.index_heads or has_window(model, job.sequence)):
+        notes.append(
+            "Windowed and sparse attention gather keys and values instead of passing them round "
+            "a ring, which may take longer than predicted."
+        )
+    return notes
+
+
+def _script(launch: Launch, job: MegatronJob, notes: list[str]) -> str:
+    nodes = launch.nodes()
+    usage = (
+        f"For {VERSION}. On each node, in a checkout of Megatron-LM: NODE_RANK=n sh THIS_FILE "
+        "[your arguments]. The nodes count from 0 in the order of the export `hostfile`. Without "
+        "arguments, it takes 20 steps on random tokens."
+    )
+    header = "\n".join(
+        textwrap.fill(note, 100, initial_indent="# ", subsequent_indent="# ")
+        for note in (usage, *notes)
+    )
+    node_ranks: dict[tuple[int, ...], list[str]] = {}
+    for node_rank, node in enumerate(nodes):
+        node_ranks.setdefault(tuple(rank.gpu for rank in node), []).append(str(node_rank))
+    cases = ""
+    for gpus, numbers in node_ranks.items():
+        devices = ""
+        if gpus != tuple(range(len(gpus))):
+            devices = f"; export CUDA_VISIBLE_DEVICES={','.join(map(str, gpus))}"
+        cases += f"  ({'|'.join(numbers)}) gpus={len(gpus)}{devices} ;;\n"
+    exports = "".join(f"export {name}={value}\n" for name, value in job.environment().items())
+    rows = "".join(
+        f"  {arguments({name: value}).rstrip()} \\\n" for name, value in job.settings().items()
+    )
+    only_node = "0" if len(nodes) == 1 else ""
+    return f"""\
+#!/bin/sh
+{header}
+set -e
+
+node_rank=${{NODE_RANK:-${{SLURM_NODEID:-{only_node}}}}}
+first_node={shlex.quote(nodes[0][0].host if len(nodes) > 1 else "localhost")}
+case "$node_rank" in
+{cases}\
+  (*) echo "Set NODE_RANK to a number from 0 to {len(nodes) - 1}." >&2; exit 2 ;;
+esac
+{exports}\
+[ $# -gt 0 ] || set -- {_TRIAL}
+
+exec torchrun --nnodes {len(nodes)} --node-rank "$node_rank" --nproc-per-node "$gpus" \\
+  --master-addr "${{MASTER_ADDR:-$first_node}}" --master-port "${{MASTER_PORT:-29500}}" \\
+  {program(job.model)} \\
+{rows}\
+  "$@"
+"""

@@ -9,11 +9,13 @@ import yaml
 
 from planner.formats.format import Format
 from planner.formats.heterogeneous_training.launch import (
+    GID_OPTION,
     PROBLEMS,
     Launch,
     nccl_variables,
     save,
 )
+from planner.formats.launch.megatron_job import VERSION
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -26,7 +28,16 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".yaml",),
     write="planner.formats.heterogeneous_training.nccl_groups:write",
+    options=GID_OPTION,
 )
+
+# Megatron-LM's names of its groups, by the GPUs that they span.
+_STAGE_GROUPS = ("dp", "dp_cp", "ep_dp", "tp_dp", "tp_dp_cp", "inter_ep_dp")
+_SHARD_GROUPS = ("intra_dp_cp", "intra_ep_dp")
+_PIPELINE_GROUPS = ("pp", "mp", "embd", "pos_embd", "tp_ep_pp", "tp_ep_gtp_remat_pp")
+_OPTIMIZER_GROUPS = ("intra_dist_opt_instance",)
+_CONTEXT_GROUPS = ("cp", "tp_cp")
+_EXPERT_GROUPS = ("ep", "ep_tp", "tp_ep_mp")
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
@@ -37,6 +48,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         raise launch.refusal(
             "a job whose clusters have no fabric in common", "add one to their `nics`"
         )
+    layout = launch.layout()
     stages = [tuple(part.cluster for part in place.parts) for place in costs.places]
     apart = all(
         len({(x.cluster, x.replicas) for x in parts}) == 1
@@ -47,24 +59,43 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         _network(launch, [(at,) for at in everyone] if apart else [everyone]),
     )
     world = _network(launch, [everyone])
-    notes = ["Leave NCCL_NET unset: it overrides this file."]
+    inside = _network(launch, [(at,) for at in everyone])
+    notes = [f"For {VERSION}.", "Leave NCCL_NET unset: it overrides this file."]
     for at, stage in enumerate(costs.stages):
         if stage.ring and stage.ring.per_byte:
-            rate = (1 - 1 / launch.plan.data) / stage.ring.per_byte / 1e9
+            rate = (1 - 1 / layout.replicas) / stage.ring.per_byte / 1e9
             notes.append(f"Stage {at}: expect a bus bandwidth of {rate:.3g} GB/s in `dp`.")
-    if world == "Socket" and _network(launch, [(at,) for at in everyone]) != "Socket":
+    if world == "Socket" and inside != "Socket":
         notes.append("The world group needs sockets too, which this file cannot set; Holmes does.")
         if pipeline == "Socket" and any(a == b for a, b in pairwise(stages)):
             notes.append("`pp` takes sockets inside clusters too; the plan counts on RDMA there.")
     if data is None:
         notes.append("Stages need different networks for their gradients, so `dp` is left to NCCL.")
-    groups = dict.fromkeys(("dp", "dp_cp"), data) | dict.fromkeys(
-        ("pp", "mp", "embd", "pos_embd"), pipeline
+    is_hybrid = layout.shards < layout.replicas
+    shards = _network(launch, _shard_clusters(launch)) if is_hybrid else None
+    groups = (
+        dict.fromkeys(_STAGE_GROUPS, data)
+        | dict.fromkeys(_PIPELINE_GROUPS, pipeline)
+        | dict.fromkeys(_SHARD_GROUPS if is_hybrid else (), shards)
+        | dict.fromkeys(_OPTIMIZER_GROUPS, shards if is_hybrid else world)
+        | dict.fromkeys(_CONTEXT_GROUPS if layout.context > 1 else (), inside)
+        | dict.fromkeys(_EXPERT_GROUPS if layout.expert_gpus > 1 else (), inside)
     )
     text = yaml.safe_dump(
         {name: {"net_name": net} for name, net in groups.items() if net}, default_flow_style=None
     )
-    return save(path, "".join(f"# {note}\n" for note in notes) + text, env=_environment(launch))
+    header = "".join(f"# {note}\n" for note in notes)
+    return save(path, header + text, env=_environment(launch, options))
+
+
+def _shard_clusters(launch: Launch) -> list[tuple[int, ...]]:
+    """Return the clusters of each copy of the state, over all stages, under hybrid sharding."""
+    layout = launch.layout()
+    clusters: dict[int, set[int]] = {}
+    for rank in launch.ranks():
+        copy = rank.replica * layout.context // layout.shards
+        clusters.setdefault(copy, set()).add(launch.view.index[rank.cluster])
+    return [tuple(sorted(members)) for members in clusters.values()]
 
 
 def _network(launch: Launch, groups: list[tuple[int, ...]]) -> str | None:
@@ -74,13 +105,12 @@ def _network(launch: Launch, groups: list[tuple[int, ...]]) -> str | None:
     return names.pop() if len(names) == 1 else None
 
 
-def _environment(launch: Launch) -> str:
+def _environment(launch: Launch, options: Options) -> str:
     launch.check_cluster_names()
     lines = ["# On each node: CLUSTER=name; . this file", "unset NCCL_NET", 'case "$CLUSTER" in']
     for at in launch.members:
-        found = nccl_variables(launch.nic(at, launch.members)) | nccl_variables(
-            launch.nic(at, (at,))
-        )
+        found = nccl_variables(launch.nic(at, launch.members), options)
+        found |= nccl_variables(launch.nic(at, (at,)), options)
         exports = "; ".join(f"export {name}={shlex.quote(x)}" for name, x in found.items())
         lines.append(f"  ({shlex.quote(launch.view.clusters[at].name)}) {exports} ;;")
     return "\n".join([*lines, "esac", ""])

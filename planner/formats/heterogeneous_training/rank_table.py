@@ -26,12 +26,20 @@ FORMAT = Format(
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write the ranks; a fabric is `null` where there is no such transfer or it is not known."""
+    """Write the ranks; a fabric is `null` where there is no such transfer or it is not known.
+
+    Context and expert ranks are listed only if the plan has several.
+    """
     from planner.models.heterogeneous_training.costs.network import INSIDE
 
     launch = Launch(result, instance, "A rank table")
     view, costs, rows = launch.view, launch.costs, []
     nodes: dict[str, int] = {}
+    degrees = {
+        "context_rank": launch.plan.context,
+        "expert_rank": launch.plan.expert,
+        "expert_tensor_rank": launch.plan.expert_tensor,
+    }
     for number, rank in enumerate(launch.ranks()):
         at, place, ring = (
             view.index[rank.cluster],
@@ -43,7 +51,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             {
                 "rank": number,
                 "node_rank": nodes.setdefault(rank.host, len(nodes)),
-                **rank._asdict(),
+                **{name: x for name, x in rank._asdict().items() if degrees.get(name) != 1},
                 "tensor_fabric": nic.fabric if nic else INSIDE,
                 "data_fabric": ring.fabric if ring else None,
                 "data_spans_clusters": len(place.parts) > 1,

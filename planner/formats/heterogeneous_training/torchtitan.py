@@ -1,18 +1,25 @@
-"""Arguments of TorchTitan 0.3; a sharded optimizer becomes FSDP that keeps its parameters."""
+"""A recipe of TorchTitan 0.4 for a file named `.py`, otherwise the flags of TorchTitan 0.3."""
 
-from itertools import accumulate, pairwise
+import logging
+import shlex
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
+from planner.formats.heterogeneous_training.features import FeatureName
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
     Launch,
     save,
 )
-from planner.formats.launch.megatron import arguments
+from planner.formats.launch.torchtitan import TorchTitanJob
+from planner.formats.launch.torchtitan_model import flavor_of
+from planner.formats.launch.torchtitan_recipe import VERSION, recipe, recipe_obstacles
 from planner.formats.options import Options
+from planner.loading.words import quote
+from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance
@@ -20,46 +27,92 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="torchtitan",
-    summary="Arguments of TorchTitan: degrees, batch, schedule and the modules of each stage.",
+    summary="A recipe of TorchTitan 0.4 as FILE.py; under any other name, flags of TorchTitan 0.3.",
     problems=PROBLEMS,
-    suffixes=(".txt",),
+    suffixes=(".txt", ".py"),
     write="planner.formats.heterogeneous_training.torchtitan:write",
     options=OPTIONS,
 )
 
+log = logging.getLogger(__name__)
+
+_FEATURES: tuple[FeatureName, ...] = (
+    "selective",
+    "interleave",
+    "mixed",
+    "context",
+    "fsdp",
+    "experts",
+    "software",
+)
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write one line; raises `CapabilityError` for a plan that TorchTitan cannot run."""
-    launch = Launch(result, instance, "TorchTitan")
-    launch.allow_only("interleave", "mixed")
-    plan, shards = launch.plan, launch.plan.data if launch.plan.sharded_optimizer else 1
-    if launch.costs.batches < launch.stages:
-        raise launch.refusal("fewer micro-batches than stages", "allow fewer in `search.pipeline`")
-    settings: dict[str, object] = {
-        "training.global_batch_size": launch.batch,
-        "training.local_batch_size": launch.batch // plan.data
-        if launch.stages > 1
-        else plan.micro_batch,
-        "parallelism.tensor_parallel_degree": launch.first.tensor,
-        "parallelism.data_parallel_shard_degree": shards,
-        "parallelism.data_parallel_replicate_degree": plan.data // shards,
-        "parallelism.pipeline_parallel_degree": launch.stages,
-    }
-    if launch.stages > 1:
-        parts = [
-            [f"layers.{x}" for x in range(*span)]
-            for span in pairwise(accumulate(launch.layers(options), initial=0))
-        ]
-        parts[0].insert(0, "tok_embeddings")
-        parts[-1] += ["norm", "lm_head"]
-        settings |= {
-            "parallelism.module_fqns_per_model_part": [",".join(part) for part in parts],
-            "parallelism.pipeline_parallel_schedule": "1F1B"
-            if plan.interleave == 1
-            else "Interleaved1F1B",
-            "parallelism.pipeline_parallel_microbatch_size": plan.micro_batch,
-        }
-    settings["parallelism.fsdp_reshard_after_forward"] = "never"
-    return save(
-        path, f"{arguments(settings).rstrip()} activation-checkpoint:{launch.first.recompute}\n"
+    """Write one file; raises `CapabilityError` for a plan that TorchTitan cannot run."""
+    is_recipe = path.suffix == ".py"
+    launch = Launch(result, instance, VERSION if is_recipe else "TorchTitan 0.3")
+    layout = launch.layout()
+    notes = launch.framework_notes("torchtitan")
+    if layout.sharding == "optimizer":
+        layout = replace(layout, sharding="gradients")
+        if layout.replicas > 1:
+            notes.append("The sharded optimizer becomes FSDP that keeps its gathered parameters.")
+    job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
+    if is_recipe:
+        text, usage = _recipe(launch, job, path, notes)
+    else:
+        text, usage = _flags(launch, job, notes)
+    written = save(path, text)
+    for note in (usage, *notes):
+        log.warning("%s", note)
+    return written
+
+
+def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, str]:
+    """Return the flags and how to use them, and add to the notes."""
+    obstacles = [*launch.broken_rules("torchtitan", job.layout), *job.flag_obstacles()]
+    launch.allow_only(*_FEATURES, obstacles=obstacles)
+    usage = (
+        "Flags for TorchTitan 0.3: put them last, after the --module and --config of a recipe "
+        f"that has the planned model and no quantisation. For {VERSION}, name the output FILE.py."
     )
+    if job.dtypes.reduction != "float32":
+        notes.append(
+            "TorchTitan 0.3 reduces gradients in 4 bytes, which takes longer than the planned 2; "
+            f"{VERSION} can use 2."
+        )
+    return job.flags(launch.sequence), usage
+
+
+def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) -> tuple[str, str]:
+    """Return the recipe and how to use it, and add to the notes."""
+    model, sequence = launch.model, launch.sequence
+    if model is None or sequence is None:
+        raise CapabilityError(
+            f"A recipe of {VERSION} builds the model, and `profiles` do not describe one; "
+            "name the output FILE.txt for the flags of TorchTitan 0.3"
+        )
+    if "." in path.stem or not path.stem.isprintable():
+        raise CapabilityError(
+            f"{VERSION} imports a recipe as a Python module, which cannot be called "
+            f"{quote(path.stem)}; choose a name such as `recipe.py`"
+        )
+    launch.allow_only(
+        *_FEATURES,
+        obstacles=[
+            *launch.broken_rules("torchtitan", job.layout),
+            *recipe_obstacles(job, model, sequence),
+        ],
+    )
+    gpus = job.layout.stage_gpus * job.layout.pipeline
+    usage = (
+        f"A recipe for {VERSION} on {gpus} GPUs. Set its tokenizer, data, learning rate and steps. "
+        "Then, in its folder: torchrun [nodes in the order of the export `hostfile`] -m "
+        f"torchtitan.train --module {shlex.quote(path.stem)} --config plan"
+    )
+    if flavor := flavor_of(model, sequence):
+        notes.append(
+            f"The model is TorchTitan's `{flavor.family}` {flavor.name}, which has the planned "
+            "shape; RoPE, norms and routing are that model's."
+        )
+    return recipe(job, model, sequence, [usage, *notes]), usage

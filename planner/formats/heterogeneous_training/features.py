@@ -1,0 +1,134 @@
+"""What a plan may use that not every launch file can express, and the `--set` that avoids it."""
+
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from planner.formats.launch.obstacles import Obstacle
+
+if TYPE_CHECKING:
+    from planner.formats.heterogeneous_training.launch import Launch
+
+FeatureName = Literal[
+    "tensor",
+    "recompute",
+    "selective",
+    "interleave",
+    "mixed",
+    "warmup",
+    "hierarchy",
+    "context",
+    "fsdp",
+    "experts",
+    "software",
+]
+
+
+class Feature(NamedTuple):
+    """Something beyond equal degrees of tensor, pipeline and data parallelism."""
+
+    name: FeatureName
+    is_used: bool
+    is_searched: bool
+    """Whether another plan of the instance might use it."""
+    obstacle: Obstacle
+
+
+def features_of(launch: "Launch") -> list[Feature]:
+    """Return all features, with whether the plan and its search have them."""
+    return [*_stage_features(launch), *_model_features(launch), *_software_features(launch)]
+
+
+def _stage_features(launch: "Launch") -> list[Feature]:
+    plan, search = launch.plan, launch.view.search
+    stages = plan.stages
+    # An instance of cost model 1 that is solved again from its file gets the wider defaults.
+    may_widen = launch.model is not None and not launch.has_layouts
+    return [
+        Feature(
+            "tensor",
+            len({stage.tensor for stage in stages}) > 1,
+            "tensor" in search.per_stage,
+            Obstacle("a tensor degree per stage (FlagScale can)", ("search.per_stage=[]",)),
+        ),
+        Feature(
+            "recompute",
+            len({stage.recompute for stage in stages}) > 1,
+            "recompute" in search.per_stage,
+            Obstacle("recomputation per stage (Galvatron can)", ("search.per_stage=[]",)),
+        ),
+        Feature(
+            "selective",
+            any(stage.recompute == "selective" for stage in stages),
+            "selective" in launch.view.recomputes,
+            Obstacle("selective recomputation", ("search.recompute=[none,full]",)),
+        ),
+        Feature(
+            "interleave",
+            plan.interleave > 1,
+            may_widen or max(search.interleave) > 1,
+            Obstacle("an interleaved schedule", ("search.interleave=1",)),
+        ),
+        Feature(
+            "mixed",
+            any(len(stage.hosts) > 1 for stage in stages),
+            len(launch.view.clusters) > 1 and search.mixed_stages is not False,
+            Obstacle("a stage in several clusters", ("search.mixed_stages=false",)),
+        ),
+        Feature(
+            "warmup",
+            launch.first.extra_warmup > 0,
+            search.extra_warmup > 0,
+            Obstacle("a deeper warm-up than that of 1F1B", ("search.extra_warmup=0",)),
+        ),
+        Feature(
+            "hierarchy",
+            any(stage.ring and stage.ring.is_hierarchical for stage in launch.costs.stages),
+            launch.view.training.collectives != "flat",
+            Obstacle("a hierarchical reduction of gradients", ("training.collectives=flat",)),
+        ),
+    ]
+
+
+def _model_features(launch: "Launch") -> list[Feature]:
+    layout, model = launch.layout(), launch.model
+    search = launch.view.search
+    has_model = model is not None
+    may_shard = search.sharding is None or {"gradients", "parameters"} & set(search.sharding)
+    return [
+        Feature(
+            "context",
+            layout.context > 1,
+            has_model and search.context != (1,),
+            Obstacle("context parallelism", ("search.context=1",)),
+        ),
+        Feature(
+            "fsdp",
+            layout.zero_stage > 1,
+            has_model and search.sharded_optimizer is None and bool(may_shard),
+            Obstacle("FSDP", ("search.sharding=optimizer",)),
+        ),
+        Feature(
+            "experts",
+            bool(model and (model.moe_layers or model.prediction_layers)),
+            False,
+            Obstacle("experts or prediction layers", advice="export `megatron` for such a model"),
+        ),
+    ]
+
+
+def _software_features(launch: "Launch") -> list[Feature]:
+    layout = launch.layout()
+    settings = (
+        ("precision", "bf16", layout.precision != "bf16"),
+        ("overlap_tensor", "false", layout.overlap_tensor),
+        ("cuda_graphs", "none", layout.cuda_graphs != "none"),
+        ("recompute_modules", "[]", bool(layout.recompute_modules)),
+    )
+    return [
+        Feature(
+            "software",
+            is_set,
+            False,
+            Obstacle(f"`training.{field}`", (f"training.{field}={default}",)),
+        )
+        for field, default, is_set in settings
+    ]

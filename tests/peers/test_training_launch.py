@@ -1,0 +1,311 @@
+"""Megatron-LM and TorchTitan accept the launch files of random plans, and read what was priced.
+
+`pytest -s` prints how many plans passed, and why the others were refused.
+"""
+
+# ruff: noqa: T201
+
+import json
+import os
+import random
+import subprocess
+import sys
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+
+import pytest
+import yaml
+from launch_plans import DENSE, SPARSE, job, pipeline, random_job, random_result
+
+import planner as pl
+from planner.formats.heterogeneous_training.launch import Launch
+from planner.formats.launch.torchtitan_model import FLAVORS
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.plan import chunk_layers
+from planner.results.verify import reload_instance
+
+PLANS = 30
+COUNT_ERROR = 1e-3
+"""Our parameter counts leave out small vectors, such as the norms of queries and keys."""
+
+
+def needs(package, release):
+    try:
+        is_installed = version(package).startswith(f"{release}.")
+    except PackageNotFoundError:
+        is_installed = False
+    return pytest.mark.skipif(not is_installed, reason=f"needs {package} {release}")
+
+
+def launch_of(result):
+    return Launch(result, reload_instance(result, None), "The test")
+
+
+def solved_result(seed, names, framework):
+    """Return the plan that the search finds for a random job, on GPUs with real memory."""
+    draw = random.Random(seed)
+    while True:
+        instance = random_job(draw, names, framework) | {"search": {}}
+        model = Transformer.named(instance["model"]["architecture"])
+        nodes = 2 ** (model.parameters // 25_000_000_000).bit_length()
+        instance["clusters"][0] |= {"gpu": "B200-180G", "nodes": nodes}
+        result = pl.solve(instance, time_limit=1)
+        if result.plan is not None:
+            return result
+
+
+SOURCES = pytest.mark.parametrize("source", [random_result, solved_result])
+
+
+def exported(source, framework, format, suffix, folder, models=(DENSE, SPARSE)):
+    """Return the results of `PLANS` seeds by their files, without those that are refused."""
+    results = {}
+    for seed in range(PLANS):
+        result = source(seed, models[seed % 2], framework)
+        try:
+            (path,) = pl.export(result, format, folder / f"plan{seed}{suffix}")
+        except pl.CapabilityError as refusal:
+            print(f"refused {seed}: {refusal}")
+        else:
+            results[path] = result
+    print(f"{len(results)} of {PLANS} plans exported")
+    assert len(results) >= (PLANS - 5 if framework else PLANS // 3)
+    return results
+
+
+def reports(run_worker, worker, paths):
+    run_worker(worker, *paths)
+    found = [json.loads(Path(f"{path}.report").read_text()) for path in paths]
+    errors = [f"{path}: {x['error']}" for path, x in zip(paths, found, strict=True) if "error" in x]
+    assert not errors, "\n".join(errors)
+    return found
+
+
+def megatron_command(script, gpus):
+    """Run a script with a `torchrun` that only writes down its command; return that file."""
+    torchrun = script.parent / "torchrun"
+    torchrun.write_text(
+        f"#!{sys.executable}\nimport json, os, sys\nprint(json.dumps([sys.argv, dict(os.environ)]))"
+    )
+    torchrun.chmod(0o755)
+    given = {"PATH": f"{script.parent}{os.pathsep}{os.defpath}", "NODE_RANK": "0"}
+    words, variables = json.loads(subprocess.check_output(["sh", script], env=given))
+    program = next(at for at, word in enumerate(words) if word.startswith("pretrain_"))
+    environment = {name: x for name, x in variables.items() if name.startswith(("CUDA", "NCCL"))}
+    path = script.with_suffix(".json")
+    path.write_text(
+        json.dumps({"words": words[program:], "environment": environment, "gpus": gpus})
+    )
+    return path
+
+
+def check_megatron(launch, report):
+    layout, model, args = launch.layout(), launch.model, report["args"]
+    is_fsdp = layout.zero_stage > 1
+    expected = {
+        "tensor_model_parallel_size": layout.tensor,
+        "pipeline_model_parallel_size": layout.pipeline,
+        "data_parallel_size": layout.data,
+        "context_parallel_size": layout.context,
+        "expert_model_parallel_size": layout.expert,
+        "num_distributed_optimizer_instances": layout.replicas // layout.shards,
+        "micro_batch_size": layout.micro_batch,
+        "global_batch_size": layout.global_batch,
+        "seq_length": launch.sequence,
+        "sequence_parallel": layout.sequence_parallel,
+        "params_dtype": "torch.bfloat16",
+        "accumulate_allreduce_grads_in_fp32": layout.gradient_bytes == 4,
+        "use_precision_aware_optimizer": layout.optimizer_bytes == 8,
+        "use_megatron_fsdp": is_fsdp,
+        "overlap_moe_expert_parallel_comm": layout.overlaps_experts,
+        "tp_comm_overlap": layout.overlaps_tensor,
+    }
+    if model.moe_layers:
+        expected["expert_tensor_parallel_size"] = layout.expert_tensor
+        expected["moe_router_topk"] = model.experts_per_token
+    if layout.replicas > 1:
+        expected["use_distributed_optimizer"] = layout.sharding != "none"
+    assert {name: args[name] for name in expected} == expected
+    assert (args["recompute_granularity"] == "full") == (layout.recompute == "full")
+    assert (args["fp8"], args["fp4"]).count("None") == 1 + (layout.precision == "bf16")
+    assert report["chunks"] == chunk_layers(launch.plan)
+    if report["built"]:
+        assert [layers for layers, _ in report["built"]] == report["chunks"]
+        longer = model.positions and max(launch.sequence - model.positions, 0) * model.hidden
+        built = sum(parameters for _, parameters in report["built"]) - (longer or 0)
+        assert built == pytest.approx(model.parameters, rel=COUNT_ERROR)
+    ranks = list(launch.ranks())
+    for name, field in (("tp", "tensor_rank"), ("cp", "context_rank"), ("dp", "replica")):
+        for group in report["groups"][name]:
+            assert [getattr(ranks[rank], field) for rank in group] == list(range(len(group)))
+    for group in report["groups"]["ep"]:
+        assert [ranks[rank].expert_rank for rank in group] == list(range(layout.expert))
+
+
+@needs("megatron-core", "0.21")
+@SOURCES
+@pytest.mark.parametrize("framework", ["megatron", None])
+def test_megatron(source, framework, run_worker, tmp_path):
+    results = exported(source, framework, "megatron", ".sh", tmp_path)
+    launches = [launch_of(result) for result in results.values()]
+    commands = [
+        megatron_command(script, len(list(launch.ranks())))
+        for script, launch in zip(results, launches, strict=True)
+    ]
+    found = reports(run_worker, "megatron_launch.py", commands)
+    for launch, report in zip(launches, found, strict=True):
+        check_megatron(launch, report)
+    print(f"{sum(bool(report['built']) for report in found)} models built")
+
+
+@needs("megatron-core", "0.21")
+@pytest.mark.parametrize("is_mixed", [False, True])
+def test_every_group_across_clusters_takes_sockets(is_mixed, run_worker, tmp_path):
+    instance = job("mixtral-8x7b", nodes=1)
+    (cluster,) = instance["clusters"]
+    ethernet = {"fabric": "ethernet", "profile": "TCP-100"}
+    instance["clusters"] = [
+        cluster | {"name": name, "nics": [{"fabric": name, "profile": "NDR"}, ethernet]}
+        for name in "ab"
+    ]
+    if is_mixed:
+        plan = pipeline([32], 2, data=4, context=2, expert=4, sharding="parameters", shard_group=4)
+        plan["stages"][0]["hosts"] = [{"cluster": name, "replicas": 2} for name in "ab"]
+    else:
+        plan = pipeline([16, 16], 2, data=2, context=2, expert=4, sharding="optimizer")
+        plan["stages"][1]["hosts"] = [{"cluster": "b"}]
+    result = pl.evaluate(instance, plan)
+    (script,) = pl.export(result, "megatron", tmp_path / "start.sh")
+    networks = yaml.safe_load(pl.export(result, "nccl-groups", tmp_path / "nccl")[0].read_text())
+    (report,) = reports(run_worker, "megatron_launch.py", [megatron_command(script, 16)])
+    crossing = {
+        name
+        for name, groups in report["groups"].items()
+        if any(min(group) < 8 <= max(group) for group in groups)
+    }
+    sockets = {name for name, settings in networks.items() if settings["net_name"] == "Socket"}
+    used = {name for name, groups in report["groups"].items() if len(groups[0]) > 1}
+    assert sockets & used == crossing
+
+
+def check_torchtitan(launch, report):
+    layout = launch.layout()
+    remats = {
+        "none": "NoneType",
+        "selective": "DefaultActivationRematConfig",
+        "full": "FullActivationRematConfig",
+    }
+    expected = {
+        "tensor": layout.tensor,
+        "pipeline": layout.pipeline,
+        "data": layout.data,
+        "context": layout.context,
+        "expert": layout.expert,
+        "shards": 1 if layout.sharding == "none" else layout.shards,
+        "reshard": "always" if layout.sharding == "parameters" else "never",
+        "sequence_parallel": layout.sequence_parallel or layout.tensor == 1,
+        "sequence": launch.sequence,
+        "micro_batch_tokens": layout.micro_batch * launch.sequence,
+        "tokens": layout.global_batch * launch.sequence,
+        "pipeline_micro_batches": layout.micro_batches if layout.pipeline > 1 else 1,
+        "reduction": "float32" if layout.gradient_bytes == 4 else "bfloat16",
+        "moments": "bfloat16" if layout.optimizer_bytes == 8 else "parameter",
+        "remat": remats[layout.recompute],
+    }
+    assert {name: report[name] for name in expected} == expected
+    assert report["parameters"] == pytest.approx(launch.model.parameters, rel=COUNT_ERROR)
+    chunks = [chunk["layers"] for turn in zip(*report["stages"], strict=True) for chunk in turn]
+    assert chunks == [list(range(*span)) for span in launch.costs.spans]
+
+
+@needs("torchtitan", "0.4")
+@SOURCES
+@pytest.mark.parametrize("framework", ["torchtitan", None])
+def test_torchtitan_recipes(source, framework, run_worker, tmp_path):
+    results = exported(source, framework, "torchtitan", ".py", tmp_path)
+    found = reports(run_worker, "torchtitan_launch.py", list(results))
+    for result, report in zip(results.values(), found, strict=True):
+        check_torchtitan(launch_of(result), report)
+
+
+@needs("torchtitan", "0.4")
+def test_torchtitans_flavors_are_our_models(run_worker, tmp_path):
+    results = {}
+    for number, (name, flavor) in enumerate(FLAVORS.items()):
+        instance = job({"architecture": name, "sequence": flavor.longest_sequence})
+        result = pl.evaluate(instance, pipeline([Transformer.named(name).layers]))
+        (path,) = pl.export(result, "torchtitan", tmp_path / f"flavor{number}.py")
+        assert f'"{flavor.name}"' in path.read_text()
+        results[path] = result
+    found = reports(run_worker, "torchtitan_launch.py", list(results))
+    for result, report in zip(results.values(), found, strict=True):
+        check_torchtitan(launch_of(result), report)
+
+
+TINY = {
+    "layers": 4,
+    "hidden": 64,
+    "heads": 4,
+    "key_value_heads": 2,
+    "feed_forward": 128,
+    "vocabulary": 32,
+    "gated": True,
+    "sequence": 128,
+}
+TINY_EXPERTS = TINY | {"experts": 4, "experts_per_token": 2, "shared_feed_forward": 64}
+
+
+@needs("torchtitan", "0.4")
+def test_torchtitan_trains_from_a_recipe(run_worker, tmp_path):
+    latent = {"key_value_heads": 4, "key_value_rank": 32, "rope_size": 16, "dense_layers": [0]}
+    jobs = [
+        (TINY, pipeline([1, 3], 2, "full", interleave=2, sharding="gradients")),
+        (TINY_EXPERTS | latent, pipeline([3, 1], data=2, expert=2, sharding="parameters")),
+        (TINY | {"tied": True}, pipeline([4], data=4, sharding="parameters", shard_group=2)),
+    ]
+    paths = []
+    for number, (model, plan) in enumerate(jobs):
+        result = pl.evaluate(job(model, global_batch=8, framework="torchtitan"), plan)
+        paths += pl.export(result, "torchtitan", tmp_path / f"tiny{number}.py")
+    found = reports(run_worker, "torchtitan_steps.py", paths)
+    for (_, plan), report in zip(jobs, found, strict=True):
+        losses = report["losses"]
+        assert losses[-1] < losses[0]
+        assert report["tokens"] * plan.get("data", 1) == len(losses) * 8 * TINY["sequence"]
+
+
+RECIPES = {
+    "llama-3-8b": "--module llama3 --config llama3_8b",
+    "llama-3-70b": "--module llama3 --config llama3_70b",
+    "qwen3-1.7b": "--module qwen3 --config qwen3_1_7b",
+    "qwen3-32b": "--module qwen3 --config qwen3_32b",
+    "qwen3-30b": "--module qwen3 --config qwen3_30b_a3b",
+    "gpt-oss-20b": "--module gpt_oss --config gpt_oss_20b",
+    "deepseek-v3": "--module deepseek_v3 --config deepseek_v3_671b",
+}
+"""Of TorchTitan 0.3; the first four are dense."""
+
+
+@needs("torchtitan", "0.3")
+@SOURCES
+def test_torchtitan_flags(source, run_worker, tmp_path):
+    models = list(RECIPES)[:4], list(RECIPES)[4:]
+    results = exported(source, "torchtitan", "torchtitan", ".txt", tmp_path, models)
+    launches = [launch_of(result) for result in results.values()]
+    for (path, result), launch in zip(results.items(), launches, strict=True):
+        recipe = RECIPES[result.instance.written["model"]["architecture"]]
+        path.write_text(f"{len(list(launch.ranks()))} {recipe} {path.read_text()}")
+    found = reports(run_worker, "torchtitan_flags.py", list(results))
+    checkpoints = {"none": "NoneType", "selective": "SelectiveAC.Config", "full": "FullAC.Config"}
+    for launch, report in zip(launches, found, strict=True):
+        layout = launch.layout()
+        degrees = "tensor", "pipeline", "data", "context", "expert", "global_batch", "micro_batch"
+        assert report == {name: getattr(layout, name) for name in degrees} | {
+            "shards": 1 if layout.sharding == "none" else layout.shards,
+            "sequence_parallel": layout.sequence_parallel or layout.tensor == 1,
+            "sequence": launch.sequence,
+            "has_narrow_moments": layout.optimizer_bytes == 8,
+            "recompute": checkpoints[layout.recompute],
+            "layers": launch.model.layers,
+            "chunks": chunk_layers(launch.plan) if layout.pipeline > 1 else None,
+        }
