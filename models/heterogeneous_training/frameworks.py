@@ -220,3 +220,6 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
         text = "in TorchTitan, the expert degree must be at least the tensor degree"
         yield Rule(layout.expert < layout.tensor, "search.expert", text)
+        if layout.sharding == "none":
+            text = "in TorchTitan, an expert degree above the tensor degree needs FSDP"
+            yield Rule(layout.expert > layout.tensor, "search.sharding", text)

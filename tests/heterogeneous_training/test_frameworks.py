@@ -75,6 +75,7 @@ def broken(name, layout, sequence=4096, **fields):
         ("llama-3-8b", TITAN, {"sharding": "optimizer"}, "search.sharding", "alone"),
         ("llama-3-8b", TITAN, {"sharding": "none", "context": 2}, "search.sharding", "context"),
         ("mixtral-8x7b", TITAN, {"tensor": 4, "expert": 2}, "search.expert", "at least"),
+        ("mixtral-8x7b", TITAN, {"sharding": "none", "expert": 2}, "search.sharding", "FSDP"),
         ("mixtral-8x7b", TITAN, {"expert_tensor": 2}, "search.expert_tensor", "inside"),
     ],
 )

@@ -6,6 +6,7 @@
 # ruff: noqa: T201
 
 import json
+import math
 import os
 import random
 import subprocess
@@ -253,6 +254,23 @@ TINY = {
     "sequence": 128,
 }
 TINY_EXPERTS = TINY | {"experts": 4, "experts_per_token": 2, "shared_feed_forward": 64}
+
+
+@needs("megatron-core", "0.21")
+def test_megatron_runs_an_iteration(run_worker, tmp_path):
+    jobs = [
+        (TINY, pipeline([1, 3], 2, interleave=2)),
+        (TINY_EXPERTS | {"dense_layers": [0]}, pipeline([3, 1], data=2, expert=2)),
+    ]
+    commands = []
+    for number, (model, plan) in enumerate(jobs):
+        result = pl.evaluate(job(model, global_batch=4, sequence_parallel=False), plan)
+        (script,) = pl.export(result, "megatron", tmp_path / f"tiny{number}.sh")
+        commands.append(megatron_command(script, 4))
+    found = reports(run_worker, "megatron_steps.py", commands)
+    # An untrained model gives all tokens about the same probability.
+    chance = pytest.approx(math.log(TINY["vocabulary"]), rel=0.05)
+    assert [report["losses"] for report in found] == [[chance] * 4, [chance] * 2]
 
 
 @needs("torchtitan", "0.4")

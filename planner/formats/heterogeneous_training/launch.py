@@ -205,8 +205,10 @@ class Launch:
         return self.view.network.nics[at][hop.fabric] if hop else None
 
     def layout(self) -> "Layout":
-        """Return the layout of the first stage, as it was priced."""
+        """Return the layout of the first stage, as it was priced, less what has no effect."""
         layout = self.costs.layouts[0]
+        if layout.replicas == 1 and layout.zero_stage > 1 and layout.framework != "torchtitan":
+            layout = replace(layout, sharding="optimizer")  # FSDP has nothing to divide.
         has_tensor_groups = any(stage.tensor > 1 for stage in self.plan.stages)
         return replace(layout, sequence_parallel=layout.sequence_parallel and has_tensor_groups)
 

@@ -57,6 +57,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         layout = replace(layout, sharding="gradients")
         if layout.replicas > 1:
             notes.append("The sharded optimizer becomes FSDP that keeps its gathered parameters.")
+    if not layout.flash_attention:
+        notes.append(
+            "TorchTitan never stores attention scores; the plan counts time and memory for that."
+        )
     job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
     if is_recipe:
         text, usage = _recipe(launch, job, path, notes)

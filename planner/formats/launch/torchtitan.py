@@ -103,9 +103,6 @@ class TorchTitanJob:
             yield Obstacle("`overlap_experts`", ("training.framework=torchtitan",))
         if self._widths not in _DTYPES:
             yield Obstacle(other_bytes(*self._widths), USUAL_BYTES, is_fatal=False)
-        if not layout.flash_attention:
-            what = "attention that stores its scores"
-            yield Obstacle(what, ("training.flash_attention=true",), is_fatal=False)
         if layout.cuda_graphs == "partial":
             yield Obstacle("partial CUDA graphs", ("training.cuda_graphs=none",))
 

@@ -77,12 +77,14 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
         "attention in chunks": model.chunked and has_window,
         "latent attention with a window": model.key_value_rank and has_window,
         "sparse attention": model.index_heads,
-        "gated attention": model.attention_gate,
-        "Gated DeltaNet layers": model.linear_attention_layers,
+        "gated attention or Gated DeltaNet other than in Qwen3-Next": (
+            model.attention_gate or model.linear_attention_layers
+        )
+        and not _is_like_qwen3_next(model),
         "layers of a single block": model.blocks,
     }
     if parts := [part for part, is_present in lacking.items() if is_present]:
-        yield Obstacle(f"a model with {' and '.join(parts)}", advice="export `megatron`")
+        yield Obstacle(f"a model with {', '.join(parts)}", advice="export `megatron`")
 
 
 def model_source(model: "Transformer", sequence: int, backend: str) -> Source:
@@ -104,9 +106,17 @@ def model_config(parallelism):
 _COMMON = "torchtitan.models.common"
 
 
+def _is_like_qwen3_next(model: "Transformer") -> bool:
+    return bool(model.attention_gate and model.linear_attention_layers and not model.key_value_rank)
+
+
 def _from_shape(model: "Transformer", sequence: int, backend: str) -> Source:
-    family, name = ("deepseek_v3", "DeepSeekV3") if model.key_value_rank else ("qwen3", "Qwen3")
-    attention = _latent(model, backend) if model.key_value_rank else _gqa(model, sequence, backend)
+    if model.key_value_rank:
+        family, name, attention = "deepseek_v3", "DeepSeekV3", _latent(model, backend)
+    elif _is_like_qwen3_next(model):
+        family, name, attention = "qwen3_5", "Qwen35", _delta_net(model, backend)
+    else:
+        family, name, attention = "qwen3", "Qwen3", _gqa(model, sequence, backend)
     feed_forward = _feed_forward(model)
     imports = [
         "functools:partial",
@@ -233,6 +243,37 @@ dim={model.rope_size}, max_context_length=SEQUENCE, theta=ROPE_BASE),
         linear_init=MATRIX,
         depth_init=lambda layer: RESIDUAL_MATRIX,
         norm_init=SCALE,
+        **split,
+    )
+"""
+    return Source(imports, text)
+
+
+def _delta_net(model: "Transformer", backend: str) -> Source:
+    imports = [f"{_COMMON}:CosSinRoPE", "torchtitan.models.qwen3_5:flavors"]
+    linear = f"(layer + 1) % {model.full_attention_every}" if model.full_attention_every else "True"
+    text = f"""\
+def attention(layer, split):
+    if {linear}:
+        return flavors._qwen35_deltanet_config(
+            layer_id=layer,
+            dim=HIDDEN,
+            n_key_heads={model.linear_key_heads},
+            key_head_dim={model.linear_key_size},
+            n_value_heads={model.linear_value_heads},
+            value_head_dim={model.linear_value_size},
+            **split,
+        )
+    rotary = {model.effective_head_size} // 4  # Yours to set: the part of a head with RoPE.
+    return flavors._qwen35_attention_config(
+        layer_id=layer,
+        dim=HIDDEN,
+        n_heads={model.heads},
+        n_kv_heads={model.effective_key_value_heads},
+        head_dim={model.effective_head_size},
+        attn_backend="{backend}",
+        rotary_dim=rotary,
+        rope=CosSinRoPE.Config(dim=rotary, max_context_length=SEQUENCE, theta=ROPE_BASE),
         **split,
     )
 """

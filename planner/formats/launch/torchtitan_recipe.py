@@ -64,6 +64,7 @@ def _attention_widths(layout: "Layout", model: "Transformer") -> list[int]:
     heads = model.heads // layout.tensor
     head_size = model.effective_head_size
     widths = [model.hidden, heads * model.effective_value_size]
+    widths.append((model.linear_value_heads or 0) // layout.tensor)  # The gates of DeltaNet.
     if rank := model.key_value_rank:
         rope = model.rope_size or 0
         return [*widths, model.query_rank or 0, rank, rank + rope, heads * (head_size + rope)]
@@ -196,6 +197,8 @@ def _model_changes(layout: "Layout", model: "Transformer", sequence: int) -> Sou
             pairs = {
                 f"{_ATTENTION}:MLAAttention": f"{_ATTENTION}.cp_mla:AllGatherKVMLAFlexAttention"
             }
+        if model.linear_attention_layers:
+            pairs[f"{_ATTENTION}.gdn:InnerGDN"] = f"{_ATTENTION}.cp_gdn:ContextParallelInnerGDN"
         imports += [*pairs, *pairs.values(), f"{_TRANSFORM}:ContextParallelTransform"]
         entries = ", ".join(f"{_name(old)}: {_name(new)}" for old, new in pairs.items())
         transforms.append(f"ContextParallelTransform(inner_attention_map={{{entries}}})")

@@ -19,6 +19,8 @@ import torch
 from ranks import run_ranks
 from reports import report_each
 from tokenizers import Tokenizer, models, pre_tokenizers
+from torch import distributed
+from torch.distributed.fsdp import FSDPModule
 from torch.nn.functional import scaled_dot_product_attention
 
 torch._utils._get_available_device_type = lambda: "cpu"
@@ -47,7 +49,7 @@ def all_to_all(outputs, inputs, group):
     sizes = [len(piece) for piece in outputs]
     received = torch.cat(outputs)
     sent_sizes = [len(piece) for piece in inputs]
-    torch.distributed.all_to_all_single(received, torch.cat(inputs), sizes, sent_sizes, group)
+    distributed.all_to_all_single(received, torch.cat(inputs), sizes, sent_sizes, group)
     for piece, values in zip(outputs, received.split(sizes), strict=True):
         piece.copy_(values)
 
@@ -60,10 +62,14 @@ def add_wide_product(addend, left, right, dtype, *, beta=1, alpha=1, out):
     return torch.addmm(addend, left.to(dtype), right.to(dtype), beta=beta, alpha=alpha, out=out)
 
 
+torch.cpu.empty_cache = lambda: None
+torch.cpu.current_device = lambda: 0
+# Gloo has no sum with a factor.
+FSDPModule.set_gradient_divide_factor = lambda self, factor: None
 kernels = torch.library.Library("aten", "IMPL")
 kernels.impl("mm.dtype", wide_product, "CPU")
 kernels.impl("addmm.dtype_out", add_wide_product, "CPU")
-torch.distributed.all_to_all = all_to_all
+distributed.all_to_all = all_to_all
 VarlenInnerAttention.forward = FlexInnerAttention.forward = attend
 monitor = MagicMock(device_name="cpu")
 monitor.get_peak_stats.return_value = metrics.DeviceMemStats(0, 0, 0, 0, 0, 0)
@@ -98,7 +104,7 @@ def train(path, folder):
     losses = []
     trainer.metrics_processor.log = lambda step, loss, *others, **more: losses.append(loss)
     trainer.train()
-    if torch.distributed.get_rank() == torch.distributed.get_world_size() - 1:
+    if distributed.get_rank() == distributed.get_world_size() - 1:
         found = {"losses": losses, "tokens": trainer.engine.ntokens_seen}
         (folder / "found.json").write_text(json.dumps(found))
 
