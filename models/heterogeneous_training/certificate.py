@@ -48,7 +48,7 @@ class ExhaustionCertificate(Certificate):
 
 
 class PooledCertificate(Certificate):
-    """With `sailor_network`, no placement beats `value`, even with similar clusters pooled."""
+    """With `profiles`, no placement beats `value`, even with similar clusters pooled."""
 
     kind: Literal["pooled"] = "pooled"
     value: Number | None
@@ -119,8 +119,8 @@ def _refusal(instance: HeterogeneousTraining, kind: str, value: float) -> Checke
         if not table_of(instance.view).refutes(value):
             return refused("certificate-value", f"the period bound does not reach {value!r} s")
     elif kind == "pooled":
-        if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
-            return refused("certificate-kind", "it needs `sailor_network`, and not too many layers")
+        if not instance.profiles or not (pools := Pools(instance.view)).is_tractable:
+            return refused("certificate-kind", "it needs `profiles`, and not too many layers")
         if has_faster_pooled(pools, value, Effort()):
             return refused("certificate-value", f"pooled stages take less than {value!r} s")
     elif has_faster(instance, value, Effort()):

@@ -6,9 +6,17 @@ from itertools import chain, combinations, pairwise
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan, Stage
+from planner.models.heterogeneous_training.view import View
 
 Stages = tuple[Stage, ...]
 _GAIN = 1e-9
+_STEPS = 1_000_000
+
+
+def evaluation_steps(view: View, plan: PipelinePlan) -> int:
+    """Return about the microseconds that it takes to time a plan."""
+    played = 0 if view.fits else view.batches(plan.data, plan.micro_batch)
+    return len(plan.stages) * (500 + 10 * played)
 
 
 def seconds_of(instance: HeterogeneousTraining, plan: PipelinePlan) -> float:
@@ -71,14 +79,13 @@ def polished(
     instance: HeterogeneousTraining,
     plan: PipelinePlan,
     seconds: float,
-    most: int,
     tick: Callable[[], None],
 ) -> Iterator[tuple[float, PipelinePlan]]:
-    """Yield ever faster plans with their seconds, from at `most` so many evaluations.
+    """Yield ever faster plans with their seconds, with a fixed effort.
 
     Stages keep their GPUs when they move, if their hosts have a `first_gpu`.
     """
-    is_improved = True
+    most, is_improved = _STEPS // evaluation_steps(instance.view, plan), True
     while is_improved:
         is_improved = False
         own = plan.stages

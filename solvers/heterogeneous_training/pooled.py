@@ -1,4 +1,4 @@
-"""Sailor's closed form over all placements: finds pipelines of pooled stages, gives them GPUs."""
+"""Profiles over all placements: finds pipelines of pooled stages, gives them GPUs."""
 
 import contextlib
 import copy
@@ -14,19 +14,26 @@ from planner.models.heterogeneous_training.certificate import (
     work_bound,
 )
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.pooled.pipelines import Pipeline, explore, families
+from planner.models.heterogeneous_training.pooled.pipelines import (
+    Pipeline,
+    explore,
+    families,
+    group_of,
+    opener,
+)
 from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
 from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
 from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort, SpentError
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.contract import Answer, Run, StopReason
-from planner.solvers.heterogeneous_training.polish import polished, seconds_of
+from planner.solvers.heterogeneous_training.polish import evaluation_steps, polished, seconds_of
 from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, StoppedError
 
 _WIDTHS = (200, 3_000, 30_000)
 """Labels per stage in each round over the families that are still open."""
-_SAMPLED, _FIRST_WIDTH, _POLISH_MOVES = 12, 20, 200
+_SAMPLED, _FIRST_WIDTH = 12, 20
 _TIE = 2e-10
 
 
@@ -54,7 +61,7 @@ def _replicas(
     # Stages with the least choice come first, and leave faster GPUs to the others.
     turn = sorted(range(len(kinds)), key=lambda at: (*kinds[at].pool.rank, -kinds[at].tensor))
     for done, at in enumerate(turn):
-        pool, tensor = kinds[at]
+        pool, tensor, _ = kinds[at]
         members = [
             x
             for x in sorted(order, key=lambda x: -pools.tier[x])
@@ -88,28 +95,38 @@ def _placed(
         if all(x <= cluster.gpus for x, cluster in zip(used, view.clusters, strict=True)):
             break
     stages = tuple(
-        Stage(hosts=tuple(own), layers=layers, tensor=kind.tensor)
+        Stage(hosts=tuple(own), layers=layers, tensor=kind.tensor, recompute=kind.recompute)
         for own, (kind, layers) in zip(hosts, pipeline.stages, strict=True)
     )
-    return PipelinePlan(data=family.data, micro_batch=family.micro_batch, stages=stages)
+    return PipelinePlan(
+        data=family.data,
+        micro_batch=family.micro_batch,
+        sharded_optimizer=family.sharded,
+        stages=stages,
+    )
 
 
 class PooledSearch:
-    """The best plan so far, and what is known of each family."""
+    """The best plan so far, and what is known of each family.
 
-    def __init__(self, instance: HeterogeneousTraining, pools: Pools, run: Run) -> None:
+    Once it has a plan, it takes at most a `share` of the time limit.
+    """
+
+    def __init__(
+        self, instance: HeterogeneousTraining, pools: Pools, run: Run, share: float
+    ) -> None:
         self.instance, self.pools, self.run = instance, pools, run
         left = run.remaining()
         self.effort = Effort(math.inf, self._tick)
-        self.deadline = math.inf if left is None else run.elapsed() + 0.65 * left
+        self.deadline = math.inf if left is None else run.elapsed() + share * left
         self.time = math.inf
         self.plan: PipelinePlan | None = None
         self.stopped_by: StopReason | None = None
+        self._opened = opener(pools)
         self.unopened = list(families(pools.view))
         self.families: list[_Family] = []
 
     def _tick(self) -> None:
-        # The check needs its share of the time.
         if (why := self.run.stopping()) or (self.plan and self.run.elapsed() > self.deadline):
             self.stopped_by = why or "time"
             raise StoppedError
@@ -130,6 +147,10 @@ class PooledSearch:
         """Whether the best plan is proved good enough, or that there is none."""
         return self.bound >= self.target / (1 + _TIE)
 
+    def bounds(self) -> dict[Setting, float]:
+        """Return a time that no plan beats for each opened family, by `group_of`."""
+        return {group_of(self.pools.view, x.prefixes.family): x.bound for x in self.families}
+
     def offer(self, time: float, plan: PipelinePlan) -> None:
         """Keep a plan if it is the best so far."""
         if time < self.time * (1 - _TIE / 2):
@@ -140,20 +161,22 @@ class PooledSearch:
         """Make the first bounds of about so many families, spread evenly over those left."""
         for entry in self.unopened[:: max(1, len(self.unopened) // count)]:
             before = self.effort.steps
-            prefixes = Prefixes(self.pools, *entry, self.effort)
+            prefixes = self._opened(*entry, self.effort)
             self.families.append(_Family(prefixes, prefixes.floor, self.effort.steps - before))
             self.unopened.remove(entry)
 
-    def _plans(self, family: Setting, pipeline: Pipeline) -> list[PipelinePlan]:
-        """Return a few ways to give the pipeline GPUs, with clusters by region and size."""
-        pools = self.pools
-        order = sorted(pools.tier, key=lambda x: (pools.region[x], -pools.view.clusters[x].gpus))
-        kinds = [kind for kind, _ in pipeline.stages]
-        tried = []
+    def _try(self, family: Setting, pipeline: Pipeline) -> None:
+        """Give a pipeline GPUs in a few ways, with clusters by region and size."""
+        pools, view = self.pools, self.pools.view
+        order = sorted(pools.tier, key=lambda x: (pools.region[x], -view.clusters[x].gpus))
+        kinds, plans = [kind for kind, _ in pipeline.stages], []
         for is_striped, each in product((False, True), (order, order[::-1])):
             if replicas := _replicas(pools, family, kinds, each, is_striped):
-                tried.append(_placed(pools.view, family, pipeline, replicas))
-        return list(dict.fromkeys(tried))
+                plans.append(_placed(view, family, pipeline, replicas))
+        for plan in dict.fromkeys(plans):
+            self.effort.spend(evaluation_steps(view, plan))
+            if Iteration(view, plan).time < self.time:
+                self.offer(seconds_of(self.instance, plan), plan)
 
     def _explore(self, width: int, limit: float = math.inf) -> None:
         """Look in every open family for plans that beat the best one and `limit` seconds."""
@@ -168,16 +191,15 @@ class PooledSearch:
             family.bound = max(family.bound, outcome.bound / (1 + _TIE / 4))
             for pipeline in outcome.pipelines:
                 if pipeline.seconds < self.target:
-                    for plan in self._plans(family.prefixes.family, pipeline):
-                        self.offer(seconds_of(self.instance, plan), plan)
+                    self._try(family.prefixes.family, pipeline)
 
     def _polish(self) -> None:
         if self.plan is not None and not self.is_closed:
-            for found in polished(self.instance, self.plan, self.time, _POLISH_MOVES, self._tick):
+            for found in polished(self.instance, self.plan, self.time, self._tick):
                 self.offer(*found)
 
-    def solve(self) -> Answer:
-        """Return the best plan found, and the bound that is reached."""
+    def solve(self) -> None:
+        """Search until the gap is closed, or the effort or the time is spent."""
         if isinstance(previous := self.run.previous, PipelinePlan):
             self.offer(seconds_of(self.instance, previous), previous)
         with contextlib.suppress(StoppedError):
@@ -186,20 +208,25 @@ class PooledSearch:
                 self._open(_SAMPLED)
                 self._explore(_FIRST_WIDTH, 2.5 * min((x.bound for x in self.families), default=0))
                 self._open(len(self.unopened) or 1)
-                most = CHECK_STEPS if self.run.remaining() is None else MAX_STEPS / 2
+                most = CHECK_STEPS / 2 if self.run.remaining() is None else MAX_STEPS / 2
                 self.effort.most = self.effort.steps + most
                 for width in _WIDTHS:
                     self._explore(width)
             self._polish()
-        certificate: WorkCertificate | PooledCertificate
+
+    def certificate(self) -> WorkCertificate | PooledCertificate:
+        """Return the proof of `bound`, or of the floor until all families are opened."""
         if (bound := self.bound) == 0:
             floor = work_bound(self.instance)
-            certificate = WorkCertificate(value=floor if floor < math.inf else None)
-        else:
-            steps = sum(
-                x.table_steps + x.label_steps * (x.prefixes.floor < bound) for x in self.families
-            )
-            certificate = PooledCertificate(value=bound if bound < math.inf else None, steps=steps)
+            return WorkCertificate(value=floor if floor < math.inf else None)
+        steps = sum(
+            x.table_steps + x.label_steps * (x.prefixes.floor < bound) for x in self.families
+        )
+        return PooledCertificate(value=bound if bound < math.inf else None, steps=steps)
+
+    def answer(self) -> Answer:
+        """Return what is known."""
+        certificate = self.certificate()
         return Answer(
             plan=self.plan,
             objective=self.time if self.plan else None,

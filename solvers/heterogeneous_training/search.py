@@ -3,23 +3,22 @@
 import contextlib
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
-from planner.models.heterogeneous_training.certificate import WorkCertificate
-from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.certificate import PooledCertificate, WorkCertificate
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import places_of
-from planner.models.heterogeneous_training.placements import SCOPE, in_turn
+from planner.models.heterogeneous_training.placements import in_turn
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.pooled.pools import Pools
+from planner.models.heterogeneous_training.pooled.pipelines import group_of
+from planner.models.heterogeneous_training.pooled.pools import Pools, sample_seconds
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, Setting
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
 from planner.solvers.heterogeneous_training.chains.exhaustion import MAX_STEPS, exhaust
 from planner.solvers.heterogeneous_training.chains.labels import promising
 from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
-from planner.solvers.heterogeneous_training.polish import polished
+from planner.solvers.heterogeneous_training.polish import polished, seconds_of
 from planner.solvers.heterogeneous_training.pooled import PooledSearch
 from planner.solvers.heterogeneous_training.proof import StoppedError, proved
 
@@ -29,7 +28,6 @@ FIND_STEPS, PROOF_STEPS = 18 * STEPS_PER_SECOND, 8 * STEPS_PER_SECOND
 """Effort without a time limit; counted in steps, so that answers do not depend on the machine."""
 _TIE = 2e-10
 _FEW_GPUS = 64
-_POLISH_PASSES, _WORTH_LEAVING = 200_000, 0.005
 
 
 class Search:
@@ -40,7 +38,13 @@ class Search:
         self.chains = Chains(self.view, self.tick)
         self.time, self.steps, self.deadline = math.inf, 0.0, math.inf
         self.plan: PipelinePlan | None = None
-        self.certificate: WorkCertificate | None = None
+        """The best that fills clusters in turn, if it takes `time`."""
+        self.free: tuple[float, PipelinePlan] | None = None
+        """Seconds and plan of another placement. No exhaustion speaks of it, so it gives way to a
+        `plan` that is as fast."""
+        self.certificate: WorkCertificate | PooledCertificate | None = None
+        self.floor = 0.0
+        """What the certificate proves of all placements."""
         self.stopped_by: StopReason | None = None
         self.settings: list[tuple[float, Setting]] = []
         self.too_large = 0
@@ -48,29 +52,53 @@ class Search:
         self.proved: dict[Setting, float] = {}
         """A time that no plan of a setting beats."""
 
+    @property
+    def has_plan(self) -> bool:
+        """Whether there is a plan of any placement."""
+        return bool(self.plan or self.free)
+
     def tick(self) -> None:
         """Raise `StoppedError` when the run is over, or the phase is and there is a plan."""
-        if (why := self.run.stopping()) or (self.plan and self.run.elapsed() > self.deadline):
+        if (why := self.run.stopping()) or (self.has_plan and self.run.elapsed() > self.deadline):
             self.stopped_by = why or "time"
             raise StoppedError
 
     def start(self) -> None:
         """List the settings, which gives the first bound."""
         self.settings = floors(self.view, self.tick)
-        self.certificate = WorkCertificate(value=self.settings[0][0] if self.settings else None)
+        self.floor = self.settings[0][0] if self.settings else math.inf
+        self.certificate = WorkCertificate(value=self.floor if self.settings else None)
 
-    def resume(self) -> None:
-        """Start from the plan of an earlier run, if it is valid and fills clusters in turn."""
-        if isinstance(plan := self.run.previous, PipelinePlan):
-            old = evaluate(self.instance, plan)
-            if not old.violations and old.scope == SCOPE and old.objective.value is not None:
-                self.offer(old.objective.value, plan)
+    def resume(self, pooled: PooledSearch | None) -> None:
+        """Start from the plan of an earlier run, or from the plan and bounds of pooled stages."""
+        if pooled is None:
+            if isinstance(plan := self.run.previous, PipelinePlan):
+                self.consider(seconds_of(self.instance, plan), plan)
+            return
+        bounds = pooled.bounds()
+        if pooled.bound > self.floor:
+            self.certificate, self.floor = pooled.certificate(), pooled.bound
+        self.settings = sorted(
+            (max(floor, bounds.get(group_of(self.view, x), 0.0)), x) for floor, x in self.settings
+        )
+        if pooled.plan is not None:
+            self.consider(pooled.time, pooled.plan)
+
+    def consider(self, time: float, plan: PipelinePlan) -> None:
+        """Keep a plan of any placement if it is among the best so far."""
+        if math.isinf(time):
+            return
+        if in_turn(self.view, places_of(self.view, plan)):
+            self.offer(time, plan)
+        elif (ceiling := time * (1 + 2 * _TIE)) < self.time:
+            self.time, self.plan, self.free = ceiling, None, (time, plan)
 
     def answer(self) -> Answer:
         """Return what is known."""
+        time, plan = (self.time, self.plan) if self.plan or not self.free else self.free
         return Answer(
-            plan=self.plan,
-            objective=self.time if self.plan else None,
+            plan=plan,
+            objective=time if plan else None,
             certificate=self.certificate,
             infeasible=self.certificate is not None and self.certificate.value is None,
             stopped_by=self.stopped_by,
@@ -128,7 +156,7 @@ class Search:
             return floor * (1 + setting.stages / batches) * 1.03**setting.stages
 
         for floor, setting in sorted(self.settings, key=estimate):
-            if self.plan and (self.steps > most or self.too_large > failed + 1):
+            if self.has_plan and (self.steps > most or self.too_large > failed + 1):
                 break
             for order in orders if floor < self.target else ():
                 self.attempt(setting, self.target, order)
@@ -165,7 +193,7 @@ class Search:
                 except TooLargeError:
                     if self.too_large > failed:
                         retreat = max(retreat, 0.03 * self.too_large)
-                    value = max(floor, value / (1 + retreat)) if self.plan else floor
+                    value = max(floor, value / (1 + retreat)) if self.has_plan else floor
                     retreat *= 1.6
                 if before > most:
                     value /= 1 + min(0.1 * (self.steps - before) / effort, 0.05)
@@ -180,27 +208,11 @@ class Search:
             self.offer(found.time, found.plan)
         self.proved[setting] = min(value, found.time / (1 + _TIE / 4))
 
-    def polish(self) -> Answer | None:
-        """Improve the best plan by free moves; return it if it no longer fills clusters in turn.
-
-        Then only the floor speaks of it, so a gain that is not worth the exhaustion is left out.
-        """
-        if (plan := self.plan) is None:
-            return None
-        passes = len(plan.stages) * (50 + self.view.batches(plan.data, plan.micro_batch))
-        time = self.time
-        with contextlib.suppress(StoppedError):
-            for found in polished(self.instance, plan, time, _POLISH_PASSES // passes, self.tick):
-                time, plan = found
-                if in_turn(self.view, places_of(self.view, plan)):
-                    self.offer(time, plan)
-        if time * (1 + _WORTH_LEAVING) >= self.time:
-            return None
-        note = (
-            "The plan does not fill clusters in turn, so only a bound for all placements applies. "
-            f"The best plan found that does takes {self.time / time - 1:.1%} longer."
-        )
-        return replace(self.answer(), plan=plan, objective=time, notes=(note,))
+    def polish(self) -> None:
+        """Improve the best plan by free moves."""
+        if self.plan is not None:
+            for found in polished(self.instance, self.plan, self.time, self.tick):
+                self.consider(*found)
 
     def bound(self) -> float:
         """Return the time that no plan of any setting beats."""
@@ -208,9 +220,9 @@ class Search:
 
     def certified(self) -> Answer:
         """Return the answer with the strongest certificate that the check gets through."""
-        if not self.settings:
+        if not self.settings or (self.free and not self.plan):
             return self.answer()
-        return proved(self.instance, self.answer(), self.settings[0][0], self.bound(), self.run)
+        return proved(self.instance, self.answer(), self.floor, self.bound(), self.run)
 
     def orders(self) -> list[Order]:
         """Return a few orders of clusters: by speed and cards, with the worst left to the end."""
@@ -218,7 +230,8 @@ class Search:
 
         def merit(at: int) -> tuple[float, float]:
             hop, cluster = view.network.hop((at,)), view.clusters[at]
-            return -(cluster.gpu.peak or 1) * cluster.speed, -hop.rate if hop else 0.0
+            speed = cluster.speed * (cluster.gpu.peak or 1)
+            return -speed if view.model else sample_seconds(view, at), -hop.rate if hop else 0.0
 
         by_speed, by_cards = (
             sorted(view.alive, key=merit),
@@ -229,30 +242,23 @@ class Search:
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound; a time limit is used up to close the gap."""
-    if not instance.sailor_network or not (pools := Pools(instance.view)).is_tractable:
-        return _by_chains(instance, run)
-    search, view = PooledSearch(instance, pools, run), instance.view
-    pooled = search.solve()
-    is_small = view.gpus <= _FEW_GPUS and len(view.alive) <= FEW_CLUSTERS
-    if search.is_closed or pooled.stopped_by or (pooled.plan and not is_small):
-        return pooled
-    # Pools blur the differences between clusters; chains do not, but cover fewer placements.
-    chained = _by_chains(instance, run)
-    if (chained.objective or math.inf) > search.time * (1 + _TIE):
-        return pooled
-    if chained.infeasible or _claim(chained) > search.bound:
-        return chained
-    return replace(chained, certificate=pooled.certificate)
+    view = instance.view
+    if not instance.profiles or not (pools := Pools(view)).is_tractable:
+        return _by_chains(instance, run, None)
+    # Pools cover all placements, but blur the differences between clusters and the details of
+    # 1F1B. Chains are exact, but get through only few GPUs in Sailor's form, or few clusters.
+    is_chained = len(view.alive) <= FEW_CLUSTERS and (not view.fits or view.gpus <= _FEW_GPUS)
+    pooled = PooledSearch(instance, pools, run, 0.4 if is_chained else 0.65)
+    pooled.solve()
+    if pooled.is_closed or run.stopping() or (pooled.plan and not is_chained):
+        return pooled.answer()
+    answer = _by_chains(instance, run, pooled)
+    return answer if answer.plan or answer.infeasible else pooled.answer()
 
 
-def _claim(answer: Answer) -> float:
-    return getattr(answer.certificate, "value", None) or 0.0
-
-
-def _by_chains(instance: HeterogeneousTraining, run: Run) -> Answer:
-    """Return the best plan that fills clusters in turn with its proof, or a clearly faster one."""
+def _by_chains(instance: HeterogeneousTraining, run: Run, pooled: PooledSearch | None) -> Answer:
+    """Return the best plan that fills clusters in turn with its proof, or a faster one."""
     search, left = Search(instance, run), run.remaining()
-    search.resume()
     begin, seconds = run.elapsed(), math.inf if left is None else left
     effort = min(PROOF_STEPS, 0.03 * seconds * STEPS_PER_SECOND) + 1
 
@@ -264,11 +270,12 @@ def _by_chains(instance: HeterogeneousTraining, run: Run) -> Answer:
 
     with until(0.25):
         search.start()
+        search.resume(pooled)
         if len(search.view.alive) > 3:
             search.find(search.orders(), FIND_STEPS / 3)
     with until(0.45):
         search.find([None], FIND_STEPS if left is None else math.inf)
-        if search.plan is None:
+        if not search.has_plan:
             search.find(search.orders(), FIND_STEPS)
         if search.too_large:
             search.reorder(FIND_STEPS / 8)
@@ -279,8 +286,8 @@ def _by_chains(instance: HeterogeneousTraining, run: Run) -> Answer:
         while search.prove(effort) < search.target and left and effort < 8 * MAX_STEPS:
             effort *= 4
     with until(0.7):
-        if instance.profiles and len(search.view.alive) > 1 and (free := search.polish()):
-            return free
+        if instance.profiles and len(search.view.alive) > 1:
+            search.polish()
     if search.bound() >= search.target and search.certificate and search.stopped_by == "time":
         search.stopped_by = None
     return search.certified()

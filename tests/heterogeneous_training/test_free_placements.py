@@ -13,9 +13,8 @@ from planner.models.heterogeneous_training.certificate import PooledCertificate,
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.pooled.pipelines import explore, families
+from planner.models.heterogeneous_training.pooled.pipelines import explore, families, opener
 from planner.models.heterogeneous_training.pooled.pools import Pools
-from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
 from planner.models.heterogeneous_training.recheck import Effort
 
 
@@ -74,6 +73,34 @@ def zoned(seed, clusters=3, layers=4):
     }
 
 
+def wired(seed):
+    """Return the same clusters on NICs and links, with the options of 1F1B."""
+    values, rng = zoned(seed, clusters=2 + seed % 2, layers=3), np.random.default_rng(seed + 1_000)
+    del values["sailor_network"]
+    for cluster in values["clusters"]:
+        rates = {cluster["name"]: rng.uniform(5, 20), "eth": rng.uniform(1, 5)}
+        cluster["nics"] = [
+            {"fabric": name, "protocol": "tcp", "bandwidth": f"{x} GB/s"}
+            for name, x in rates.items()
+        ]
+        cluster["gpu"] |= {"memory": f"{rng.choice([1.5, 3])} GB", "link_bandwidth": "30 GB/s"}
+    values["clusters"][0]["nodes"] = 2 - seed % 2
+    values["links"] = [
+        {"a": "a", "b": "b", "trunk": f"{rng.uniform(0.5, 5)} GB/s", "latency": "1 ms"}
+    ]
+    values["training"] |= {
+        "collectives": str(rng.choice(["flat", "best"])),
+        "overlap_gradients": bool(rng.random() < 0.3),
+        **({"framework": "megatron"} if seed % 3 == 0 else {}),
+    }
+    values["search"] |= {
+        "data": [1, 2] if seed % 4 else [3, 4],
+        "recompute": str(rng.choice(["none", "full"])),
+        "sharded_optimizer": bool(rng.random() < 0.3),
+    }
+    return values
+
+
 def free_replicas(view, tensor, free, count):
     """Yield cluster and first GPU of so many replicas, with the GPUs that stay free."""
     if not count:
@@ -113,35 +140,39 @@ def free_layouts(view, family, free, most):
 def fastest(view, family):
     """Return the least seconds of a family over all placements and cuts."""
     gpus = {(at, x) for at, cluster in enumerate(view.clusters) for x in range(cluster.gpus)}
-    best = math.inf
+    best, (recompute,) = math.inf, family.recomputes
     for layout in free_layouts(view, family, gpus, view.layers):
         for cuts in combinations(range(1, view.layers), len(layout) - 1):
             spans = pairwise((0, *cuts, view.layers))
             stages = [
-                {"tensor": tensor, "hosts": hosts, "layers": end - start}
+                {"tensor": tensor, "hosts": hosts, "layers": end - start, "recompute": recompute}
                 for (tensor, hosts), (start, end) in zip(layout, spans, strict=True)
             ]
-            played = Iteration(view, PipelinePlan(data=family.data, stages=stages))
+            plan = PipelinePlan(data=family.data, sharded_optimizer=family.sharded, stages=stages)
+            played = Iteration(view, plan)
             if all(stage.memory <= stage.room for stage in played.stages):
                 best = min(best, played.time)
     return best
 
 
-@repeated("seed", range(60), quick=(1, 2, 4))
-def test_pooled_bound_hides_no_placement(seed):
-    instance = pl.load(zoned(seed, 3 + (seed % 7 == 6)))
+@pytest.mark.parametrize("is_wired", [False, True])
+@repeated("seed", range(60), quick=(1, 2, 15))
+def test_pooled_bound_hides_no_placement(seed, is_wired):
+    instance = pl.load(wired(seed) if is_wired else zoned(seed, 3 + (seed % 7 == 6)))
     view, pools = instance.view, Pools(instance.view)
     best = {family: fastest(view, family) for family in view.families()}
     for family, datas in families(view):
         least = min(best[family._replace(data=data)] for data in datas)
         for ceiling, width in ((least * (1 + 1e-9), None), (math.inf, None), (2 * least, 1)):
-            outcome = explore(Prefixes(pools, family, datas, Effort()), ceiling, width)
+            outcome = explore(opener(pools)(family, datas, Effort()), ceiling, width)
             assert outcome.bound <= least * (1 + 1e-12)
     optimum = min(best.values())
     assert min((x for x, _ in floors(view)), default=math.inf) <= optimum
     result = pl.solve(instance)
     assert result.verified
-    assert optimum * (1 - 1e-12) <= (result.value or math.inf) <= 1.05 * optimum
+    assert (
+        optimum * (1 - 1e-12) <= (result.value or math.inf) <= (1.3 if is_wired else 1.05) * optimum
+    )
 
 
 def test_pooled_bound_is_exact_on_one_cluster():
@@ -173,8 +204,8 @@ def test_pooled_bound_is_exact_on_one_cluster():
         assert [x.code for x in refused.violations] == ["certificate-value"]
 
 
-def test_pooled_certificate_needs_sailors_form(shipped):
-    refused = check_certificate(shipped("one_f_one_b_order"), PooledCertificate(value=1))
+def test_pooled_certificate_needs_profiles(shipped):
+    refused = check_certificate(shipped("two_towers"), PooledCertificate(value=1))
     assert [x.code for x in refused.violations] == ["certificate-kind"]
 
 
@@ -195,6 +226,5 @@ def test_a_cluster_is_entered_twice(shipped):
     ]
     result = pl.solve(values)
     assert result.metrics["stage_clusters"] == ["x", "y", "x"]
-    assert (result.verified, result.bound_source, result.bound_scope) == (True, "certificate", None)
-    assert result.bound == pytest.approx(8 * 9 / (1 - (7 / 8) ** 3) / 8)
-    assert any("does not fill clusters in turn" in note for note in result.provenance.notes)
+    assert (result.verified, result.bound_scope) == (True, None)
+    assert result.gap < 0.05

@@ -1,15 +1,17 @@
 """Every pipeline of pooled stages below a ceiling, by labels from the last stage to the first."""
 
+import functools
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs import sailor
+from planner.models.heterogeneous_training.pooled.closed_form import ClosedForm, Fits
 from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
-from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
+from planner.models.heterogeneous_training.pooled.prefixes import Options, Prefixes
+from planner.models.heterogeneous_training.pooled.schedule import Links, Schedule
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.view import Setting, View
 
@@ -33,7 +35,7 @@ class Outcome(NamedTuple):
 
 
 class _Labels(NamedTuple):
-    """The last stages of many pipelines; times in seconds."""
+    """The last stages of many pipelines."""
 
     parent: IntArray
     """The label with one stage less."""
@@ -42,34 +44,40 @@ class _Labels(NamedTuple):
     """Kind and first layer of the front stage."""
     left: IntArray
     """GPUs per replica as `[label, limit]`."""
-    front: FloatArray
-    """The load of the front stage, without its send to the stage before."""
-    total: FloatArray
-    peak: FloatArray
-    sync: FloatArray
-    update: FloatArray
+    figures: FloatArray
+    """`[label, figure]`; see `Prefixes`."""
 
     def at(self, rows: IntArray) -> "_Labels":
         """Return some of the labels."""
         return _Labels._make(x[rows] for x in self)
 
 
+def group_of(view: View, family: Setting) -> Setting:
+    """Return what the families share that are bounded together: all but the data degree."""
+    batches = view.batches(family.data, family.micro_batch)
+    return family._replace(data=family.data if family.sharded else -batches, stages=0)
+
+
 def families(view: View) -> Iterator[tuple[Setting, list[int]]]:
-    """Yield data degrees with equally many micro-batches, after the family of the least one."""
-    alike: dict[tuple[object, ...], list[Setting]] = {}
+    """Yield the data degrees of each group, after the family of the least one."""
+    groups: dict[Setting, list[Setting]] = {}
     for family in view.families():
         if not view.indivisible(family.data, family.micro_batch, 1, 1):
-            batches = view.batches(family.data, family.micro_batch)
-            alike.setdefault((family.tensors, family.micro_batch, batches), []).append(family)
-    return ((group[0], [family.data for family in group]) for group in alike.values())
+            groups.setdefault(group_of(view, family), []).append(family)
+    return ((group[0], [family.data for family in group]) for group in groups.values())
+
+
+def opener(pools: Pools) -> Callable[[Setting, list[int], Effort], Prefixes]:
+    """Return what makes the first bounds of an entry of `families`."""
+    if pools.view.fits:
+        return functools.partial(ClosedForm, Fits(pools))
+    return functools.partial(Schedule, Links(pools))
 
 
 def has_faster_pooled(pools: Pools, value: float, effort: Effort) -> bool:
     """Return whether a pipeline of pooled stages takes less than `value`; raises `SpentError`."""
-    return any(
-        explore(Prefixes(pools, family, datas, effort), value).pipelines
-        for family, datas in families(pools.view)
-    )
+    opened = opener(pools)
+    return any(explore(opened(*x, effort), value).pipelines for x in families(pools.view))
 
 
 def explore(prefixes: Prefixes, ceiling: float, width: int | None = None) -> Outcome:
@@ -77,21 +85,8 @@ def explore(prefixes: Prefixes, ceiling: float, width: int | None = None) -> Out
     floor, pools, view = prefixes.narrow(ceiling), prefixes.pools, prefixes.pools.view
     if floor >= ceiling:
         return Outcome(ceiling, [], True)
-    zero, boxes = np.zeros(1), prefixes.boxes
-    # Every plan reaches the least peak and sync; starting from them makes more labels alike.
-    levels = [
-        _Labels(
-            parent=np.zeros(1, np.int64),
-            kind=np.zeros(1, np.int64),
-            start=np.array([view.layers]),
-            left=prefixes.supply[None],
-            front=zero,
-            total=zero,
-            peak=zero + boxes.low_peak.min(),
-            sync=zero + boxes.low_sync.min(),
-            update=zero,
-        )
-    ]
+    none, last = np.zeros(1, np.int64), np.array([view.layers])
+    levels = [_Labels(none, none, last, prefixes.supply[None], prefixes.nothing().T)]
     found, dropped = list[Pipeline](), math.inf
     while len(levels[-1].start) and (count := len(levels)) <= view.pipelines[-1]:
         parts = [
@@ -99,11 +94,13 @@ def explore(prefixes: Prefixes, ceiling: float, width: int | None = None) -> Out
             for rows in _batches(len(levels[-1].start))
         ]
         labels = _Labels._make(map(np.concatenate, zip(*parts, strict=True)))
-        labels = labels.at(_undominated(labels, prefixes.batches))
-        bounds = labels.total + labels.update
-        for rows in _batches(len(bounds)):
-            own = labels.at(rows)
-            bounds[rows] += prefixes.bound(own.start, own.left, own.peak, own.sync)
+        labels = labels.at(_undominated(prefixes, labels))
+        bounds = np.concatenate(
+            [
+                prefixes.bounds(own.start, own.left, own.figures.T).min(axis=0)
+                for own in map(labels.at, _batches(len(labels.start)))
+            ]
+        )
         order = np.argsort(bounds, kind="stable")
         whole = order[(labels.start[order] == 0) & (bounds[order] < ceiling)]
         for row in whole[:_KEPT_PIPELINES] if count in view.pipelines else ():
@@ -129,7 +126,8 @@ def _extended(
 ) -> _Labels:
     """Return the labels of `count` stages that extend `rows` and pass a quick test of `ceiling`."""
     pools, options = prefixes.pools, prefixes.options
-    fitting = np.flatnonzero(options.depth >= count)
+    depth = prefixes.tables.depth[options.kind, options.start, options.end]
+    fitting = np.flatnonzero(depth >= prefixes.in_flight(count))
     first = options.end[fitting].searchsorted(labels.start[rows])
     counts = options.end[fitting].searchsorted(labels.start[rows], "right") - first
     prefixes.effort.spend(200 + int(counts.sum()) // 30)
@@ -140,47 +138,26 @@ def _extended(
     affordable = price[new] <= funds
     old, new = old[affordable], new[affordable]
     prefixes.effort.spend(len(old) // 3)
-    kind, start, end = options.kind[new], options.start[new], options.end[new]
-    down = up = np.zeros(len(new))
-    if count > 1:
-        send = pools.tables(prefixes.family.micro_batch).send
-        down_count = np.where(start == 0, sailor.send_counts(0, count)[0], 1)
-        down = down_count * send[kind, labels.kind[old], end - 1]
-        up = sailor.send_counts(1, count)[1] * send[labels.kind[old], kind, end]
-    load = options.work[new] + down
-    longer = _Labels(
-        parent=old,
-        kind=kind,
-        start=start,
-        left=labels.left[old] - pools.demand[kind],
-        front=load,
-        total=labels.total[old] + up + load,
-        peak=np.max([labels.peak[old], labels.front[old] + up, load, options.load[new]], axis=0),
-        sync=np.maximum(labels.sync[old], options.sync[new]),
-        update=np.maximum(labels.update[old], options.update[new]),
-    )
-    repeated = (prefixes.batches - 1) * longer.peak if prefixes.batches > 1 else 0
-    seconds = loads_before[new] + longer.total + repeated + longer.sync + longer.update
-    return longer.at(np.flatnonzero((longer.left.min(axis=1) >= 0) & (seconds < ceiling)))
+    own = Options._make(x[new] for x in options)
+    figures = prefixes.extended(labels.figures[old].T, labels.kind[old], own, count)
+    left = labels.left[old] - pools.demand[own.kind]
+    seconds = prefixes.seconds(figures, loads_before[new], prefixes.boxes.hull())[0]
+    keep = np.flatnonzero((left.min(axis=1) >= 0) & (seconds < ceiling))
+    return _Labels(old, own.kind, own.start, left, figures.T).at(keep)
 
 
-def _undominated(labels: _Labels, batches: int) -> IntArray:
+def _undominated(prefixes: Prefixes, labels: _Labels) -> IntArray:
     """Return the labels for which none with the same state is found that is always as good."""
     # A hash brings equal states together; they are compared in full below.
-    state = np.column_stack([labels.kind, labels.start, labels.left])
+    state, figures = np.column_stack([labels.kind, labels.start, labels.left]), labels.figures
     hashed = state @ 1_000_003 ** np.arange(state.shape[1])
-    seconds = labels.total + (batches - 1) * labels.peak + labels.sync + labels.update
-    rows, kept = np.lexsort((seconds, hashed)), []
+    seconds = prefixes.seconds(figures.T, np.zeros(1), prefixes.boxes.hull())[0]
+    rows, kept = np.lexsort((figures.sum(axis=1), seconds, hashed)), []
     group = np.diff(state[rows], axis=0, prepend=-1).any(axis=1).cumsum()
     for _ in range(_RIVALS):
         rival = rows[group.searchsorted(group)]
-        front, peak, sync, update = (
-            np.maximum(x[rival] - x[rows], 0)
-            for x in (labels.front, labels.peak, labels.sync, labels.update)
-        )
-        handicap = (batches - 1) * np.maximum(front, peak) + sync + update
         kept.append(rows[rival == rows])
-        stays = labels.total[rows] < labels.total[rival] + handicap
+        stays = ~prefixes.is_no_worse(figures[rival].T, figures[rows].T)
         rows, group = rows[stays], group[stays]
     return np.concatenate([*kept, rows])
 

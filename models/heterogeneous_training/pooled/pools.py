@@ -1,4 +1,4 @@
-"""Pools of clusters, and the least that a stage costs in each under Sailor's closed form.
+"""Pools of clusters, and the least that a stage costs in each.
 
 Clusters have a tier (by speed, then memory) and a region (joined by fast links). The pool of a
 stage follows from its slowest tier, and from its region or from spanning several. The costs are
@@ -14,7 +14,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs import sailor
-from planner.models.heterogeneous_training.recheck import Effort
+from planner.models.heterogeneous_training.fields import Recompute
 from planner.models.heterogeneous_training.view import View
 
 _MAX_TIERS, _MAX_REGIONS = 4, 3
@@ -44,22 +44,24 @@ class Kind(NamedTuple):
 
     pool: Pool
     tensor: int
+    recompute: Recompute
 
 
 class StageTables(NamedTuple):
-    """Least costs of the kinds of stages for one micro-batch size; times in seconds."""
+    """Least costs as `[kind, start, end]`; seconds, infinite where there is no such stage."""
 
     work: FloatArray
-    """Forward and backward as `[kind, start, end]`; infinite where there is no such stage."""
-    depth: FloatArray
-    """The most micro-batches in flight that fit into memory, likewise."""
+    """Both passes of a micro-batch."""
+    forward: FloatArray
+    backward: FloatArray
     update: FloatArray
-    """`[kind, start]`."""
-    send: FloatArray
-    """The output of a layer from one stage to another, as `[sender, receiver, layer]`."""
+    """Of an optimizer that is not sharded."""
+    parameters: FloatArray
+    depth: FloatArray
+    """The most micro-batches in flight that fit into memory."""
 
 
-def _sample_seconds(view: View, at: int) -> float:
+def sample_seconds(view: View, at: int) -> float:
     """Return the least GPU seconds of a sample on a cluster."""
     found = [np.inf]
     for tensor, micro_batch in product(view.tensors, view.micro_batches):
@@ -84,7 +86,11 @@ def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
     """Return the region of each cluster, by single linkage."""
 
     def seconds(a: int, b: int) -> float:
-        return min(float(sailor.transfer(sailor.fit_of(view, (a, 1, b, 1)), 1e7)), 1e9)
+        """Return the time of 10 MB, or a very long one where there is no way."""
+        if view.fits:
+            return min(float(sailor.transfer(sailor.fit_of(view, (a, 1, b, 1)), 1e7)), 1e9)
+        hop = view.network.hop((a, b))
+        return hop.latency + 1e7 / hop.rate if hop else 1e9
 
     slowdown = {
         (a, b): min(seconds(a, b), seconds(b, a)) / max(seconds(a, a), seconds(b, b))
@@ -98,11 +104,11 @@ def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
 
 
 class Pools:
-    """The pools of an instance with `sailor_network`, and their kinds of stages."""
+    """The pools of an instance with `profiles`, and their kinds of stages."""
 
     def __init__(self, view: View) -> None:
         self.view = view
-        seconds = {at: x for at in view.alive if (x := _sample_seconds(view, at)) < np.inf}
+        seconds = {at: x for at in view.alive if (x := sample_seconds(view, at)) < np.inf}
         self.tier, self.region = _tiers(view, seconds), _regions(view, list(seconds))
         tiers = sorted(set(self.tier.values()))
         self.speeds = np.array(
@@ -120,22 +126,22 @@ class Pools:
             if slowest and spans == (len(area) > 1):
                 own = tuple(members) if view.may_mix else slowest
                 self.pools.append(Pool(own, slowest, tier, spans))
-        self.kinds = [Kind(*pair) for pair in product(self.pools, view.tensors)]
+        self.kinds = [Kind(*x) for x in product(self.pools, view.tensors, view.recomputes)]
         limits = [tuple(at for at in seconds if self.tier[at] <= tier) for tier in tiers]
         self.limits = limits + [x.members for x in self.pools if x.members not in limits]
         """Sets of clusters whose GPUs are counted; the first are each tier with all faster ones."""
         self.demand: IntArray = np.array(
             [
                 [tensor * set(pool.members).issubset(limit) for limit in self.limits]
-                for pool, tensor in self.kinds
+                for pool, tensor, _ in self.kinds
             ]
         )
         """GPUs per replica as `[kind, limit]`."""
         self.tables = functools.lru_cache(8)(self._tables)
-        self._sizes = functools.cache(self._gradient_sizes)
-        self._ring_fits = self._fits(1, 1)
-        self._adjacent = [[np.array(x).T for x in self._ring_pairs(pool)] for pool in self.pools]
-        self._cached_rings = functools.lru_cache(512)(self._rings)
+        self._neighbours = [[np.array(x).T for x in self._ring_pairs(y)] for y in self.pools]
+        self._pool_of = np.array([self.pools.index(kind.pool) for kind in self.kinds])
+        self.tensor_of = np.array([view.tensors.index(kind.tensor) for kind in self.kinds])
+        """The place of each kind's degree in `view.tensors`."""
 
     @property
     def is_tractable(self) -> bool:
@@ -148,73 +154,63 @@ class Pools:
         usable = gpus if self.view.may_mix else [x - x % data for x in gpus]
         return np.array([sum(usable[at] for at in limit) // data for limit in self.limits])
 
-    def _tables(self, micro_batch: int) -> StageTables:
+    def _tables(self, micro_batch: int, state_bytes: float) -> StageTables:
         view, size = self.view, self.view.layers + 1
         start, end = np.ogrid[:size, :size]
-
-        def ranges(values: FloatArray) -> FloatArray:
-            sums = np.append(0, values.cumsum())
-            return np.asarray(sums[end] - sums[start])
-
-        work = np.full((len(self.kinds), size, size), np.inf)
-        depth, update = np.zeros_like(work), np.full((len(self.kinds), view.layers), np.inf)
-        for row, (pool, tensor) in enumerate(self.kinds):
+        least = np.full((5, len(self.kinds), size, size), np.inf)
+        depth = np.zeros_like(least[0])
+        for row, (pool, tensor, recompute) in enumerate(self.kinds):
             for at in pool.slowest:
                 if view.cannot_run(at, tensor, micro_batch):
                     continue
-                costs = view.costs(at, tensor, micro_batch, "none")
-                free = view.room(at, tensor) - ranges(costs.parameters) * view.state_bytes(1, False)
-                held = np.where(end > start, free / np.maximum(ranges(costs.kept), 1e-30), 0)
-                seconds = np.where(held >= 1, ranges(costs.forward + costs.backward), np.inf)
-                work[row] = np.minimum(work[row], seconds)
+                own = view.costs(at, tensor, micro_batch, recompute)
+                work = own.forward + own.backward
+                figures = [work, own.forward, own.backward, own.update, own.parameters, own.kept]
+                sums = np.insert(np.cumsum(figures, axis=1), 0, 0, axis=1)
+                *costs, kept = sums[:, end] - sums[:, start]
+                if view.fits:  # Sailor counts the update of the first layer alone.
+                    costs[3] = np.broadcast_to(np.append(own.update, 0)[start], kept.shape)
+                free = view.room(at, tensor) - own.workspace - costs[4] * state_bytes
+                held = np.where(end > start, free / np.maximum(kept, 1e-30), 0)
+                least[:, row] = np.minimum(least[:, row], np.where(held >= 1, costs, np.inf))
                 depth[row] = np.maximum(depth[row], held)
-                update[row] = np.minimum(update[row], costs.update)
-        return StageTables(work, depth, update, self._sends(micro_batch))
+        return StageTables._make([*least, depth])
 
-    def _fits(self, tensor: int, other_tensor: int) -> FloatArray:
-        """Return the fits as `[coefficient, sending cluster, receiving cluster]`."""
-        view, every = self.view, range(len(self.view.clusters))
-        fits = [[sailor.fit_of(view, (a, tensor, b, other_tensor)) for b in every] for a in every]
-        return np.array(fits).transpose(2, 0, 1)
-
-    def _sends(self, micro_batch: int) -> FloatArray:
-        view = self.view
-        send = np.full((len(self.kinds), len(self.kinds), view.layers), np.inf)
-        rows = {kind: row for row, kind in enumerate(self.kinds)}
-        for tensor, other_tensor in product(view.tensors, repeat=2):
-            # A fit need not rise with the size, so the output of every profile is tried.
-            sizes = {
+    def outputs(self, micro_batch: int) -> FloatArray:
+        """Return the bytes that layers hand on as `[tensor, profile, layer]`; 0 without any."""
+        view, found = self.view, []
+        for tensor in self.view.tensors:
+            own = {
                 tuple(view.costs(at, tensor, micro_batch, "none").output)
                 for at in self.tier
                 if not view.cannot_run(at, tensor, micro_batch)
             }
-            outputs = np.array(list(sizes)).reshape(-1, view.layers)
-            fits = self._fits(tensor, other_tensor)[..., None, None]
-            seconds = sailor.transfer(fits, outputs).min(axis=2, initial=np.inf)
-            for one, other in product(self.pools, repeat=2):
-                # Every replica has a partner somewhere in the other pool.
-                ends = [(x, other.members) for x in self._occupied(one)]
-                ends += [(one.members, x) for x in self._occupied(other)]
-                least = [seconds[list(a)][:, list(b)].min(axis=(0, 1)) for a, b in ends]
-                send[rows[Kind(one, tensor)], rows[Kind(other, other_tensor)]] = np.max(least, 0)
-        return send
+            found.append(list(own) or [(0.0,) * view.layers])
+        count = max(map(len, found))
+        return np.array([(own * count)[:count] for own in found])
+
+    def between(self, seconds: FloatArray) -> FloatArray:
+        """Return what a boundary takes at least, as `[sending kind, receiving kind, layer]`.
+
+        `seconds` are `[sending cluster, receiving cluster, tensor, receiving tensor, layer]`.
+        """
+        found = np.zeros((len(self.pools), len(self.pools), *seconds.shape[2:]))
+        # Every replica has a partner somewhere in the other pool.
+        for at, pool in enumerate(self.pools):
+            received = seconds[:, list(pool.members)].min(axis=1)
+            sent = seconds[list(pool.members)].min(axis=0)
+            for row, other in enumerate(self.pools):
+                for clusters in map(list, self._occupied(other)):
+                    found[row, at] = np.maximum(found[row, at], received[clusters].min(axis=0))
+                    found[at, row] = np.maximum(found[at, row], sent[clusters].min(axis=0))
+        pools, tensors = self._pool_of, self.tensor_of
+        return np.asarray(found[pools[:, None], pools, tensors[:, None], tensors])
 
     def _occupied(self, pool: Pool) -> list[tuple[int, ...]]:
         """Return sets of clusters in each of which a stage of the pool has a replica."""
         regions = {self.region[at] for at in pool.members} if pool.spans_regions else ()
         outside = [tuple(at for at in pool.members if self.region[at] != x) for x in regions]
         return [pool.slowest, *outside]
-
-    def _gradient_sizes(self) -> tuple[FloatArray, IntArray]:
-        """Return the distinct sizes in bytes, and which is at `[profile, tensor, start, end]`."""
-        view, ends = self.view, np.arange(self.view.layers + 1)
-        sizes = {}
-        for at in self.tier:
-            own = [sailor.gradient_size(view, at, x, ends[:, None], ends) for x in view.tensors]
-            sizes[own[0].tobytes()] = own
-        every = np.maximum(list(sizes.values()), 0)
-        distinct, which = np.unique(every, return_inverse=True)
-        return distinct, which.reshape(every.shape)
 
     def _ring_pairs(self, pool: Pool) -> list[list[tuple[int, int]]]:
         """Return lists of pairs of clusters; one pair of each list is adjacent in any ring."""
@@ -224,21 +220,10 @@ class Pools:
             found.append([(a, b) for a, b in pairs if self.region[a] != self.region[b]])
         return found
 
-    def _rings(self, data: int) -> FloatArray:
-        """Return the least seconds of `data` replicas as `[pool, distinct size]`."""
-        sizes = self._sizes()[0]
-        if data == 1:
-            return np.zeros((len(self.pools), len(sizes)))
-        seconds = sailor.reduction(self._ring_fits[..., None], sizes, data)
-        return np.array(
-            [np.max([seconds[a, b].min(axis=0) for a, b in own], axis=0) for own in self._adjacent]
-        )
-
-    def sync(self, datas: Sequence[int], effort: Effort) -> FloatArray:
-        """Return the least seconds of gradients for any of `datas`, as `[kind, start, end]`."""
-        sizes, which = self._sizes()
-        seconds = np.full((len(self.pools), len(sizes)), np.inf)
-        for data in datas:
-            effort.spend(20 + len(sizes) * len(self.view.clusters) ** 2 // 100)
-            seconds = np.minimum(seconds, self._cached_rings(data))
-        return np.concatenate(seconds[:, which].min(axis=1))
+    def around(self, seconds: FloatArray) -> FloatArray:
+        """Return the least of a ring as `[kind, ...]`, given `[cluster, next cluster, ...]`."""
+        by_pool = [
+            np.max([seconds[senders, receivers].min(axis=0) for senders, receivers in own], axis=0)
+            for own in self._neighbours
+        ]
+        return np.array(by_pool)[self._pool_of]

@@ -1,91 +1,151 @@
 """What the first layers of a pipeline cost at least, by shortest paths with prices on GPUs.
 
-An iteration takes sum of loads + (m - 1) peak + sync + update, where peak, sync and update are the
-largest of any stage. A box is a range of peak and of sync, and so allows only some stages. If the
-cheapest of them that hold the layers cost more than the GPUs that are left, there is no plan in it.
+An iteration depends on the sum of the loads of its stages, on the largest load (the peak) and on
+the largest tail. A box is a range of both, and so allows only some stages. If the cheapest of them
+that hold the layers cost more than the GPUs that are left, there is no plan in that box.
 """
 
+from abc import ABC, abstractmethod
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.pooled.pools import Pools
+from planner.models.heterogeneous_training.pooled.pools import Pools, StageTables
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.view import Setting
 
+SLACK = 1 + 1e-9
+"""Allows for rounding."""
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
 """Each list of prices is the speeds of the tiers to one of these powers."""
 _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])
 """What all GPUs are worth in a Lagrangian bound on the sum of loads, in least such sums."""
-_CELLS, _ROUNDS = 6, 3
-_SLACK = 1 + 1e-9
+_ROUNDS = 3
 
 
 class Options(NamedTuple):
-    """Stages with the layers from `start` to before `end`, sorted by `end`; seconds."""
+    """Stages with the layers from `start` to before `end`, sorted by `end`; least seconds."""
 
     kind: IntArray
     start: IntArray
     end: IntArray
-    work: FloatArray
     load: FloatArray
-    """The work with the cheapest sends."""
-    sync: FloatArray
-    update: FloatArray
-    depth: FloatArray
+    tail: FloatArray
 
 
 class Boxes(NamedTuple):
-    """Ranges of the largest load and of the longest synchronisation, in seconds."""
+    """Ranges of the largest load and of the largest tail, in seconds."""
 
     low_peak: FloatArray
     high_peak: FloatArray
-    low_sync: FloatArray
-    high_sync: FloatArray
+    low_tail: FloatArray
+    high_tail: FloatArray
+
+    @classmethod
+    def grid(cls, peaks: FloatArray, tails: FloatArray) -> "Boxes":
+        """Return the boxes between these rising edges."""
+        row, column = np.divmod(np.arange((len(peaks) - 1) * (len(tails) - 1)), len(tails) - 1)
+        return cls(peaks[row], peaks[row + 1], tails[column], tails[column + 1])
+
+    def hull(self) -> "Boxes":
+        """Return the one box that holds all."""
+        peaks = np.array([self.low_peak.min(), self.high_peak.max()])
+        return Boxes.grid(peaks, np.array([self.low_tail.min(), self.high_tail.max()]))
 
 
-class Prefixes:
-    """The bounds for a `family` and for all `datas`, none below its own, with as many batches."""
+def edges(low: float, high: float, cells: int) -> FloatArray:
+    """Return edges from `low` to just above `high`, in about equal ratios."""
+    high = max(low, high) * SLACK
+    ratio = max(low / high, 0.01) if high else 1.0
+    return np.append(low, high * ratio ** np.linspace(1, 0, cells + 1)[1:])
+
+
+class Prefixes(ABC):
+    """The bounds for a `family` and for all `datas`, none below its own, with as many batches.
+
+    A subclass says what an iteration takes. It sums up the last stages of many pipelines as
+    `figures`, `[figure, pipeline]`.
+    """
 
     def __init__(self, pools: Pools, family: Setting, datas: list[int], effort: Effort) -> None:
-        self.pools, self.family, self.effort = pools, family, effort
-        self.batches = pools.view.batches(family.data, family.micro_batch)
+        view = pools.view
+        self.pools, self.family, self.datas, self.effort = pools, family, datas, effort
+        self.batches = view.batches(family.data, family.micro_batch)
         self.supply = pools.supply(family.data)
-        self.options = self._options(datas)
+        self._state_bytes = view.state_bytes(max(datas), family.sharded)
         prices = pools.speeds[:, None] ** _EXPONENTS
         self._limit_prices = np.zeros((len(pools.limits), len(_EXPONENTS)))
         self._limit_prices[: len(prices)] = -np.diff(prices, axis=0, append=0)
         # Scaled so that all GPUs together cost 1.
         self._limit_prices /= np.maximum(self.supply @ self._limit_prices, 1e-300)
-        self.floor, self._least_sum, self._least_update = np.inf, np.inf, np.inf
-        self.boxes = Boxes(*np.zeros((4, 0)))
-        self._paths = np.zeros((pools.view.layers + 1, 0, 0))
-        if len(self.options.kind):
-            self._average()
-
-    def _options(self, datas: list[int]) -> Options:
-        pools, tables = self.pools, self.pools.tables(self.family.micro_batch)
-        offered = np.array([kind.tensor in self.family.tensors for kind in pools.kinds])
-        offered &= (pools.demand <= self.supply).all(axis=1)
-        offered &= [max(datas) > 1 or not kind.pool.spans_regions for kind in pools.kinds]
+        offered = (pools.demand <= self.supply).all(axis=1) & [
+            tensor in family.tensors
+            and recompute in family.recomputes
+            and (max(datas) > 1 or not pool.spans_regions)
+            for pool, tensor, recompute in pools.kinds
+        ]
+        work = self.tables.work
+        effort.spend(300 + work.size // 50)
         end, kind, start = np.nonzero(
-            (np.isfinite(tables.work) & offered[:, None, None]).transpose(2, 0, 1)
+            (np.isfinite(work) & offered[:, None, None]).transpose(2, 0, 1)
         )
-        self.effort.spend(300 + tables.work.size // 50)
-        send = tables.send[:, offered].min(axis=1, initial=np.inf)
-        is_last = end == pools.view.layers
-        down = np.where(is_last, 0, send[kind, end - 1])
-        up = np.where(start > 0, send[kind, start], 0) * (1 + is_last)
-        work, depth = tables.work[kind, start, end], tables.depth[kind, start, end]
-        sync = pools.sync(datas, self.effort)[kind, start, end]
-        update = tables.update[kind, start]
-        every = Options(kind, start, end, work, work + down + up, sync, update, depth)
-        return Options._make(x[np.isfinite(every.load + sync)] for x in every)
+        every = self._priced(kind, start, end, np.flatnonzero(offered))
+        self.options = Options._make(x[np.isfinite(every.load + every.tail)] for x in every)
+        self._paths = np.zeros((view.layers + 1, 0, 0))
+        self.least_sum = float(self.least(self.options.load[None])[0])
+        self.floor, self.boxes = np.inf, Boxes(*np.zeros((4, 0)))
+        if self.least_sum < np.inf:
+            self.floor, self.boxes = self._first_box()
+
+    @property
+    def tables(self) -> StageTables:
+        """The costs of stages; only the latest are kept."""
+        return self.pools.tables(self.family.micro_batch, self._state_bytes)
+
+    @abstractmethod
+    def _priced(self, kind: IntArray, start: IntArray, end: IntArray, offered: IntArray) -> Options:
+        """Return these stages with their costs, next to the best of the `offered` kinds."""
+
+    @abstractmethod
+    def _first_box(self) -> tuple[float, Boxes]:
+        """Return a bound on all plans, and a box that holds them."""
+
+    @abstractmethod
+    def _split(self, hull: Boxes, ceiling: float) -> Boxes:
+        """Return boxes that cover the plans in one box that are below `ceiling`."""
+
+    @abstractmethod
+    def nothing(self) -> FloatArray:
+        """Return the figures of one pipeline without stages."""
+
+    @abstractmethod
+    def extended(
+        self, figures: FloatArray, later: IntArray, own: Options, count: int
+    ) -> FloatArray:
+        """Return the figures of `count` stages: `own` before those that begin with kind `later`."""
+
+    @abstractmethod
+    def seconds(self, figures: FloatArray, loads: FloatArray, boxes: Boxes) -> FloatArray:
+        """Return a bound as `[box, pipeline]`, if the stages before have these sums of `loads`."""
+
+    @abstractmethod
+    def is_no_worse(self, figures: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
+        """Return where `figures` are as fast as `others`, whatever stages come before them."""
+
+    def in_flight(self, count: int) -> int:
+        """Return the micro-batches that the first of `count` stages holds at least."""
+        return count if self.pools.view.fits else min(count, self.batches)
 
     def worth(self, gpus: IntArray) -> FloatArray:
         """Return the prices `[entry, list]` of GPUs per replica `[entry, limit]`."""
         return np.asarray(gpus @ self._limit_prices)
+
+    @property
+    def shares(self) -> FloatArray:
+        """The price of each option by the first list; those of a plan add up to at most 1."""
+        return self.worth(self.pools.demand)[self.options.kind, 0]
 
     def _shortest(self, costs: FloatArray, barred: FloatArray) -> FloatArray:
         """Return the cheapest stages for the layers before each, as `[layer, box, column]`.
@@ -102,92 +162,52 @@ class Prefixes:
             paths[end] = longer.min(axis=0, initial=np.inf)
         return paths
 
-    def _average(self) -> None:
-        """Set the floor and one box: a largest value is at least the mean, weighted by prices."""
-        own = self.options
-        share = self.worth(self.pools.demand)[own.kind, 0]
-        whole = own.load + share * ((self.batches - 1) * own.load + own.sync + own.update)
-        costs = np.array([whole, own.load, share * own.load, share * own.sync, share * own.update])
-        least = self._shortest(costs.T, np.zeros((len(share), 1)))[-1, 0] / _SLACK
-        self.floor, self._least_sum, peak, sync, self._least_update = least.tolist()
-        if self.floor < np.inf:
-            send = self.pools.tables(self.family.micro_batch).send
-            highest = own.work.max() + 2 * send[np.isfinite(send)].max(initial=0)
-            self.boxes = Boxes(*np.array([[peak], [highest], [sync], [own.sync.max()]]))
+    def least(self, costs: FloatArray) -> FloatArray:
+        """Return for each row of `[row, option]` the least sum over the stages of a plan."""
+        return np.asarray(self._shortest(costs.T, np.zeros((costs.shape[1], 1)))[-1, 0] / SLACK)
 
     def narrow(self, ceiling: float) -> float:
         """Keep the boxes and options of plans below `ceiling`; return a bound on these plans."""
-        bounds = np.array([self.floor])
+        bound, first = self.floor, np.array([self.pools.view.layers])
         for _ in range(_ROUNDS):
-            if bounds.min(initial=np.inf) >= ceiling:
+            if bound >= ceiling:
                 break
-            self.boxes = boxes = self._split(ceiling - self._least_sum - self._least_update)
-            self._keep_options()
-            own = self.options
-            barred = (own.load[:, None] > boxes.high_peak) | (own.sync[:, None] > boxes.high_sync)
-            prices = self.worth(self.pools.demand)[own.kind]
-            priced_loads = own.load[:, None] + prices[:, :1] * _MULTIPLIERS * self._least_sum
-            paths = self._shortest(np.hstack([prices, priced_loads]), np.where(barred, np.inf, 0))
-            self._paths, nothing = paths, np.zeros(1)
-            first = np.array([self.pools.view.layers])
-            bounds = self._by_box(first, self.supply[None], nothing, nothing)[0]
-            bounds += self._least_update
-            self.boxes = Boxes._make(x[bounds < ceiling] for x in boxes)
-            self._paths = paths[:, bounds < ceiling]
+            self.boxes = self._split(self.boxes.hull(), ceiling)
+            barred = np.where(self._keep_options(), 0, np.inf)
+            prices = self.worth(self.pools.demand)[self.options.kind]
+            loads = self.options.load[:, None] + prices[:, :1] * _MULTIPLIERS * self.least_sum
+            self._paths = self._shortest(np.hstack([prices, loads]), barred)
+            if not len(self.boxes.low_peak):
+                return ceiling
+            bounds = self.bounds(first, self.supply[None], self.nothing())[:, 0]
+            self.boxes = Boxes._make(x[bounds < ceiling] for x in self.boxes)
+            self._paths, bound = self._paths[:, bounds < ceiling], max(bound, bounds.min())
         self._keep_options()
-        return max(self.floor, float(bounds.min(initial=np.inf)))
+        return float(bound)
 
-    def _split(self, seconds: float) -> Boxes:
-        """Return a grid over all boxes, as far as (m - 1) peak + sync may be below `seconds`."""
-        boxes, repeats = self.boxes, self.batches - 1
-        peak, sync = boxes.low_peak.min(), boxes.low_sync.min()
-        high_peak = min(boxes.high_peak.max(), (seconds - sync) / max(repeats, 1e-30))
-        high_sync = min(boxes.high_sync.max(), seconds - repeats * peak)
-
-        def edges(low: float, high: float) -> FloatArray:
-            high = max(low, high) * _SLACK
-            first = max(low / high, 0.01) if high else 1.0
-            return np.append(low, high * first ** np.linspace(1, 0, _CELLS + 1)[1:])
-
-        peaks, syncs = edges(peak, high_peak), edges(sync, high_sync)
-        row, column = np.divmod(np.arange(_CELLS**2), _CELLS)
-        grid = Boxes(peaks[row], peaks[row + 1], syncs[column], syncs[column + 1])
-        return Boxes._make(x[repeats * grid.low_peak + grid.low_sync < seconds] for x in grid)
-
-    def _keep_options(self) -> None:
+    def _keep_options(self) -> NDArray[np.bool_]:
+        """Drop the options that no box allows; return `[option, box]` of the others."""
         own, boxes = self.options, self.boxes
-        inside = (own.load[:, None] <= boxes.high_peak) & (own.sync[:, None] <= boxes.high_sync)
-        self.options = Options._make(x[inside.any(axis=1)] for x in own)
+        inside = (own.load[:, None] <= boxes.high_peak) & (own.tail[:, None] <= boxes.high_tail)
+        keep = inside.any(axis=1)
+        self.options = Options._make(x[keep] for x in own)
+        return np.asarray(inside[keep])
 
-    def _by_box(
-        self, start: IntArray, left: IntArray, peak: FloatArray, sync: FloatArray
-    ) -> FloatArray:
-        boxes, paths, worth = self.boxes, self._paths.T, self.worth(left).T * _SLACK
-        is_open = (peak <= boxes.high_peak[:, None] * _SLACK) & (sync <= boxes.high_sync[:, None])
-        for prices, funds in zip(paths, worth, strict=False):
-            is_open &= prices[:, start] <= funds
-        loads = np.zeros(is_open.shape)
-        for priced, multiplier in zip(paths[len(worth) :], _MULTIPLIERS, strict=True):
-            loads = np.maximum(loads, priced[:, start] - multiplier * self._least_sum * worth[0])
-        repeated = (self.batches - 1) * np.maximum(peak, boxes.low_peak[:, None])
-        seconds = loads + repeated + np.maximum(sync, boxes.low_sync[:, None])
-        return np.where(is_open, seconds, np.inf).T
-
-    def bound(
-        self, start: IntArray, left: IntArray, peak: FloatArray, sync: FloatArray
-    ) -> FloatArray:
-        """Return the least loads before layer `start` + (m - 1) peak + sync, after `narrow`.
-
-        Each entry is for later stages that have this `peak` and `sync` and leave the GPUs `left`.
-        """
+    def bounds(self, start: IntArray, left: IntArray, figures: FloatArray) -> FloatArray:
+        """Return `seconds` of stages from layer `start` on that leave the GPUs `left`."""
         self.effort.spend(60 + len(start) * len(self.boxes.low_peak) // 20)
-        return np.asarray(self._by_box(start, left, peak, sync).min(axis=1, initial=np.inf))
+        paths, worth = self._paths.T, self.worth(left).T * SLACK
+        is_affordable = np.all([x[:, start] <= y for x, y in zip(paths, worth, strict=False)], 0)
+        loads = np.zeros(is_affordable.shape)
+        for priced, multiplier in zip(paths[len(worth) :], _MULTIPLIERS, strict=True):
+            loads = np.maximum(loads, priced[:, start] - multiplier * self.least_sum * worth[0])
+        seconds = self.seconds(figures, np.where(is_affordable, loads, 0), self.boxes)
+        return np.where(is_affordable, seconds, np.inf)
 
     def needs(self) -> tuple[FloatArray, FloatArray]:
-        """Return for each option the least price of it and all stages before, and of their loads.
+        """Return for each option the least price with all stages before it, and their loads.
 
-        The price is by the first list, the loads in seconds. Both hold for any box.
+        The price is by the first list, the loads are in seconds. Both hold for any box.
         """
         before = self._paths.min(axis=1)[self.options.start]
-        own = self.worth(self.pools.demand)[self.options.kind, 0]
-        return (before[:, 0] + own) / _SLACK, before[:, len(_EXPONENTS)]
+        return (before[:, 0] + self.shares) / SLACK, before[:, len(_EXPONENTS)]
