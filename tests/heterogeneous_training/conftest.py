@@ -24,3 +24,9 @@ def public():
     if not (data / "heterogeneous_training").is_dir():
         pytest.skip(f"public data heterogeneous_training is not in {data}; set PLANNER_DATA")
     return data / "heterogeneous_training"
+
+
+@pytest.fixture
+def chains_alone(monkeypatch):
+    """Treat profiles as if they had too many layers for pooled stages."""
+    monkeypatch.setattr("planner.models.heterogeneous_training.pooled.pools._MAX_ENTRIES", 0)

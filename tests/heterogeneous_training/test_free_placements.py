@@ -9,13 +9,18 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.heterogeneous_training import check_certificate
-from planner.models.heterogeneous_training.certificate import PooledCertificate, WorkCertificate
+from planner.models.heterogeneous_training.certificate import (
+    PooledCertificate,
+    WorkCertificate,
+    work_bound,
+)
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.pooled.pipelines import explore, families, opener
 from planner.models.heterogeneous_training.pooled.pools import Pools
 from planner.models.heterogeneous_training.recheck import Effort
+from planner.models.heterogeneous_training.recheck.grids import faster_grid
 
 
 def zoned(seed, clusters=3, layers=4):
@@ -214,8 +219,11 @@ def test_a_weaker_floor_proves_what_it_claims(shipped):
     assert checked.bounds == {"iteration_time": pytest.approx(2.0)}
 
 
-def test_a_cluster_is_entered_twice(shipped):
-    """Only the one GPU of `y` is quick on the middle layer."""
+@pytest.mark.parametrize("kind", ["pooled", "work"])
+def test_a_cluster_is_entered_twice(shipped, request, kind):
+    """Only the one GPU of `y` is quick on the middle layer; the polish alone finds that too."""
+    if kind == "work":
+        request.getfixturevalue("chains_alone")
     values = shipped("one_f_one_b_order").data()
     light = {"forward": "1 s", "backward": "2 s"}
     heavy = {"forward": "3 s", "backward": "6 s"}
@@ -227,4 +235,48 @@ def test_a_cluster_is_entered_twice(shipped):
     result = pl.solve(values)
     assert result.metrics["stage_clusters"] == ["x", "y", "x"]
     assert (result.verified, result.bound_scope) == (True, None)
-    assert result.gap < 0.05
+    assert result.certificate.kind == kind
+    assert result.gap < (0.05 if kind == "pooled" else 0.25)
+
+
+def test_floor_prices_each_gpu_by_the_whole_model(shipped):
+    """`y` is as quick as `x` on one layer, but takes 45 s for all twelve where `x` takes 12 s."""
+    values = shipped("one_f_one_b_order", "training.global_batch=800").data()
+    quick, slow = {"forward": "0.5 s", "backward": "0.5 s"}, {"forward": "2 s", "backward": "2 s"}
+    values["profiles"] = [
+        {"gpu": "x", "layers": [quick | {"count": 12}]},
+        {"gpu": "y", "layers": [quick, slow | {"count": 11}]},
+    ]
+    cheapest = 1 / 45 + 11 / 12
+    assert work_bound(pl.load(values)) == pytest.approx(800 * cheapest / (2 / 12 + 1 / 45))
+
+
+def test_gradients_and_boundaries_cannot_both_stay_near(shipped):
+    """Two sites of two devices: either the rings or the boundary cross between them."""
+    values = shipped("three_regions").data()
+    regions = [
+        {"name": name, "devices": 2, "latency": [0, 0], "bandwidth": rates}
+        for name, rates in (("a", ["10 GB/s", "1 GB/s"]), ("b", ["1 GB/s", "10 GB/s"]))
+    ]
+    sizes = {"gradients": "4 GB", "activations": "1 GB"}
+    values["scattered"] = {"regions": regions, "stages": 2, "replicas": 2, **sizes}
+    assert work_bound(pl.load(values)) == pytest.approx(2 * 2 / 10 + 2 * 1 / 1)
+
+
+@repeated("seed", range(200), quick=10)
+def test_grid_bound_without_spare_devices(shipped, seed):
+    rng, values = np.random.default_rng(seed), shipped("three_regions").data()
+    stages, replicas = [(2, 3), (3, 2), (2, 2), (1, 4), (5, 1), (3, 3), (4, 2)][seed % 7]
+    devices = rng.multinomial(stages * replicas, [0.2] * 5).tolist()
+    regions = [
+        {
+            "name": f"r{at}",
+            "devices": count,
+            "latency": [f"{x} ms" for x in rng.uniform(1, 200, 5)],
+            "bandwidth": [f"{x} Gbit/s" for x in 10 ** rng.uniform(-0.5, 1, 5)],
+        }
+        for at, count in enumerate(devices)
+    ]
+    values["scattered"] |= {"regions": regions, "stages": stages, "replicas": replicas}
+    instance = pl.load(values)
+    assert work_bound(instance) <= faster_grid(instance.scattered, math.inf, Effort()) * (1 + 1e-12)

@@ -16,6 +16,13 @@ from planner.models.heterogeneous_training.certificate import (
 from planner.models.heterogeneous_training.enumeration import optimum, plans_of
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.placements import SCOPE
+from planner.models.heterogeneous_training.pooled.pipelines import (
+    explore,
+    families,
+    group_of,
+    opener,
+)
+from planner.models.heterogeneous_training.pooled.pools import Pools
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.recheck.grids import faster_grid
 from planner.models.heterogeneous_training.recheck.pipelines import Family
@@ -24,11 +31,22 @@ from planner.solvers.heterogeneous_training.chains.chain import Chains
 from planner.solvers.heterogeneous_training.chains.exhaustion import exhaust
 
 
+def pooled_bounds(view):
+    if not (pools := Pools(view)).is_tractable:
+        return {}
+    opened = opener(pools)
+    return {
+        group_of(view, family): explore(opened(family, datas, Effort()), np.inf).bound
+        for family, datas in families(view)
+    }
+
+
 def check_every_setting(values, most=150):
     """No bound hides the best plan of any setting, under a ceiling just above it."""
     instance = pl.load(values)
     view = instance.view
     listed, chains = {setting: floor for floor, setting in floors(view)}, Chains(view)
+    pooled = pooled_bounds(view) if instance.profiles else {}
     for family, stages in product(view.families(), view.pipelines):
         setting = family._replace(stages=stages)
         if len(plans := list(islice(plans_of(view, setting), most + 1))) > most:
@@ -37,6 +55,7 @@ def check_every_setting(values, most=150):
         assert all(x.scope == SCOPE for x in kept)
         best = min((x.objective.value for x in kept), default=np.inf)
         assert listed.get(setting, np.inf) <= best * (1 + 1e-12)
+        assert pooled.get(group_of(view, family), 0) <= best * (1 + 1e-12)
         checked = Family(view, family, best * (1 + 1e-11), Effort()).faster(stages)
         assert min(checked, default=np.inf) == pytest.approx(best, rel=1e-12)
         if setting in listed:
@@ -164,6 +183,7 @@ def test_two_clusters_with_a_free_link_are_one(shipped, nodes, collectives, stag
     assert pl.solve(two).value == pytest.approx(pl.solve(one).value, rel=1e-12)
 
 
+@pytest.mark.usefixtures("chains_alone")
 def test_a_proof_that_is_too_long_gives_way(shipped, monkeypatch):
     instance = shipped("one_f_one_b_order")
     monkeypatch.setattr("planner.solvers.heterogeneous_training.search.MAX_STEPS", 1)
@@ -172,6 +192,7 @@ def test_a_proof_that_is_too_long_gives_way(shipped, monkeypatch):
     assert work_bound(instance) < result.bound <= 48.8
 
 
+@pytest.mark.usefixtures("chains_alone")
 def test_too_many_orders_leave_a_plan_and_a_bound(shipped, monkeypatch):
     monkeypatch.setattr("planner.solvers.heterogeneous_training.chains.tables.MAX_PLACES", 2)
     monkeypatch.setattr("planner.solvers.heterogeneous_training.search.FIND_STEPS", 2e8)
@@ -181,6 +202,7 @@ def test_too_many_orders_leave_a_plan_and_a_bound(shipped, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["one_f_one_b_order", "three_regions", "two_towers"])
+@pytest.mark.usefixtures("chains_alone")
 def test_what_the_check_cannot_finish_is_the_methods_word(shipped, monkeypatch, name):
     monkeypatch.setattr("planner.solvers.heterogeneous_training.proof.CHECK_STEPS", 1)
     result = pl.solve(instance := shipped(name))
@@ -188,6 +210,7 @@ def test_what_the_check_cannot_finish_is_the_methods_word(shipped, monkeypatch, 
     assert result.checked_bound == pytest.approx(work_bound(instance))
 
 
+@pytest.mark.usefixtures("chains_alone")
 def test_the_check_catches_a_method_that_loses_plans(shipped, monkeypatch):
     below = Chains.below
     monkeypatch.setattr(

@@ -9,6 +9,7 @@ import planner as pl
 from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements
 from planner.formats.options import Options
 from planner.models.heterogeneous_training import evaluate
+from planner.models.heterogeneous_training.certificate import work_bound
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -91,7 +92,8 @@ def test_calibration_learns_a_slower_machine(tmp_path):
 
 @pytest.mark.parametrize(("name", "best"), [("two_univ", 16.0868), ("regional", 34.8020)])
 def test_best_known_of_dt_fm_is_optimal(public, name, best):
-    result = pl.solve(pl.import_("dt-fm", public / f"wan/inst_{name}.json"))
+    result = pl.solve(instance := pl.load(pl.import_("dt-fm", public / f"wan/inst_{name}.json")))
+    assert 0.975 * best < work_bound(instance) <= result.value * (1 + 1e-12)
     assert (result.status, round(result.value, 4)) == ("optimal", best)
 
 
@@ -102,7 +104,7 @@ def test_best_known_of_dt_fm_is_optimal(public, name, best):
 def test_better_than_sailor(public, gpus, best):
     """Sailor's planner finds 7.9932 s and 5.7167 s."""
     result = pl.solve(pl.import_("sailor", public / "sailor/profiles_OPT-350.json", {"gpus": gpus}))
-    assert result.bound_source == "enumeration"
+    assert (result.bound_source, result.bound_scope) == ("enumeration", None)
     assert (result.status, round(result.value, 4)) == ("optimal", best)
 
 
@@ -126,6 +128,17 @@ def test_times_of_sailors_simulator(public):
         assert evaluate(instance, plan).objective.value == pytest.approx(
             row["sailor_simulator_iteration_s"], abs=6e-4
         )
+
+
+@pytest.mark.slow
+def test_data_parallelism_across_five_zones(public):
+    zones = "network_multizone_A100_V100.json"
+    names = json.loads((public / "sailor" / zones).read_text())
+    options = {"gpus": ",".join(f"A100-40@{zone}:16" for zone in names), "zones": zones}
+    result = pl.solve(pl.import_("sailor", public / "sailor/profiles_OPT-350.json", options))
+    assert len(result.plan.stages[0].hosts) >= 4
+    assert (result.bound_verified, result.bound_scope) == (True, None)
+    assert result.gap < 0.01
 
 
 def test_sailor_across_zones(public):
