@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from planner.api.recertify import Recertification, recertify
     from planner.api.schema import schema
     from planner.api.solve import solve
+    from planner.api.training.summary import TrainingSummary
+    from planner.api.training.train import train
     from planner.api.verify import verify
     from planner.catalog import Problem
     from planner.models.base.artefacts import Certificate, Plan
@@ -71,6 +73,7 @@ __all__ = [
     "Result",
     "Study",
     "StudyRun",
+    "TrainingSummary",
     "Transformer",
     "Verification",
     "Violation",
@@ -94,6 +97,7 @@ __all__ = [
     "schema",
     "solve",
     "study",
+    "train",
     "types",
     "verify",
 ]
@@ -112,6 +116,8 @@ _WHERE = {
     "planner.api.recertify": ("Recertification", "recertify"),
     "planner.api.schema": ("schema",),
     "planner.api.solve": ("solve",),
+    "planner.api.training.summary": ("TrainingSummary",),
+    "planner.api.training.train": ("train",),
     "planner.api.verify": ("verify",),
     "planner.catalog": ("Problem",),
     "planner.models.base.artefacts": ("Certificate", "Plan"),

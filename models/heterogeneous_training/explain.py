@@ -22,7 +22,7 @@ from planner.models.heterogeneous_training.view import View
 REASONS = {
     "slowest-stage": ("The stage that takes longest.", "19 layers on `ib`"),
     "fullest-stage": ("The stage with the least memory to spare.", "71 of 73.6 GB"),
-    "link-worth": ("What a faster card or trunk would save with the same plan.", "12 ms per GB/s"),
+    "link-worth": ("What a faster NIC or trunk would save with the same plan.", "12 ms per GB/s"),
     "under-noise": (
         "The plan with speeds and rates that are off by up to 10 %.",
         "14.1 s to 16.3 s",
@@ -36,7 +36,7 @@ def _rates(instance: HeterogeneousTraining) -> dict[str, tuple[str, float]]:
     """Return the name and B/s of every card and trunk by its path."""
     found = {
         f"clusters[{at}].nics[{own}].bandwidth": (
-            f"each card of {cluster.name} on {nic.fabric}",
+            f"each NIC of {cluster.name} on {nic.fabric}",
             nic.bandwidth,
         )
         for at, cluster in enumerate(instance.clusters)

@@ -18,7 +18,15 @@ from planner.models.base.record import Record
 from planner.results.figures import relative_gap
 from planner.results.records import Baseline, Status
 from planner.results.result import Result
-from planner.results.shown import MORE_DIGITS, judged, label, percent, quantity
+from planner.results.shown import (
+    MORE_DIGITS,
+    error_words,
+    judged,
+    label,
+    percent,
+    predicted,
+    quantity,
+)
 from planner.results.wording import source_words, status_words
 from planner.solvers.contract import Budget, Listener, Method, Proves, StopReason
 
@@ -52,7 +60,7 @@ class Row(Record):
         value = ""
         if self.objective is not None:
             reached = quantity(self.objective.value, self.objective.unit, MORE_DIGITS)
-            value = f", {label(self.objective.name)} {reached}"
+            value = f", {label(self.objective.name)} {reached}{error_words(self.metrics)}"
         return f"{self.method}: {self.message or self.status}{value}"
 
 
@@ -114,7 +122,7 @@ class Comparison(Record):
             (
                 row.method,
                 status_words(row.status, row.bound_scope) if row.status else None,
-                judged(row.objective.value, self.problem, first) if row.objective else None,
+                predicted(row.objective, self.problem, row.metrics) if row.objective else None,
                 None if row.gap is None else percent(row.gap),
                 row.verified,
                 None if row.seconds is None else quantity(row.seconds, "s"),

@@ -138,10 +138,10 @@ def _hook(result: Result, instance: Instance) -> list[Reason]:
     """Return what the problem's own `explain(instance, plan, certificate)` says, if it has one."""
     problem = problem_of(instance)
     # An explanation that searches for alternatives lives with the methods.
-    hook = getattr(problem.model_room(), "explain", None) or getattr(
-        problem.solver_room(), "explain", None
-    )
-    return list(hook(instance, result.plan, result.certificate)) if callable(hook) else []
+    for room in (problem.solver_room(), problem.model_room()):
+        if callable(hook := getattr(room, "explain", None)):
+            return list(hook(instance, result.plan, result.certificate))
+    return []
 
 
 def _busiest(result: Result, instance: Instance | None) -> Iterator[Reason]:
@@ -185,7 +185,7 @@ def _headline(result: Result) -> str:
     if result.status == "violates_limits":
         return f"The plan of `{result.method}` for {name} breaks limits."
     kind = optimal_plan(result.bound_scope) if result.is_optimal else "a plan"
-    value = shown.judged(objective.value, result.problem, objective)
+    value = shown.predicted(objective, result.problem, result.metrics)
     return f"{name} has {kind} with {shown.label(objective.name)} {value}."
 
 
@@ -198,7 +198,7 @@ def _proof(result: Result) -> str:
         )
     if result.bound is None:
         return "How good a plan could be is not known."
-    value = shown.judged(result.bound, result.problem, result.objective)
+    value = shown.judged(result.bound, result.problem, result.objective, result.metrics)
     solver = result.provenance.solver or "a solver"
     proof = _PROOFS.get(result.bound_source or "", f"the word of {solver}, not re-checked")
     reach = ""

@@ -73,13 +73,13 @@ def _figures(result: Result) -> Iterator[tuple[str, str, str]]:
     remarks += [f"stopped by {result.stopped_by}"] if result.stopped_by else []
     yield "status", status, "; ".join(remarks)
     if first is not None:
-        value = shown.judged(first.value, result.problem, first)
+        value = shown.predicted(first, result.problem, result.metrics)
         yield shown.label(first.name), value, f"method: {result.method}"
     if result.bound is not None:
         who = f"the word of {result.provenance.solver or 'a solver'}, not re-checked"
         if result.bound_verified:
             who = f"{result.bound_source}, re-checked without a solver"
-        bound = shown.judged(result.bound, result.problem, first)
+        bound = shown.judged(result.bound, result.problem, first, result.metrics)
         yield "bound", bound, source_words(who, result.bound_scope)
     if result.gap is not None:
         yield "gap", shown.percent(result.gap), ""
@@ -89,7 +89,7 @@ def _baselines(result: Result) -> Section:
     rows = []
     for method, each in result.baselines.items():
         name = each.objective.name
-        value = shown.judged(each.objective.value, result.problem, each.objective)
+        value = shown.predicted(each.objective, result.problem, each.metrics)
         if draws := each.metrics.get(f"{name}_draws"):
             value += f", mean of {draws} draws"
         rows.append((method, value, shown.metric(each.keeps_limits)))

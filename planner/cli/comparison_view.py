@@ -61,7 +61,7 @@ def _is_marked(row: "Row") -> bool:
 
 def _drawn(name: str, metrics: Mapping[str, Any], objective: "Objective", problem: str) -> str:
     """Return an objective; where it was drawn the mean, and p5 to p95 in brackets."""
-    text = shown.judged(objective.value, problem, objective)
+    text = shown.predicted(objective, problem, metrics)
     if f"{name}_draws" not in metrics:
         return text
     ends = (shown.judged(metrics[f"{name}_{end}"], problem, objective) for end in ("p5", "p95"))

@@ -19,6 +19,7 @@ from planner.cli.interrupts import termination
 from planner.cli.options import CONTEXT, say_more
 
 VERBS = {
+    "train": ("train", "Find the fastest way to train a model on your GPUs."),
     "new": ("new", "Write a commented template instance."),
     "check": ("check", "Check an instance file and count what is in it."),
     "solve": ("solve", "Find a plan and prove how good it is."),
@@ -104,7 +105,7 @@ def _own_process(words: list[str]) -> None:
     atexit.register(gc.freeze)
     # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
-    if words[:1] == ["solve"]:
+    if words[:1] in (["solve"], ["train"]):
         from planner.solvers import forked
 
         forked.allowed.set()

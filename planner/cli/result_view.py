@@ -99,10 +99,10 @@ def _worth(found: "Result") -> Iterator[tuple[str, str]]:
     """Yield the first objective, the bounds on it, and what the plan reaches in the later ones."""
     first, problem = found.objective, found.problem
     if first is not None:
-        yield shown.label(first.name), shown.judged(first.value, problem, first)
+        yield shown.label(first.name), shown.predicted(first, problem, found.metrics)
     if found.bound is not None:
         who = bound_source(found.bound_source, found.provenance.solver, scope=found.bound_scope)
-        yield "bound", f"{shown.judged(found.bound, problem, first)} ({who})"
+        yield "bound", f"{shown.judged(found.bound, problem, first, found.metrics)} ({who})"
     elif first is not None:
         yield "bound", "none known"
     if found.solver_bound is not None:

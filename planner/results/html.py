@@ -75,6 +75,9 @@ def _figures(result: "Result") -> Iterator[tuple[str | None, ...]]:
             None if each is None else shown.quantity(each, unit, digits)
             for each in (found.value, found.bound)
         )
+        if not place and value is not None:
+            value = shown.predicted(found, result.problem, result.metrics)
+            bound = bound and shown.judged(found.bound, result.problem, found, result.metrics)
         yield shown.label(found.name), value, bound, _proved_by(found, result.bound_scope)
     if result.solver_bound is not None:
         bound = shown.judged(result.solver_bound, result.problem, result.objective)

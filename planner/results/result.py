@@ -19,7 +19,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.base.sidecar import SidecarReader
 from planner.results.records import Baseline, BoundedObjective, InstanceRecord, Provenance, Status
-from planner.results.shown import judged, label
+from planner.results.shown import judged, label, predicted
 from planner.results.wording import source_words, status_words
 from planner.solvers.contract import Budget, StopReason
 
@@ -145,11 +145,12 @@ class Result(Record):
         """One line: name, status, objective, bound and who found it."""
         parts = [f"{self.instance.name}: {status_words(self.status, self.bound_scope)}"]
         if self.objective is not None and self.objective.value is not None:
-            value = judged(self.objective.value, self.problem, self.objective)
+            value = predicted(self.objective, self.problem, self.metrics)
             parts.append(f"{label(self.objective.name)} {value}")
         if self.bound is not None:
             who = source_words(str(self.bound_source), self.bound_scope)
-            parts.append(f"bound {judged(self.bound, self.problem, self.objective)} ({who})")
+            bound = judged(self.bound, self.problem, self.objective, self.metrics)
+            parts.append(f"bound {bound} ({who})")
         if self.stopped_by is not None:
             parts.append(f"stopped by {self.stopped_by}")
         parts.append("verified" if self.verified else "not verified")

@@ -1,5 +1,6 @@
 """Figures as people read them: short, in a unit that suits their size, with names for places."""
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -8,7 +9,7 @@ from planner.models.base.evaluation import Metric, Objective
 from planner.models.base.instance import Instance
 from planner.models.base.measures import Measure, Unit, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE, Dimension
-from planner.models.base.readable import readable
+from planner.models.base.readable import natural_unit, readable
 from planner.models.base.rounding import COMBINATORIAL
 from planner.results.instance import known_instance
 
@@ -25,6 +26,9 @@ MORE_DIGITS = 5
 """Those of the figure that plans are judged by, and of its bound.
 
 A number without a dimension has one more."""
+
+ERROR = "expected_error"
+"""The metric with the relative error of a first objective that is predicted."""
 
 _DIMENSIONS = {each.unit: each for each in (SIZE, RATE, DURATION, LENGTH, FREQUENCY)}
 _LARGEST = 1e15
@@ -90,10 +94,53 @@ def objective_unit(problem: str, objective: Objective) -> Unit:
     return measure.unit if is_counted or is_same else objective.unit
 
 
-def judged(value: float | None, problem: str, objective: Objective | None) -> str:
-    """Return what plans are judged by, a value of the first objective or a bound on it."""
+def judged(
+    value: float | None,
+    problem: str,
+    objective: Objective | None,
+    metrics: Mapping[str, Metric] | None = None,
+) -> str:
+    """Return what plans are judged by, a value of the first objective or a bound on it.
+
+    Where the `metrics` of the plan call it a predicted time, it has the digits that its error leaves.
+    """
     unit = "1" if objective is None else objective_unit(problem, objective)
-    return quantity(value, unit, MORE_DIGITS)
+    if value is None or metrics is None or ERROR not in metrics or dimension_of(unit) != DURATION:
+        return quantity(value, unit, MORE_DIGITS)
+    # Training logs count seconds, however long a step is.
+    factor, name = natural_unit(min(value, 1.0), DURATION)
+    return f"{rounded(value / factor, expected_error(metrics))} {name}"
+
+
+def predicted(objective: Objective | None, problem: str, metrics: Mapping[str, Metric]) -> str:
+    """Return the first objective of a plan, a prediction with its error: `7.9 s ± 13 %`."""
+    if objective is None or objective.value is None:
+        return UNKNOWN
+    return judged(objective.value, problem, objective, metrics) + error_words(metrics)
+
+
+def expected_error(metrics: Mapping[str, Metric]) -> float | None:
+    """Return the relative error of a predicted objective, where it is known."""
+    error = metrics.get(ERROR)
+    return float(error) if isinstance(error, int | float) else None
+
+
+def error_words(metrics: Mapping[str, Metric]) -> str:
+    """Return what follows a predicted figure; nothing if the objective is no prediction."""
+    error = expected_error(metrics)
+    if error is None:
+        return " (error unknown)" if ERROR in metrics else ""
+    return f" ± {100 * error:.0f} %" if error >= 0.01 else f" ± {100 * error:.1g} %"
+
+
+def rounded(value: float, error: float | None) -> str:
+    """Return a value to at most three digits, the last of which is about half its error or less."""
+    if not value or not math.isfinite(value):
+        return number(value)
+    place = math.floor(math.log10(abs(value))) - (DIGITS - 1)
+    if error:
+        place = max(place, math.floor(math.log10(abs(value) * min(error, 1) / 2)))
+    return f"{round(value, -place):,.{max(-place, 0)}f}"
 
 
 def metric(value: Metric, measure: Measure | None = None, instance: Instance | None = None) -> str:

@@ -286,7 +286,7 @@ def outcome(row: Row) -> dict[str, Any]:
     if status == "unknown":
         words = "no plan within the time limit" if row.stopped_by == "time" else "no plan was found"
     if (first := _objective(row)) is not None:
-        words += f", {shown.label(first.name)} {shown.judged(first.value, row.problem, first)}"
+        words += f", {shown.label(first.name)} {shown.predicted(first, row.problem, row.metrics)}"
         words += " on average" * (f"{first.name}_stderr" in row.metrics)
     if row.bound_source == "solver" or (status == "infeasible" and not row.verified):
         words += " (the proof is a solver's word)"

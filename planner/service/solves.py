@@ -176,7 +176,9 @@ def view(solved: Solved) -> View:
         method=result.method,
         seconds=timing.solve and timing.solve + (timing.evaluate or 0.0),
         notes=result.provenance.notes,
-        bound=None if bound is None else shown.judged(bound, result.problem, result.objective),
+        bound=None
+        if bound is None
+        else shown.judged(bound, result.problem, result.objective, result.metrics),
         gap=None if result.gap is None else shown.percent(result.gap),
         figures=list(_figures(result)),
         plan=_plan(result) if holds else None,
@@ -307,7 +309,8 @@ def _figures(result: Result) -> Iterator[Figure]:
         own, measure = objectives.get(name), measures.get(name, Measure(meaning=""))
         value = own.value if own else result.metrics[name]
         if value is not None:
-            text = own and shown.judged(own.value, result.problem, own)
+            errors = result.metrics if own in result.objectives[:1] else {}
+            text = own and shown.predicted(own, result.problem, errors)
             is_amount = not isinstance(value, bool) and measure.names is None
             yield Figure(
                 name=name,

@@ -14,6 +14,7 @@ def document(done):
 
 
 WORDS = {
+    "train": ["gpt2", "--gpus", "H100:1", "--batch", "1", "--sequence", "1024"],
     "new": ["dummy"],
     "check": ["numbers.yaml"],
     "solve": ["numbers.yaml"],

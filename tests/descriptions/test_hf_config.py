@@ -191,18 +191,20 @@ def test_import_copies_a_cluster_file(write, tmp_path):
         pl.import_("hf-config", write(GPT2), {"cluster": "mine"})
 
 
-def test_experts_are_imported_but_not_priced(write, caplog):
+def test_experts_are_imported_and_priced(write, caplog):
     data = pl.import_("hf-config", write(SMALL | ROUTED | {"model_type": "glm4_moe"}))
     assert data["model"]["experts"] == 8
-    assert "cannot be solved yet" in caplog.text
+    assert not caplog.text
+    assert pl.load(data).view.transformer.moe_layers
     with pytest.raises(pl.InputError, match=r"model-unsupported\] model.experts"):
-        pl.load(data)
+        pl.load(data, overrides=["cost_model=1"])
     with pytest.raises(pl.InputError, match="needs `experts`"):
         pl.load(data, overrides=["model.experts=null"])
 
 
-def test_a_window_is_priced_as_full_attention_with_a_warning(write):
+def test_cost_model_1_prices_a_window_as_full_attention_with_a_warning(write):
     data = pl.import_("hf-config", write(SMALL | {"model_type": "mistral", "sliding_window": 64}))
+    data["cost_model"] = 1
     windowed = pl.solve(data)
     full = pl.evaluate(data, windowed.plan, overrides=["model.window=null"])
     assert full.value == windowed.value

@@ -58,22 +58,17 @@ log = logging.getLogger(__name__)
 
 
 def read(source: Path, options: Options) -> InstanceData:
-    """Return an instance with the model's shape; raises `InputError`.
-
-    A model that the problem cannot price is written all the same, with a warning.
-    """
-    from planner.models.heterogeneous_training.faults import MAX_BATCH, unpriced_parts
+    """Return an instance with the model's shape; raises `InputError`."""
+    from planner.models.heterogeneous_training.faults import MAX_BATCH
     from planner.models.heterogeneous_training.fields import Model
 
-    shape, notes, longest = _model(source)
+    shape, notes, longest = read_model(source)
     default_sequence = min(SEQUENCE, longest or SEQUENCE)
     sequence = options.whole("sequence", default_sequence, least=1, most=10_000_000)
     global_batch = options.whole("global_batch", GLOBAL_BATCH, least=1, most=MAX_BATCH)
     cluster = _cluster(shape, options)
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_unset=True)
     model["sequence"] = sequence
-    for issue in unpriced_parts(Model.model_validate(model)):
-        notes.append(f"This instance cannot be solved yet: {issue.message}. {issue.fix}")
     for note in notes:
         log.warning(note)
 
@@ -90,7 +85,7 @@ def read(source: Path, options: Options) -> InstanceData:
         {
             "problem": "heterogeneous_training",
             "schema_version": 1,
-            "name": _name(source),
+            "name": name_of(source),
             "cluster": cluster,
             "model": model,
             "training": {"global_batch": global_batch},
@@ -106,7 +101,8 @@ def _defaults(options: Options, *names: str) -> str:
     return f"Default, not from the model: {' and '.join(missing)}." if missing else ""
 
 
-def _name(source: Path) -> str:
+def name_of(source: Path) -> str:
+    """Return what to call the model of a file, a folder or a repository."""
     if source.name.lower() == FILE:
         name = source.resolve().parent.name
     else:
@@ -114,7 +110,7 @@ def _name(source: Path) -> str:
     return re.sub(r"[^\w.-]+", "_", name)[:100] or "model"
 
 
-def _model(source: Path) -> "tuple[Transformer, list[str], int | None]":
+def read_model(source: Path) -> "tuple[Transformer, list[str], int | None]":
     """Return the shape, the notes on the file, and the longest sequence that the model takes."""
     from planner.loading.shared.sources import read_description
     from planner.models.descriptions.hf_config import longest_sequence

@@ -393,10 +393,10 @@ def searched(search: LayoutSearch) -> LayoutSearch:
 
 
 def alternatives(
-    instance: HeterogeneousTraining, ceiling: float
+    instance: HeterogeneousTraining, ceiling: float, run: Run | None = None
 ) -> dict[Degrees, tuple[float, PipelinePlan]]:
     """Return the best plan found for the most promising settings that have one below a ceiling."""
-    search = LayoutSearch(instance, Run())
+    search = LayoutSearch(instance, run or Run())
     search.start()
     search.first_plan()
     search.time = ceiling

@@ -1,0 +1,61 @@
+"""What a plan leaves unused: GPUs, and the interleaving that its instance does not offer."""
+
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import Reason
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import places_of
+from planner.models.heterogeneous_training.plan import PipelinePlan
+
+REASONS = {
+    "gpus-idle": (
+        "The plan leaves GPUs out; `planner explain` looks for a nearby batch that uses them.",
+        "48 of 56 GPUs for a batch of 512",
+    ),
+    "interleave-not-offered": (
+        "The pipeline bubble exceeds 5 % of the iteration, and `search.interleave` is not given.",
+        "8 stages and 32 micro-batches",
+    ),
+}
+
+NOTICEABLE_BUBBLE = 0.05
+
+
+def idle_gpus(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, int]:
+    """Return how many GPUs a plan leaves out, for each cluster that has such."""
+    idle = [cluster.gpus for cluster in instance.clusters]
+    for place in places_of(instance.view, plan):
+        for part in place.parts:
+            idle[part.cluster] -= part.replicas * place.tensor
+    return {x.name: count for x, count in zip(instance.clusters, idle, strict=True) if count > 0}
+
+
+def idle_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
+    """Return a sentence on the GPUs that a plan leaves out, or `None` if it uses all."""
+    idle = idle_gpus(instance, plan)
+    if not idle:
+        return None
+    where = ", ".join(f"{count:,} in `{name}`" for name, count in idle.items())
+    where = f" ({where})" if len(instance.view.alive) > 1 else ""
+    return f"The plan leaves {sum(idle.values()):,} of {instance.view.gpus:,} GPUs idle{where}."
+
+
+def hints(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
+    """Yield what a well-formed plan leaves unused."""
+    if idle := idle_words(instance, plan):
+        yield Reason(code="gpus-idle", constraint="clusters", where="idle GPUs", message=idle)
+    is_given = "interleave" in instance.search.model_fields_set
+    stages = len(plan.stages)
+    if instance.model is None or is_given or 2 * stages > instance.model.layers:
+        return
+    # Of 1F1B with equal stages. The metric `bubble_time` is 0 where the first stage is the busiest.
+    bubble = (stages - 1) / (instance.view.batches(plan.data, plan.micro_batch) + stages - 1)
+    if bubble > NOTICEABLE_BUBBLE:
+        yield Reason(
+            code="interleave-not-offered",
+            constraint="search.interleave",
+            where="pipeline bubble",
+            message=f"Filling and draining the pipeline takes about {100 * bubble:.0f} % "
+            "of the iteration. `search.interleave: [1, 2, 4, 8]` offers interleaved schedules, "
+            "which may shorten that.",
+        )

@@ -1,0 +1,98 @@
+"""What a prediction takes for granted about the network and the software, in sentences."""
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from planner.api.training.gpus import is_amd
+from planner.models.base.quantities import DURATION, LINK_RATE, RATE
+from planner.models.base.readable import counted, readable
+from planner.models.descriptions.hardware import Nic
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.machines import Cluster
+
+_PROTOCOLS = {"ib": "InfiniBand", "roce": "RoCE", "tcp": "TCP"}
+_LINKS = {"switch": "NVLink", "mesh": "a mesh", "pcie": "PCIe", "measured": "a measured link"}
+
+
+def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
+    """Return the assumptions of an instance with a `model`, as it is after all overrides."""
+    pools = [pool for pool in instance.clusters if pool.nodes]
+    is_one_node = sum(pool.nodes for pool in pools) == 1
+    return (
+        *(_pool(pool, has_network=not is_one_node) for pool in pools),
+        *(() if is_one_node else _network(instance)),
+        *_software(instance),
+    )
+
+
+def _pool(pool: Cluster, *, has_network: bool) -> str:
+    parts = [f"{counted(pool.nodes, 'node')} of {pool.gpus_per_node} {pool.gpu.name}"]
+    if pool.gpus_per_domain > 1:
+        link = f"{_LINKS[pool.gpu.link]} at {readable(pool.gpu.link_bandwidth, RATE)}"
+        is_rack = pool.gpus_per_domain > pool.gpus_per_node
+        parts.append(f"{link} in domains of {pool.gpus_per_domain} GPUs" if is_rack else link)
+    if has_network:
+        nics = " and ".join(_nics(nic) for nic in pool.nics if nic.count)
+        parts.append(f"per node {nics}" if nics else "no NICs")
+    return f"{pool.name}: {', '.join(parts)}."
+
+
+def _nics(nic: Nic) -> str:
+    return f"{nic.count} x {readable(nic.bandwidth, LINK_RATE)} {_PROTOCOLS[nic.protocol]}"
+
+
+def _network(instance: HeterogeneousTraining) -> Iterator[str]:
+    view = instance.view
+    shares = sorted(
+        {round(100 * nic.efficiency) for at in view.alive for nic in view.network.nics[at].values()}
+    )
+    if shares:
+        share = f"{shares[0]} to {shares[-1]}" if len(shares) > 1 else shares[0]
+        yield f"The fabric carries {share} % of every NIC's rate at once; no other job uses it."
+    ways: dict[str, list[str]] = {}
+    pairs = list(combinations(view.alive, 2))
+    for pair in pairs:
+        names = " and ".join(view.clusters[at].name for at in pair)
+        ways.setdefault(_way(instance, pair), []).append(names)
+    for way, between in ways.items():
+        who = "All pools" if len(between) == len(pairs) > 1 else "Pools " + ", ".join(between)
+        yield f"{who} {way}."
+    if len({is_amd(view.clusters[at].gpu.name) for at in view.alive}) > 1:
+        yield "AMD and NVIDIA GPUs can run one job; stock RCCL and NCCL cannot do that."
+
+
+def _way(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:
+    """Return how two pools reach each other, as the end of a sentence."""
+    hop = instance.view.network.hop(pair)
+    if hop is None:
+        return "cannot reach each other"
+    names = {instance.clusters[at].name for at in pair}
+    if not any({link.a, link.b} == names for link in instance.links):
+        return f"share the fabric `{hop.fabric}`, with no bottleneck between them"
+    trunk = f"a trunk of {readable(hop.trunk, LINK_RATE)}, " if hop.trunk < float("inf") else ""
+    return f"are linked on `{hop.fabric}`: {trunk}{readable(hop.latency, DURATION)} one way"
+
+
+def _software(instance: HeterogeneousTraining) -> Iterator[str]:
+    training = instance.view.training
+    switches = ["flash_attention", "sequence_parallel", "overlap_gradients", "overlap_tensor"]
+    has_experts = bool(instance.view.transformer.moe_layers)
+    switches += ["overlap_experts"] * has_experts
+    on = [name for name in switches if getattr(training, name)]
+    off = [name for name in switches if name not in on]
+    if training.cuda_graphs == "none":
+        off.append("cuda_graphs")
+    else:
+        on.append(f"{training.cuda_graphs} cuda_graphs")
+    if training.recompute_modules:
+        on.append(f"recomputation of {' and '.join(training.recompute_modules)}")
+    yield f"On: {', '.join(on) or 'nothing'}. Off: {', '.join(off) or 'nothing'}."
+    if has_experts:
+        is_stock = training.dispatcher == "alltoall"
+        others = "; deepep and hybridep need a library of their own" * is_stock
+        yield f"Experts use the dispatcher {training.dispatcher}{others}."
+    yield (
+        f"Bytes per parameter: {training.parameter_bytes:g} weight, {training.gradient_bytes:g} "
+        f"gradient, {training.optimizer_bytes:g} optimizer. A plan may allocate "
+        f"{100 * instance.limits.memory_share:.3g} % of a GPU's memory."
+    )

@@ -1,0 +1,184 @@
+"""The arguments of `train` as an instance of `heterogeneous_training` in the shared form."""
+
+import logging
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, cast
+
+from pydantic import TypeAdapter, ValidationError
+
+from planner.api.training.gpus import Gpus, check_precision, cluster_of, read_gpus
+from planner.formats.heterogeneous_training import hf_config
+from planner.formats.yaml_writer import InstanceData, instance_text
+from planner.loading import load_document, load_instance
+from planner.loading.changes.overrides import Overrides, parse_overrides
+from planner.loading.changes.written import for_result, unabridged
+from planner.loading.shared.sources import catalog_entry, read_description
+from planner.loading.words import quote
+from planner.models.base.errors import refuse
+from planner.models.base.sidecar import is_document
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.job import Tokens
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.faults import MAX_BATCH
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+
+ModelSource = Transformer | str | Path
+ClusterSource = Cluster | str | Path
+
+MOST_CHUNKS = 16
+"""Of a stage, that the search is offered."""
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """The data of an instance, before `overrides`."""
+
+    data: Mapping[str, Any]
+    overrides: Overrides
+    gpus: Sequence[Gpus]
+    """What the cluster was made from; empty if the user described it."""
+
+    def instance(self) -> HeterogeneousTraining:
+        """Return the validated instance; raises `InputError`."""
+        loaded = load_instance(self.data, overrides=self.overrides, folder=Path())
+        if not isinstance(loaded, HeterogeneousTraining) or loaded.cost_model != 2:
+            message = "`train` plans a `model` of `heterogeneous_training` under cost model 2"
+            fix = "Leave out this change, or save the instance and give it to `planner solve`."
+            raise refuse("choice-unsupported", message, fix, path="--set")
+        return loaded
+
+    @property
+    def has_usual_nodes(self) -> bool:
+        """Whether `gpus` alone says what the nodes are."""
+        changed = {path[0] for path, _ in parse_overrides(self.overrides)}
+        return bool(self.gpus) and not changed & {"cluster", "clusters"}
+
+    def on(self, gpus: Sequence[Gpus]) -> "Question":
+        """Return the same job on other GPUs."""
+        return replace(self, data={**self.data, "cluster": cluster_of(gpus)}, gpus=gpus)
+
+
+def question(
+    model: ModelSource,
+    gpus: str | Mapping[str, int] | None,
+    cluster: ClusterSource | None,
+    job: Mapping[str, Any],
+    overrides: Overrides,
+) -> Question:
+    """Return the question for a model, its machines and the fields of `job`."""
+    if (gpus is None) == (cluster is None):
+        message = "no GPUs are given" if gpus is None else "both --gpus and --cluster are given"
+        fix = "Give either --gpus, as in `--gpus H100:64`, or `--cluster site.yaml`."
+        raise refuse("one-of", message, fix)
+    _check_batch(job["global_batch"], job["sequence"])
+    kinds = [] if gpus is None else read_gpus(gpus)
+    check_precision(kinds, job["precision"])
+    data = {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": model_name(model),
+        "cluster": cluster_of(kinds) if cluster is None else _cluster(cluster),
+        "model": _model(model),
+        "job": {**job, "overlap_gradients": True},
+        "search": {"interleave": list(range(1, MOST_CHUNKS + 1))},
+    }
+    return Question(data, overrides, kinds)
+
+
+def _check_batch(batch: object, sequence: object) -> None:
+    """Refuse a batch that is probably counted in tokens."""
+    if isinstance(batch, int) and isinstance(sequence, int) and batch > MAX_BATCH and sequence > 0:
+        sequences = max(round(batch / sequence), 1)
+        message = f"the batch counts sequences, at most {MAX_BATCH:,}, and {batch:,} are given"
+        fix = f"For {batch:,} tokens in sequences of {sequence:,}, give {sequences}."
+        raise refuse("training-too-large", message, fix, path="batch")
+
+
+def _model(model: ModelSource) -> str | dict[str, Any]:
+    """Return the field `model`; a file is copied into it."""
+    if isinstance(model, Transformer):
+        return _fields(model)
+    if name := _catalog_name(model):
+        return name
+    shape, notes, _ = hf_config.read_model(Path(model))
+    for note in notes:
+        log.warning("%s", note)
+    return _fields(shape)
+
+
+def model_name(model: ModelSource) -> str:
+    """Return what the instance for a model is called; raises `InputError` for an unknown name."""
+    if isinstance(model, Transformer):
+        return model.name or "model"
+    return _catalog_name(model) or hf_config.name_of(Path(model))
+
+
+def _catalog_name(model: str | Path) -> str | None:
+    """Return the entry of the catalog that is meant, or `None` for a file or a repository."""
+    if not isinstance(model, str) or is_document(model):
+        return None
+    is_known = len(names.matches(model, model_catalog())) == 1
+    if _exists(model) and (not is_known or _exists(Path(model) / hf_config.FILE)):
+        return None
+    if "/" in model:
+        # A repository that the catalog knows needs no download; a mistyped path is no name.
+        is_path = _exists(Path(model).parent) or model.count("/") > 1
+        if is_path or not is_known:
+            return None
+    return cast("str", catalog_entry(_model_fields, model)["name"])
+
+
+def _model_fields(name: object) -> dict[str, Any]:
+    otherwise = "give the model's config.json"
+    code = "architecture-unknown"
+    return model_fields_of(
+        names.find(name, model_catalog(), code=code, what="model", otherwise=otherwise)
+    )
+
+
+def _exists(path: str | Path) -> bool:
+    return os.path.exists(path)  # noqa: PTH110  `Path.exists` raises for a name that is too long.
+
+
+def _fields(described: Transformer | Cluster) -> dict[str, Any]:
+    return {"kind": described.kind, **described.model_dump(mode="json", exclude_unset=True)}
+
+
+def _cluster(cluster: ClusterSource) -> str | dict[str, Any]:
+    """Return the field `cluster`; a file is copied into it, so that the instance stands alone."""
+    if isinstance(cluster, Cluster):
+        return _fields(cluster)
+    if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
+        return cast("str", catalog_entry(cluster_fields_of, cluster)["name"])
+    document, _ = read_description(load_document(cluster), Cluster)
+    return dict(document.data)
+
+
+def read_tokens(tokens: float | str) -> float:
+    """Return a number of tokens such as `15T`, `300B` or `15e12`; raises `InputError`."""
+    try:
+        return TypeAdapter(Tokens).validate_python(tokens)
+    except ValidationError:
+        message = f"{quote(str(tokens))} is no number of tokens from 1 to 1e15"
+        fix = "Write it as in 15T, 1.4T, 300B or 15e12."
+        raise refuse("out-of-range", message, fix, path="tokens") from None
+
+
+def text_of(instance: HeterogeneousTraining, *, is_assumed: bool) -> str:
+    """Return the YAML file of an instance, with overrides applied."""
+    comments = {
+        "cluster": "Nodes and NICs as such GPUs usually have them: change what differs."
+        if is_assumed
+        else "",
+        "search": "What plans may choose from; degrees that are not listed are free.",
+    }
+    written = unabridged(for_result(instance), instance.data())
+    header = ["Written by `planner train`; `planner solve` takes it."]
+    return instance_text(InstanceData(written, header=header, comments=comments))

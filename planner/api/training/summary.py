@@ -1,0 +1,71 @@
+"""What `train` returns."""
+
+from html import escape
+
+from pydantic import Field
+
+from planner.models.base.record import Record
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.result import Result
+
+DAY = 86_400
+
+
+class RunnerUp(Record):
+    """A plan that differs from the chosen one in kind; `evaluate` takes it."""
+
+    plan: PipelinePlan
+    step_time: float
+    """Predicted seconds."""
+
+
+class Enough(Record):
+    """The fewest whole nodes with which a plan was found."""
+
+    gpus: int
+    """Of all pools."""
+    pool: str
+    """The pool that grew."""
+    nodes: int
+    """Its new size."""
+    argument: str | None = None
+    """The same as a value of `gpus`, where the question had one."""
+
+
+class TrainingSummary(Record):
+    """A training plan with what surrounds it; `print` shows it as `planner train` does."""
+
+    result: Result
+    """The ordinary result, for `verify`, `explain`, `export` and `save`."""
+    instance_text: str = Field(repr=False)
+    """A YAML file for which `solve` gives the same result."""
+    assumptions: tuple[str, ...]
+    """About nodes, network and software, one sentence each."""
+    tokens: float | None = None
+    """Of the whole training run, if they were given."""
+    runners_up: tuple[RunnerUp, ...] | None = None
+    """The fastest first; `None` without a plan, or if the run was stopped before them."""
+    idle: str | None = None
+    """Which GPUs the plan leaves out, and a nearby batch that would use them."""
+    enough: Enough | None = None
+    """If nothing fits: what would."""
+
+    @property
+    def days(self) -> float | None:
+        """Days that `tokens` take, without checkpoints, evaluations and restarts."""
+        rate = self.result.metrics.get("tokens_per_second")
+        if self.tokens is None or not isinstance(rate, float):
+            return None
+        return self.tokens / rate / DAY
+
+    def __str__(self) -> str:
+        from planner.api.training.text import text
+
+        return text(self)
+
+    def __repr__(self) -> str:
+        return f"<TrainingSummary {self.result.summary}>"
+
+    def _repr_html_(self) -> str:
+        """Return the text that Jupyter shows."""
+        return f"<pre>{escape(str(self))}</pre>"

@@ -1,0 +1,294 @@
+"""A training summary as text of 80 columns, in the terms of those who train models."""
+
+import re
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from typing import cast
+
+from planner.api.training.summary import Enough, TrainingSummary
+from planner.loading.words import printable
+from planner.models.base.readable import counted
+from planner.models.costs.pricing import reserved_bytes
+from planner.models.heterogeneous_training.evaluate import named
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results import shown
+from planner.results.instance import instance_of
+from planner.results.result import Result
+from planner.results.wording import plans_with
+from planner.solvers.heterogeneous_training.layouts.advice import RUNNER_UP_MARGIN
+
+WIDTH = 80
+GIB = 2**30
+
+Row = tuple[str, str]
+"""A label, and the text beside it."""
+
+_LABEL = 12
+_GLUE = "\N{NO-BREAK SPACE}"
+_FRAMEWORKS = {"megatron": "Megatron-LM", "torchtitan": "TorchTitan", "other": "another framework"}
+_SHARDINGS = {
+    "none": "no sharding",
+    "optimizer": "ZeRO-1",
+    "gradients": "FSDP (ZeRO-2)",
+    "parameters": "FSDP (ZeRO-3)",
+}
+_CHANGE = (
+    "--set 'cluster.pools[0].nics[0].count=4', --set job.overlap_tensor=true and the like; "
+    "or --save-instance FILE, edit it, and solve it."
+)
+
+
+def text(summary: TrainingSummary) -> str:
+    """Return everything that a summary says."""
+    result = summary.result
+    instance = cast("HeterogeneousTraining", instance_of(result))
+    if isinstance(result.plan, PipelinePlan) and result.value is not None:
+        played = Iteration(instance.view, result.plan, play=False)
+        blocks = [
+            [*_layout(played), *_speed(summary, played), *_memory(played), *_quality(summary)],
+            _under("runners-up", _runners_up(summary, instance)),
+        ]
+    else:
+        blocks = [list(_no_plan(summary))]
+    blocks += [
+        [("warning", str(each)) for each in result.warnings],
+        [*_under("assumed", summary.assumptions), ("to change", _CHANGE)],
+    ]
+    head = "\n".join(_filled(line, "", 2) for line in _head(instance))
+    return "\n\n".join([head, *(_rows(block) for block in blocks if block)])
+
+
+def _rows(rows: Iterable[Row]) -> str:
+    return "\n".join(_filled(line, f"{label:<{_LABEL}}", _LABEL + 2) for label, line in rows)
+
+
+def _filled(line: str, start: str, indent: int) -> str:
+    # A figure stays with its unit, and a degree or an option with its value.
+    line = _GLUE.join(map(printable, line.split(_GLUE)))
+    line = line.replace(" %", f"{_GLUE}%").replace(" x ", f"{_GLUE}x{_GLUE}")
+    line = re.sub(r"(?<=\d) (?=[GT]bit/s|[GT]B)", _GLUE, line)
+    for word in ("--set", "--gpus", "--batch", "--save-instance", "±", "micro-batch"):
+        line = line.replace(f"{word} ", f"{word}{_GLUE}")
+    filled = textwrap.fill(
+        line, WIDTH, initial_indent=start, subsequent_indent=" " * indent, break_on_hyphens=False
+    )
+    return filled.replace(_GLUE, " ")
+
+
+def _under(label: str, lines: Iterable[str]) -> list[Row]:
+    return [("" if at else label, line) for at, line in enumerate(lines)]
+
+
+def _short(count: float) -> str:
+    """Return a number of parameters or tokens, as in `70.6B`."""
+    for factor, letter in ((1e12, "T"), (1e9, "B"), (1e6, "M")):
+        if count >= 0.9995 * factor:
+            return f"{float(f'{count / factor:.3g}'):g}{letter}"
+    return f"{count:,.0f}"
+
+
+def _head(instance: HeterogeneousTraining) -> Iterator[str]:
+    view = instance.view
+    model, training, sequence = view.transformer, view.training, view.prices.sequence
+    size = f"{_short(model.parameters)} parameters"
+    if model.moe_layers:
+        size += f", {_short(model.active_parameters)} active"
+    gpus: dict[str, int] = {}
+    for pool in (view.clusters[at] for at in view.alive):
+        gpus[pool.gpu.name] = gpus.get(pool.gpu.name, 0) + pool.gpus
+    machines = " + ".join(f"{count:,} {name}" for name, count in gpus.items()) or "no GPUs"
+    yield f"{instance.name} ({size}) on {machines}"
+    framework = training.framework or "megatron"
+    yield (
+        f"{training.global_batch:,} x {sequence:,} = {_short(training.global_batch * sequence)} "
+        f"tokens per step, {training.precision}, {_FRAMEWORKS.get(framework, framework)}"
+    )
+
+
+def _degrees(plan: PipelinePlan, *, has_experts: bool, is_short: bool = False) -> str:
+    """Return the degrees and the sharding of a plan; if `is_short`, without those of 1."""
+    tensors = sorted({stage.tensor for stage in plan.stages})
+    degrees = {
+        "TP": "/".join(map(str, tensors)),
+        "PP": str(len(plan.stages)),
+        "VPP": str(plan.interleave),
+        "CP": str(plan.context),
+        "DP": str(plan.data),
+    }
+    if has_experts:
+        degrees |= {"EP": str(plan.expert), "ETP": str(plan.expert_tensor)}
+    optional = degrees if is_short else ("VPP",)
+    words = [f"{name} {x}" for name, x in degrees.items() if x != "1" or name not in optional]
+    replicas = plan.data * plan.context
+    if replicas > 1:
+        is_hybrid = plan.shard_group not in (None, replicas)
+        words.append(_SHARDINGS[plan.effective_sharding] + f" over {plan.shard_group}" * is_hybrid)
+    return ", ".join(words) or "one GPU"
+
+
+def _recomputation(plan: PipelinePlan) -> str:
+    kinds = [stage.recompute for stage in plan.stages]
+    if len(set(kinds)) > 1:
+        return f"recomputation by stage: {_runs(kinds)}"
+    return f"{'no' if kinds[0] == 'none' else kinds[0]} recomputation"
+
+
+def _runs(values: Sequence[object]) -> str:
+    """Return values with repeats counted: `3, 4 (x30), 3`."""
+    words: list[str] = []
+    for value, run in groupby(values):
+        count = len(list(run))
+        words += [f"{value}{_GLUE}(x{count})"] if count > 2 else [str(value)] * count
+    return ", ".join(words)
+
+
+def _layout(played: Iteration) -> Iterator[Row]:
+    view, plan = played.view, played.plan
+    yield "layout", _degrees(plan, has_experts=bool(view.transformer.moe_layers))
+    batches = f"micro-batch {plan.micro_batch}, {played.batches:,} per step"
+    yield "", f"{batches}; {_recomputation(plan)}"
+    if len(plan.stages) == 1 and len(view.alive) == 1:
+        return
+    pools = [named(view, place) for place in played.places]
+    lines = []
+    for pool, run in groupby(enumerate(pools), key=lambda stage: stage[1]):
+        stages = [at for at, _ in run]
+        which = f"stages {stages[0]}-{stages[-1]}" if len(stages) > 1 else f"stage {stages[0]}"
+        layers = _runs([plan.stages[at].layers for at in stages])
+        lines.append(f"{layers} in {which} on {pool}")
+    yield from _under("layers", lines)
+
+
+def _figure(result: Result, name: str) -> float:
+    return float(cast("float", result.metrics[name]))
+
+
+def _rounded(result: Result, value: float) -> str:
+    """Return a figure that follows from the step time, with the digits that its error leaves."""
+    return shown.rounded(value, shown.expected_error(result.metrics))
+
+
+def _speed(summary: TrainingSummary, played: Iteration) -> Iterator[Row]:
+    result = summary.result
+    is_known = shown.expected_error(result.metrics) is not None
+    step = shown.predicted(result.objective, result.problem, result.metrics)
+    yield "step time", step + " (expected error)" * is_known
+    rate = _figure(result, "tokens_per_second")
+    per_gpu = rate / _figure(result, "gpus")
+    yield "throughput", f"{_rounded(result, rate)} tokens/s, {_rounded(result, per_gpu)} per GPU"
+    yield from _utilisation(result, played)
+    if summary.days is not None:
+        tokens, duration = duration_words(summary)
+        yield "duration", f"{duration} for {tokens}, without restarts and checkpoints"
+
+
+def _utilisation(result: Result, played: Iteration) -> Iterator[Row]:
+    """Yield the MFU by Megatron's count of FLOP, and by PaLM's where that differs."""
+    peak = sum(
+        part.replicas * place.tensor * (played.view.clusters[part.cluster].gpu.peak or 0)
+        for place in played.places
+        for part in place.parts
+    )
+    flops = _figure(result, "flops_per_gpu")
+    executed = round(100 * flops * _figure(result, "gpus") / peak)
+    teraflops = _rounded(result, flops / 1e12)
+    yield "MFU", f"{executed} % of bf16 peak, {teraflops} TFLOP/s per GPU (Megatron-LM's count)"
+    if (masked := round(100 * _figure(result, "mfu"))) != executed:
+        yield "", f"{masked} % with the masked attention scores too (PaLM's count)"
+
+
+def duration_words(summary: TrainingSummary) -> tuple[str, str]:
+    """Return the tokens of a summary that has `days`, and how long they take."""
+    assert summary.tokens is not None
+    assert summary.days is not None
+    result, days = summary.result, summary.days
+    value, unit = (days, "days") if days >= 2 else (24 * days, "hours")
+    error = shown.error_words(result.metrics)
+    return f"{_short(summary.tokens)} tokens", f"{_rounded(result, value)} {unit}{error}"
+
+
+def _memory(played: Iteration) -> Iterator[Row]:
+    """Yield the fullest GPU of each pool."""
+    view = played.view
+    fullest: dict[int, tuple[float, float]] = {}
+    for stage, layout, place in zip(played.stages, played.layouts, played.places, strict=True):
+        for at, _, _ in place.parts:
+            reserved = float(reserved_bytes(stage.memory, layout, view.constants[at]))
+            fullest[at] = max(fullest.get(at, (0.0, 0.0)), (stage.memory, reserved))
+    lines = []
+    is_tight = False
+    for at, (allocated, reserved) in sorted(fullest.items()):
+        pool = view.clusters[at]
+        is_tight |= reserved > pool.gpu.memory
+        lines.append(
+            f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.0f} reserved, of "
+            f"{pool.gpu.memory / GIB:.1f}" + f" on {pool.name}" * (len(view.alive) > 1)
+        )
+    if is_tight:
+        lines.append(
+            "If it runs out: PYTORCH_CUDA_ALLOC_CONF=expandable_segments:True, or plan with "
+            "--set job.memory_share=0.8."
+        )
+    yield from _under("memory", lines)
+
+
+def _quality(summary: TrainingSummary) -> Iterator[Row]:
+    result = summary.result
+    if summary.idle:
+        yield "idle", summary.idle
+    for broken in result.violations:
+        yield "breaks", f"[{broken.code}] {broken.constraint}: {broken.where}"
+    if result.gap is None:
+        proof = "unknown: there is no bound"
+    else:
+        gap = "optimal" if result.is_optimal else f"at most {100 * result.gap:.2g} % from the best"
+        if result.gap >= 0.995:
+            gap = f"at most {1 + result.gap:.1f} times the best"
+        scope = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
+        proof = f"{gap}{scope}, {'verified' if result.bound_verified else 'not verified'}"
+    yield "gap", proof + (f"; stopped by {result.stopped_by}" if result.stopped_by else "")
+
+
+def _runners_up(summary: TrainingSummary, instance: HeterogeneousTraining) -> Iterator[str]:
+    if summary.runners_up is None:
+        yield "not looked for: the run was stopped before"
+        return
+    if not summary.runners_up:
+        yield f"none of another kind found within {100 * RUNNER_UP_MARGIN:.0f} %"
+    has_experts = bool(instance.view.transformer.moe_layers)
+    for other in summary.runners_up:
+        plan = other.plan
+        words = [_degrees(plan, has_experts=has_experts, is_short=True)]
+        words += [f"micro-batch {plan.micro_batch}"] * (plan.micro_batch > 1)
+        words += [_recomputation(plan)] * any(x.recompute != "none" for x in plan.stages)
+        gpus = sum(stage.tensor for stage in plan.stages) * plan.data * plan.context
+        words += [counted(gpus, "GPU")] * (gpus != summary.result.metrics["gpus"])
+        slower = 100 * (other.step_time / cast("float", summary.result.value) - 1)
+        yield f"{slower:+.1f} %: {', '.join(words)}"
+
+
+def enough_words(enough: Enough) -> str:
+    """Return what would fit, in a sentence."""
+    how = f"{counted(enough.nodes, 'node')} in the pool `{enough.pool}`"
+    if enough.argument is not None:
+        how = f"--gpus {enough.argument}"
+    return f"{enough.gpus:,} GPUs are the fewest in whole nodes with which a plan was found: {how}"
+
+
+def _no_plan(summary: TrainingSummary) -> Iterator[Row]:
+    result = summary.result
+    if not result.is_infeasible:
+        stop = f", stopped by {result.stopped_by}" if result.stopped_by else ""
+        yield "no plan", f"none was found and verified by `{result.method}`{stop}"
+        return
+    yield "no plan", f"nothing fits ({'verified' if result.verified else 'not verified'})"
+    for reason in result.why:
+        is_memory = reason.code == "nothing-fits"
+        yield "", reason.message if is_memory else f"{reason.where}: {reason.message}"
+    if summary.enough is not None:
+        yield "would fit", enough_words(summary.enough)
+    elif any(reason.code == "nothing-fits" for reason in result.why):
+        yield "would fit", "No larger pool that was tried has a plan; try a shorter sequence."

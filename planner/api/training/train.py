@@ -1,0 +1,173 @@
+"""`train`: the fastest layout of a model on some GPUs."""
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from planner.api.interrupts import held
+from planner.api.request import AUTO, request
+from planner.api.solve import solve_loaded
+from planner.api.sources import PlanSource
+from planner.api.training.assumptions import assumptions
+from planner.api.training.question import (
+    ClusterSource,
+    ModelSource,
+    Question,
+    question,
+    read_tokens,
+    text_of,
+)
+from planner.api.training.sizing import enough
+from planner.api.training.summary import RunnerUp, TrainingSummary
+from planner.api.training.text import duration_words, enough_words
+from planner.loading.changes.overrides import Overrides
+from planner.loading.output import unwritable, write_files
+from planner.models.descriptions.job import Framework, Precision
+from planner.models.heterogeneous_training.hints import idle_words
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.result import Result
+from planner.solvers.contract import Budget, Listener, Run
+from planner.solvers.heterogeneous_training.layouts.advice import idle_advice, runners_up
+from planner.solvers.heterogeneous_training.proof import StoppedError
+
+
+def train(
+    model: ModelSource,
+    gpus: str | Mapping[str, int] | None = None,
+    *,
+    batch: int,
+    sequence: int,
+    cluster: ClusterSource | None = None,
+    precision: Precision = "bf16",
+    framework: Framework = "megatron",
+    tokens: float | str | None = None,
+    save_instance: str | Path | None = None,
+    method: str = AUTO,
+    time_limit: float | str | None = None,
+    gap: float | str | None = None,
+    workers: int | None = None,
+    seed: int = 0,
+    options: Mapping[str, Any] | None = None,
+    previous: PlanSource | None = None,
+    progress: Listener | None = None,
+    overrides: Overrides = (),
+) -> TrainingSummary:
+    """Find the fastest way to train a model on some GPUs.
+
+    Parameters
+    ----------
+    model
+        A name of the catalog, a `config.json` or its folder, a `Transformer`, or with the extra
+        `hub` a repository id.
+    gpus
+        As in `"H100:64,A100-80G:32"` or `{"H100": 64}`; `"H100:16x4"` is 16 nodes of 4. They get
+        the nodes and NICs that such GPUs usually have.
+    batch
+        Sequences of a step, over all GPUs.
+    sequence
+        Tokens of a sequence.
+    cluster
+        In place of `gpus`: a `Cluster`, its file, or a name of the catalog.
+    precision
+        Number format of the matrix products.
+    framework
+        The software whose speed and constraints apply.
+    tokens
+        Of the whole run, as in `15e12` or `"15T"`; gives `days`.
+    save_instance
+        Where to write the instance, before it is solved.
+    method, time_limit, gap, workers, seed, options, previous, progress, overrides
+        As for `solve`. Runners-up and advice get what the search leaves of `time_limit`.
+
+    Returns
+    -------
+    TrainingSummary
+        Also if nothing fits: then `enough` says how many GPUs would.
+
+    Raises
+    ------
+    InputError
+        For errors in the arguments or in the files that they name; otherwise as `solve`.
+
+    Examples
+    --------
+    >>> train("llama-3-8b", "H100:8", batch=64, sequence=4096).result.metrics["gpus"]
+    8
+    """
+    start = time.perf_counter()
+    asked = request(
+        budget=None,
+        time_limit=time_limit,
+        gap=gap,
+        workers=workers,
+        seed=seed,
+        options=options,
+        progress=progress,
+    )
+    total_tokens = None if tokens is None else read_tokens(tokens)
+    job = {
+        "sequence": sequence,
+        "global_batch": batch,
+        "precision": precision,
+        "framework": framework,
+    }
+    posed = question(model, gpus, cluster, job, overrides)
+    instance = posed.instance()
+    text = text_of(instance, is_assumed=bool(posed.gpus))
+    if save_instance is not None:
+        try:
+            write_files({Path(save_instance): text})
+        except OSError as error:
+            raise unwritable(Path(save_instance), error) from None
+    load = time.perf_counter() - start
+    result = solve_loaded(instance, method, asked, previous=previous, load=load)
+
+    rest = Run(Budget(time_limit=asked.budget.time_limit), elapsed=time.perf_counter() - start)
+    if result.stopped_by == "interrupt":
+        rest.stop()
+    with held(rest.stop) as presses:
+        summary = TrainingSummary(
+            result=result,
+            instance_text=text,
+            assumptions=assumptions(instance),
+            tokens=total_tokens,
+            **_advice(posed, instance, result, rest),
+        )
+        return _with_notes(summary, is_interrupted=bool(presses))
+
+
+def _advice(
+    posed: Question, instance: HeterogeneousTraining, result: Result, run: Run
+) -> dict[str, Any]:
+    """Return the fields of a summary that need further searches, as far as the run allows."""
+    if result.is_infeasible:
+        lacks_memory = any(reason.code == "nothing-fits" for reason in result.why)
+        return {"enough": enough(posed, instance, run)} if lacks_memory else {}
+    plan, seconds = result.plan, result.value
+    if not isinstance(plan, PipelinePlan) or seconds is None:
+        return {}
+    advice: dict[str, Any] = {"idle": idle_words(instance, plan)}
+    with suppress(StoppedError):
+        others = runners_up(instance, plan, seconds, run)
+        advice["runners_up"] = tuple(RunnerUp(plan=x.plan, step_time=x.time) for x in others)
+        advice["idle"] = idle_advice(instance, plan, seconds, run, field="--batch ")
+    return advice
+
+
+def _with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSummary:
+    """Return a summary whose result says in its notes what was assumed and advised."""
+    result = summary.result
+    notes = [*result.provenance.notes, *(f"Assumed: {each}" for each in summary.assumptions)]
+    if summary.days is not None:
+        notes.append(" take ".join(duration_words(summary)) + ".")
+    if summary.enough is not None:
+        notes.append(enough_words(summary.enough))
+    changes: dict[str, Any] = {
+        "provenance": result.provenance.model_copy(update={"notes": tuple(notes)})
+    }
+    if is_interrupted:
+        changes["stopped_by"] = "interrupt"
+    return summary.model_copy(update={"result": result.model_copy(update=changes).sealed()})

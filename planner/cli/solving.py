@@ -1,0 +1,142 @@
+"""What the verbs that solve share: their options, and how a result is saved and shown."""
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from planner.cli import complete, files, show
+from planner.cli.failures import Exit
+from planner.cli.options import (
+    FILE,
+    Function,
+    budget_options,
+    output_option,
+    own_options,
+    progress_option,
+    set_option,
+)
+from planner.cli.outcome import exit_code
+from planner.cli.values import named_values
+
+if TYPE_CHECKING:
+    from planner.results.result import Result
+
+
+class Solved(NamedTuple):
+    """A result, and how its verb presents it."""
+
+    result: "Result"
+    show: Callable[[Path | None], None]
+    """Writes it for people; takes the file that it was saved to."""
+    following: Callable[[Path], str]
+    """From that file to the command to go on with, if there is a plan."""
+
+
+def solve_options(function: Function) -> Function:
+    """Add the options that `run` takes."""
+    for option in (
+        progress_option,
+        output_option(
+            "Where the result goes; by default to NAME.result.json here, with --json to stdout "
+            "alone."
+        ),
+        click.option(
+            "--previous",
+            type=FILE,
+            metavar="RESULT",
+            help="Earlier result to start from; it is kept unless a better plan is found.",
+        ),
+        own_options("method"),
+        set_option,
+        budget_options,
+        click.option(
+            "-m",
+            "--method",
+            metavar="NAME",
+            default="auto",
+            show_default=True,
+            shell_complete=complete.methods,
+            help="Method to use; see `planner methods`.",
+        ),
+    ):
+        function = option(function)
+    return function
+
+
+def run(
+    solve: Callable[..., Solved],
+    default: Path,
+    inputs: Sequence[Path],
+    *,
+    options: tuple[str, ...],
+    previous: Path | None,
+    output: Path | None,
+    progress: str,
+    as_json: bool,
+    **arguments: Any,
+) -> int:
+    """Solve, save and show the result, and return the exit code.
+
+    `solve` takes the keyword arguments of `planner.solve`. The result goes to `default` unless
+    there is an `output`, and replaces none of the `inputs`.
+    """
+    from planner.api.interrupts import held
+    from planner.cli.progress import progress as reporting
+
+    asked = named_values(options)
+    if files.is_stdout(output):
+        output, as_json = None, True
+    place = output or (None if as_json else default)
+    files.check_output(place, inputs)
+    if previous is not None:
+        files.check_output(place, [previous], with_npz=True)
+    with ExitStack() as stack:
+        with reporting(progress) as listener:
+            solved = solve(options=asked, previous=previous, progress=listener, **arguments)
+            presses = stack.enter_context(held())
+        found = solved.result
+        if found.stopped_by == "interrupt":
+            place = (output or default) if found.has_plan else None
+        _keep(solved, place, as_json=as_json)
+        return Exit.INTERRUPTED if presses else exit_code(found)
+
+
+def _keep(solved: Solved, place: Path | None, *, as_json: bool) -> None:
+    """Save the result, then show it: after Ctrl-C whoever reads stdout may be gone."""
+    found = solved.result
+    written: list[Path] = []
+    try:
+        if place is not None:
+            written = found.save(place)
+    finally:
+        try:
+            if as_json:
+                show.document(found.data())
+            else:
+                solved.show(written[0] if written else None)
+        finally:
+            _tell(found, written)
+            if written and not as_json:
+                _go_on(solved, written[0])
+
+
+def _go_on(solved: Solved, file: Path) -> None:
+    """Say on stderr what to do next, where there is something."""
+    found = solved.result
+    if found.has_plan:
+        show.note(f"next: {solved.following(file)}")
+    elif found.status == "unknown":
+        methods = show.command("methods", found.problem)
+        longer = "" if found.stopped_by is None else "a longer --time-limit, or "
+        show.note(f"next: {longer}another method; {methods} lists them")
+
+
+def _tell(found: "Result", written: list[Path]) -> None:
+    """Say on stderr where the result is."""
+    if written:
+        show.note(f"saved {', '.join(str(path) for path in written)}")
+    elif found.stopped_by == "interrupt" and not found.has_plan:
+        show.note("interrupted before the first plan; nothing was saved")

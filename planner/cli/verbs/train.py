@@ -1,0 +1,121 @@
+"""`planner train`: the fastest layout of a model on some GPUs."""
+
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, get_args
+
+import click
+
+from planner.cli import files, show, solving
+from planner.cli.kinds import noticed
+from planner.cli.options import OUTPUT, force_option, verb
+from planner.models.descriptions.job import Framework, Precision
+
+if TYPE_CHECKING:
+    from planner.results.result import Result
+
+_LAUNCH_FILES = {"megatron": "launch.sh", "torchtitan": "recipe.py"}
+
+
+@verb(
+    "train",
+    "llama-3-70b --gpus H100:64,A100-80G:32 --batch 1024 --sequence 8192",
+    "config.json --cluster site.yaml --batch 512 --sequence 4096 --tokens 2T",
+)
+@click.argument("model")
+@click.option(
+    "--gpus",
+    metavar="NAME:COUNT,...",
+    multiple=True,
+    help="The GPUs, in the nodes and with the NICs that they usually have; NAME:16x4 is 16 nodes "
+    "of 4.",
+)
+@click.option("--cluster", metavar="FILE", help="A cluster file or name, in place of --gpus.")
+@click.option(
+    "--batch",
+    type=click.IntRange(1),
+    metavar="N",
+    required=True,
+    help="Sequences of a step, over all GPUs.",
+)
+@click.option(
+    "--sequence", type=click.IntRange(1), metavar="N", required=True, help="Tokens of a sequence."
+)
+@click.option(
+    "--precision",
+    type=click.Choice(get_args(Precision), case_sensitive=False),
+    default="bf16",
+    show_default=True,
+    help="Number format of the matrix products.",
+)
+@click.option(
+    "--framework",
+    type=click.Choice(get_args(Framework), case_sensitive=False),
+    default="megatron",
+    show_default=True,
+    help="The software whose speed and constraints apply.",
+)
+@click.option("--tokens", metavar="N", help="Tokens of the whole run, such as 15T; gives the days.")
+@click.option(
+    "--save-instance",
+    type=OUTPUT,
+    metavar="FILE",
+    help="Write the question as a YAML file to edit and give to `planner solve`.",
+)
+@force_option
+@solving.solve_options
+def command(
+    *,
+    model: str,
+    gpus: tuple[str, ...],
+    cluster: str | None,
+    save_instance: Path | None,
+    force: bool,
+    **options: Any,
+) -> int:
+    """Find the fastest way to train a model on your GPUs.
+
+    MODEL is a name such as llama-3-70b, a config.json or its folder, or with the extra `hub` a
+    Hugging Face repository id. Prints the layout, its predicted speed and memory, the runners-up
+    and all assumptions, and saves a result that `planner export` turns into launch files. If
+    nothing fits, it says how many GPUs would, and the exit code is 3.
+    """
+    import planner as pl
+    from planner.api.training.question import model_name
+
+    inputs = [Path(model), Path(model) / "config.json", *([Path(cluster)] if cluster else [])]
+    default = files.result_name(Path(f"{model_name(model)}.yaml"), options["previous"])
+    if save_instance is not None:
+        _check_instance_file(save_instance, options["output"] or default)
+        files.check_output(save_instance, inputs)
+        if not force:
+            files.check_new(save_instance)
+
+    def solve(**arguments: Any) -> solving.Solved:
+        with noticed(results=[options["previous"]]):
+            summary = pl.train(
+                model,
+                ",".join(gpus) if gpus else None,
+                cluster=cluster,
+                save_instance=save_instance,
+                **arguments,
+            )
+        found = summary.result
+        return solving.Solved(found, lambda _: show.line(str(summary)), partial(_following, found))
+
+    return solving.run(solve, default, inputs, **options)
+
+
+def _check_instance_file(path: Path, result: Path) -> None:
+    if path.suffix.lower() not in (".yaml", ".yml"):
+        raise click.BadParameter("Name a .yaml file.", param_hint="--save-instance")
+    if path.resolve() == result.resolve():
+        raise click.BadParameter("The result goes there too.", param_hint="--save-instance")
+
+
+def _following(found: "Result", file: Path) -> str:
+    """Return the export for the planned framework, where there is one."""
+    framework = found.instance.data["training"].get("framework") or "megatron"
+    if framework not in _LAUNCH_FILES or found.violations:
+        return show.command("explain", file)
+    return show.command("export", framework, file, "-o", _LAUNCH_FILES[framework])

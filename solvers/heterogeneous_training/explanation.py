@@ -1,0 +1,29 @@
+"""What binds a plan and what it leaves unused; the latter may take a short search."""
+
+from planner.models.base.artefacts import Certificate
+from planner.models.base.evaluation import Reason
+from planner.models.heterogeneous_training.explain import explain as what_binds
+from planner.models.heterogeneous_training.hints import hints
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
+from planner.solvers.contract import Run
+
+
+def explain(
+    instance: HeterogeneousTraining, plan: AnyPlan, certificate: Certificate | None
+) -> list[Reason]:
+    """Return what binds a plan, then its hints; idle GPUs get a batch that would use them."""
+    binding = what_binds(instance, plan, certificate)
+    if not binding or not isinstance(plan, PipelinePlan):
+        return binding
+    unused = []
+    for hint in hints(instance, plan):
+        message: str | None = hint.message
+        if hint.code == "gpus-idle":
+            from planner.solvers.heterogeneous_training.layouts.advice import idle_advice
+
+            seconds = Iteration(instance.view, plan).time
+            message = idle_advice(instance, plan, seconds, Run(), field="training.global_batch=")
+        unused.append(hint.model_copy(update={"message": message}))
+    return [*binding, *unused]

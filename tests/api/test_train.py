@@ -1,0 +1,143 @@
+"""`train`: the cluster that it assumes, and the advice around its plan."""
+
+import re
+
+import pytest
+
+import planner as pl
+from planner.api.training.gpus import cluster_of, read_gpus
+from planner.api.training.question import read_tokens
+from planner.models.descriptions.hardware import catalog
+from planner.results import shown
+
+
+def pools(gpus):
+    return pl.Cluster(**cluster_of(read_gpus(gpus))).pools
+
+
+@pytest.fixture(scope="module")
+def summary():
+    return pl.train("llama-3-8b", {"H100": 8}, batch=16, sequence=8192, tokens="1T")
+
+
+@pytest.mark.parametrize("name", catalog("gpus"))
+def test_every_gpu_of_the_catalog_has_a_usual_node(name):
+    (pool,) = pools(f"{name}:16")
+    assert pool.gpus == 16
+    assert pool.nics[0].count >= 1
+
+
+@pytest.mark.parametrize("gpus", ["h100:16", " H100-80GB = 16, ", "H100:8,H100:8", "H100:2x8"])
+def test_spellings_of_the_same_gpus(gpus):
+    assert pools(gpus) == pools({"H100": 16})
+
+
+@pytest.mark.parametrize(("gpus", "domain"), [(4, 4), (64, 64), (72, 72), (128, 64), (144, 72)])
+def test_racks_are_whole_or_64_of_72(gpus, domain):
+    (pool,) = pools(f"GB200:{gpus}")
+    assert (pool.gpus_per_node, pool.gpus_per_domain) == (4, domain)
+
+
+def test_gpus_beyond_whole_nodes_form_a_smaller_node():
+    shapes = [(x.name, x.nodes, x.gpus_per_node, x.nics[0].count) for x in pools("H100:20")]
+    assert shapes == [("h100", 2, 8, 8), ("h100_2", 1, 4, 4)]
+
+
+def test_pools_always_have_a_fabric_in_common():
+    def fabrics(gpus):
+        return [[nic.fabric for nic in pool.nics] for pool in pools(gpus)]
+
+    assert fabrics("H100:8,A100-40G:8") == [["ib"], ["ib"]]
+    assert fabrics("H100:8,RTX-4090:8") == [["ib", "ethernet"], ["ethernet"]]
+
+
+@pytest.mark.parametrize("written", ["15T", "15e12", "15000B", "15 trillion", 15e12])
+def test_tokens_as_people_write_them(written):
+    assert read_tokens(written) == 15e12
+
+
+def test_days_follow_from_the_step_time(summary):
+    steps = 1e12 / (16 * 8192)
+    assert summary.days == pytest.approx(steps * summary.result.value / 86_400)
+
+
+def test_both_counts_of_flop_are_shown(summary):
+    """Llama 3 8B at 8,192 tokens has 51.47 GFLOP per token (NVIDIA's performance tables)."""
+    tokens_per_gpu = 16 * 8192 / summary.result.value / 8
+    executed = 51.47e9 * tokens_per_gpu / 989e12
+    masked = 32 * 3 * 2 * 4096 * 8192 * tokens_per_gpu / 989e12
+    megatron, palm = map(int, re.findall(r"(\d+) % (?:of bf16|with the masked)", str(summary)))
+    assert megatron == pytest.approx(100 * executed, abs=0.55)
+    assert palm == pytest.approx(100 * (executed + masked), abs=0.55)
+
+
+def test_runners_up_differ_in_kind_and_have_the_stated_time(summary):
+    plans = [summary.result.plan, *(other.plan for other in summary.runners_up)]
+    kinds = {
+        (x.stages[0].tensor, len(x.stages), x.effective_sharding == "optimizer") for x in plans
+    }
+    assert len(kinds) == len(plans) == 4
+    for other in summary.runners_up:
+        priced = pl.evaluate(summary.instance_text, other.plan)
+        assert not priced.violations
+        assert priced.value == pytest.approx(other.step_time, rel=1e-9)
+
+
+def test_enough_nodes_have_a_plan_and_one_fewer_has_none():
+    def on(nodes):
+        pool = {"name": "own", "nodes": nodes, "gpus_per_node": 2, "gpu": "A100-40G"}
+        site = pl.Cluster(pools=[pool | {"nics": [{"fabric": "ib", "profile": "HDR"}]}])
+        few = {"search.interleave": 1, "search.micro_batch": 1}
+        return pl.train("llama-3-8b", cluster=site, batch=4, sequence=1024, overrides=few)
+
+    enough = on(1).enough
+    assert (enough.pool, enough.gpus, enough.argument) == ("own", 2 * enough.nodes, None)
+    assert on(enough.nodes).result.has_plan
+    assert on(enough.nodes - 1).result.is_infeasible
+
+
+def test_idle_gpus_and_the_batch_that_uses_them():
+    def on(batch):
+        plain = {"search.pipeline": 1, "search.micro_batch": 1}
+        return pl.train("gpt2-xl", "H100:7", batch=batch, sequence=1024, overrides=plain)
+
+    idle, busy = on(64), on(63)
+    gain = 63 / busy.result.value / (64 / idle.result.value) - 1
+    said = "The plan leaves 3 of 7 GPUs idle."
+    assert idle.idle.startswith(f"{said} `--batch 63` uses all and gives ")
+    assert int(re.search(r"(\d+) % more", idle.idle)[1]) <= round(100 * gain)
+    assert busy.idle is None
+    assert said in idle.result.provenance.notes
+    assert "`training.global_batch=63` uses all" in str(pl.explain(idle.result))
+
+
+@pytest.mark.parametrize(("search", "hints"), [({}, 1), ({"interleave": 1}, 0)])
+def test_a_large_bubble_hints_at_interleaving_unless_it_was_ruled_out(search, hints):
+    result = pl.solve(
+        pl.instance(
+            "heterogeneous_training",
+            cluster={"base": "dgx_h100", "nodes": 1},
+            model="llama-3-8b",
+            job={"sequence": 2048, "global_batch": 8},
+            search={"pipeline": 8, **search},
+        )
+    )
+    assert " ".join(result.provenance.notes).count("`search.interleave") == hints
+    assert str(pl.explain(result)).count("`search.interleave") == hints
+
+
+@pytest.mark.parametrize(
+    ("seconds", "metrics", "text"),
+    [
+        (7.8503, {"expected_error": 0.13}, "7.9 s ± 13 %"),
+        (10.44, {"expected_error": 0.06}, "10.4 s ± 6 %"),
+        (0.71161, {"expected_error": 0.06}, "710 ms ± 6 %"),
+        (115.49, {"expected_error": 0.2}, "120 s ± 20 %"),
+        (8.01, {"expected_error": 0.1}, "8.0 s ± 10 %"),
+        (7.8503, {"expected_error": None}, "7.85 s (error unknown)"),
+        (7.8503, {}, "7.8503 s"),
+    ],
+)
+def test_a_prediction_has_the_digits_that_its_error_leaves(seconds, metrics, text):
+    objective = pl.Objective(name="iteration_time", value=seconds, unit="s")
+    assert shown.predicted(objective, "heterogeneous_training", metrics) == text
