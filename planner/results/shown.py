@@ -102,7 +102,7 @@ def judged(
 ) -> str:
     """Return what plans are judged by, a value of the first objective or a bound on it.
 
-    Where the `metrics` of the plan call it a predicted time, it has the digits that its error leaves.
+    A time that the plan's `metrics` call predicted has the digits that its error leaves.
     """
     unit = "1" if objective is None else objective_unit(problem, objective)
     if value is None or metrics is None or ERROR not in metrics or dimension_of(unit) != DURATION:

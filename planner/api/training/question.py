@@ -17,7 +17,7 @@ from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.changes.written import for_result, unabridged
 from planner.loading.shared.sources import catalog_entry, read_description
 from planner.loading.words import quote
-from planner.models.base.errors import refuse
+from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.sidecar import is_document
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
@@ -107,10 +107,20 @@ def _model(model: ModelSource) -> str | dict[str, Any]:
         return _fields(model)
     if name := _catalog_name(model):
         return name
-    shape, notes, _ = hf_config.read_model(Path(model))
+    try:
+        shape, notes, _ = hf_config.read_model(Path(model))
+    except InputError as error:
+        raise InputError(map(_for_train, error.findings)) from None
     for note in notes:
         log.warning("%s", note)
     return _fields(shape)
+
+
+def _for_train(finding: Finding) -> Finding:
+    """Return an error of a `config.json` with a fix that needs no instance file."""
+    if "`model: {" not in finding.fix:
+        return finding
+    return replace(finding, fix=f"{finding.fix} `train` takes a YAML file with these fields.")
 
 
 def model_name(model: ModelSource) -> str:
