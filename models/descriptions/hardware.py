@@ -202,11 +202,24 @@ class Calibration(Record):
     reserved_size: AnySize | None = None
     """What it reserves beside that."""
 
+    dense_error: Constant | None = None
+    """Mean relative error of the iteration time on runs that the fit did not see, for dense models
+    without FSDP; unknown if not given."""
+    fsdp_error: Constant | None = None
+    """The same for dense models under FSDP."""
+    moe_error: Constant | None = None
+    """The same for models with experts."""
+
+
+CONSTANTS = tuple(
+    name for name in Calibration.model_fields if name != "name" and not name.endswith("error")
+)
+"""The fields that enter a price."""
 
 IDEAL_MECHANISMS: dict[str, float] = {
     name: 1.0 if name.endswith("efficiency") else 0.0
-    for name, field in Calibration.model_fields.items()
-    if field.default is None and name != "name"
+    for name in CONSTANTS
+    if Calibration.model_fields[name].default is None
 } | {"logit_memory": 2.0}
 """The constants of the further mechanisms for software without any loss."""
 

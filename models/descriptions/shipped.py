@@ -4,6 +4,7 @@ A constant is its common value times a factor of the GPU and a factor of the fra
 store the constants that they used, so the table may be fitted again.
 """
 
+import functools
 import math
 from collections.abc import Mapping
 from typing import Any, Protocol
@@ -42,6 +43,7 @@ def shipped_table() -> Mapping[str, Any]:
     return table("training_constants", "current")
 
 
+@functools.cache
 def _catalog_gpu(name: str) -> Gpu:
     return Gpu.model_validate(look_up("gpus", name, "current"))
 

@@ -1,131 +1,257 @@
-"""Fits the constants of a `Calibration` to measured iteration times.
+"""Fits the constants of a `Calibration` to measured iteration times and peak memory.
 
-The logarithms of the constants minimise a robust loss of log(predicted / measured). A weak pull
-towards `START` settles those that the runs say nothing about.
+Each run starts from some constants, which are multiplied by the factors that it shares with other
+runs. The logarithms of the factors minimise a robust loss of log(predicted / measured), plus their
+squares in units of how far each is expected to move. So few runs move only what they determine.
 """
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
-from scipy.optimize import least_squares
 
-from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.recurrence import finish_times
+from planner.models.base.arrays import FloatArray
+from planner.models.costs.pricing import reserved_bytes
+from planner.models.descriptions.hardware import CONSTANTS
+from planner.models.descriptions.shipped import SHARES
+from planner.models.heterogeneous_training.accuracy import KINDS, kind_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.machines import Calibration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
+from planner.solvers.heterogeneous_training.slopes import Sketch
 
-START = {
-    "matrix_efficiency": 0.7,
-    "matrix_width": 50.0,
-    "kernel_time": 1e-4,
-    "token_bytes": 30.0,
-    "score_bytes": 12.0,
-    "logit_bytes": 10.0,
-    "update_bytes": 40.0,
-    "launch_time": 7e-4,
-    "collective_launch": 1e-4,
-    "batch_time": 1e-3,
-    "link_efficiency": 0.7,
-    "collective_time": 8e-5,
-    "send_time": 0.02,
-}
-_PULL, _OUTLIER, _STEP, _MANY = 0.03, 0.02, 1e-3, 150
+NOISE = 0.03
+"""Relative error below which a miss counts by its square, and above which by its size."""
+FOLDS = 5
+FEWEST_FOR_ERROR = 3
+"""Runs of a kind from which their left-out error replaces the shipped one."""
+OWN_SPREAD = 0.4
+"""How far the logarithm of a site's constant is expected to lie from the shipped one."""
+OWN_EFFICIENCY_SPREAD = 0.15
+"""The same for a share of a data sheet's rate."""
+_STEP = 1e-3
+_MOST_STEPS = 25
+_CORRECTIONS = 3
 
 
 class Measurement(NamedTuple):
-    """A plan on an instance of one cluster, and the seconds that an iteration took."""
+    """A plan on an instance of one cluster, and what was measured."""
 
     instance: HeterogeneousTraining
     plan: PipelinePlan
     seconds: float
+    group: str = ""
+    """Runs of a group are alike, and are left out of a fit together."""
+    memory: float | None = None
+    """Peak bytes of a GPU."""
+    is_reserved: bool = False
+    """Whether `memory` is what PyTorch reserved, not what it allocated."""
+
+    def played(self, fit: Calibration | None = None) -> Iteration:
+        """Return the iteration as the evaluator plays it, by default with the shipped constants."""
+        cluster = self.instance.clusters[0].model_copy(update={"calibration": fit})
+        return Iteration(View(self.instance.model_copy(update={"clusters": (cluster,)})), self.plan)
+
+    def log_errors(self, played: Iteration) -> tuple[float, float]:
+        """Return log(predicted / measured) of time and memory; NaN if memory was not measured."""
+        peak = max(stage.memory for stage in played.stages)
+        if self.is_reserved:
+            peak = reserved_bytes(peak, played.layouts[0], played.view.constants[0])
+        return np.log(played.time / self.seconds), np.log(peak / (self.memory or np.nan))
+
+
+class Factor(NamedTuple):
+    """An unknown factor on a constant, for all runs that have its owner."""
+
+    owner: str
+    constant: str
+    spread: float
+    """Standard deviation of its logarithm before any run is seen."""
+
+
+class Sample(NamedTuple):
+    """A run in a fit."""
+
+    run: Measurement
+    start: Calibration
+    """With every constant."""
+    owners: Collection[str]
+    weight: float = 1.0
+
+
+class Regression:
+    """Fits factors to samples. Errors are `[sample, 2]`: those of time and of memory."""
+
+    def __init__(self, samples: Sequence[Sample], factors: Sequence[Factor]) -> None:
+        self.samples = samples
+        self.factors = factors
+        self._names = list(dict.fromkeys(factor.constant for factor in factors))
+        self._constant = np.array([self._names.index(factor.constant) for factor in factors])
+        self._spreads = np.array([factor.spread for factor in factors])
+        self._has = np.array([[x.owner in sample.owners for x in factors] for sample in samples])
+        self._starts = np.array([[getattr(x.start, name) for name in self._names] for x in samples])
+        self._highest = np.array([1.0 if name in SHARES else np.inf for name in self._names])
+        self._weights = np.array([[sample.weight] for sample in samples])
+        played = [sample.run.played(sample.start) for sample in samples]
+        self._sketches = [Sketch(each) for each in played]
+        self._levels = np.zeros((len(samples), 2))
+        """What the evaluator's errors exceed those of the sketches by."""
+        exact = np.array([x.run.log_errors(each) for x, each in zip(samples, played, strict=True)])
+        self._correct(np.zeros(len(factors)), exact)
+
+    def _values(self, at: int, logs: FloatArray) -> FloatArray:
+        exponents = np.bincount(self._constant, logs * self._has[at], len(self._names))
+        return np.asarray(np.minimum(self._starts[at] * np.exp(exponents), self._highest))
+
+    def calibration(self, at: int, logs: FloatArray) -> Calibration:
+        """Return the constants of a sample, given the logarithms of all factors."""
+        values = dict(zip(self._names, self._values(at, logs).tolist(), strict=True))
+        return self.samples[at].start.model_copy(update=values)
+
+    def errors(self, logs: FloatArray, chosen: Iterable[int]) -> FloatArray:
+        """Return the evaluator's log(predicted / measured) of some samples."""
+        runs = ((self.samples[at].run, self.calibration(at, logs)) for at in chosen)
+        return np.array([run.log_errors(run.played(fit)) for run, fit in runs])
+
+    def _linear(self, logs: FloatArray, chosen: Sequence[int]) -> tuple[FloatArray, FloatArray]:
+        """Return the errors of the sketches, and their slopes as `[sample, 2, factor]`."""
+        count = len(self._names)
+        lowered = np.exp(-_STEP * np.eye(count, count + 1, k=1))
+        errors = np.zeros((len(chosen), 2))
+        slopes = np.zeros((len(chosen), 2, len(self.factors)))
+        for row, at in enumerate(chosen):
+            run = self.samples[at].run
+            points = self._values(at, logs)[:, None] * lowered
+            found = self._sketches[at].estimate(dict(zip(self._names, points, strict=True)))
+            memory = found.reserved if run.is_reserved else found.allocated
+            misses = np.log([found.seconds / run.seconds, memory / (run.memory or np.nan)])
+            errors[row] = misses[:, 0] + self._levels[at]
+            by_constant = (misses[:, :1] - misses[:, 1:]) / _STEP
+            # A share that has reached 1 cannot make a run faster.
+            is_stuck = (points[:, 0] >= self._highest) & (by_constant * errors[row, :, None] < 0)
+            slopes[row] = np.where(is_stuck, 0.0, by_constant)[:, self._constant] * self._has[at]
+        return np.nan_to_num(errors), np.nan_to_num(slopes)
+
+    def _correct(self, logs: FloatArray, exact: FloatArray) -> float:
+        """Make the sketches agree with the evaluator at `logs`; return the largest correction."""
+        change = np.nan_to_num(exact) - self._linear(logs, range(len(self.samples)))[0]
+        self._levels += change
+        return float(np.abs(change).max())
+
+    def _loss(self, logs: FloatArray, errors: FloatArray, weights: FloatArray) -> float:
+        misses = 2 * weights * np.sqrt(1 + (errors / NOISE) ** 2)
+        return float(misses.sum() - 2 * errors.shape[1] * weights.sum()) + float(
+            ((logs / self._spreads) ** 2).sum()
+        )
+
+    def _minimise(self, chosen: Sequence[int], logs: FloatArray) -> FloatArray:
+        """Return the best logarithms for some samples, by Levenberg-Marquardt steps."""
+        weights = self._weights[list(chosen)]
+        pull = self._spreads**-2.0
+        errors, slopes = self._linear(logs, chosen)
+        loss = self._loss(logs, errors, weights)
+        damping = 3.0
+        for _ in range(_MOST_STEPS):
+            matrix = slopes.reshape(-1, len(logs))
+            step = np.zeros_like(logs)
+            for _ in range(5):  # Reweighted least squares for the robust loss.
+                expected = errors + slopes @ step
+                trust = (weights / NOISE**2 / np.sqrt(1 + (expected / NOISE) ** 2)).ravel()
+                curvature = (matrix.T * trust) @ matrix + np.diag((1 + damping) * pull)
+                gradient = matrix.T @ (trust * errors.ravel()) + pull * logs
+                step = -np.linalg.solve(curvature, gradient)
+            after = self._linear(logs + step, chosen)
+            gain = loss - self._loss(logs + step, after[0], weights)
+            if gain > 0:
+                logs = logs + step
+                errors, slopes = after
+                loss -= gain
+            damping *= 1 / 3 if gain > 0 else 6
+            if abs(gain) <= 1e-3 * loss:
+                break
+        return logs
+
+    def fit(self) -> tuple[FloatArray, FloatArray]:
+        """Return the logarithms of the factors for all samples, and the evaluator's errors."""
+        every = range(len(self.samples))
+        logs = np.zeros(len(self.factors))
+        for _ in range(_CORRECTIONS):
+            logs = self._minimise(every, logs)
+            exact = self.errors(logs, every)
+            if self._correct(logs, exact) < NOISE / 3:
+                break
+        return logs, exact
+
+    def left_out(self, folds: Sequence[object]) -> FloatArray:
+        """Return each sample's errors after a fit without its fold; NaN where that is `None`."""
+        errors = np.full((len(self.samples), 2), np.nan)
+        for fold in dict.fromkeys(each for each in folds if each is not None):
+            kept = [at for at, each in enumerate(folds) if each != fold]
+            hidden = [at for at, each in enumerate(folds) if each == fold]
+            errors[hidden] = self.errors(self._minimise(kept, np.zeros(len(self.factors))), hidden)
+        return errors
+
+
+def folds_of(groups: Sequence[str]) -> list[int]:
+    """Return the fold of each run: groups are dealt out in the order of their names."""
+    numbers = {group: at % FOLDS for at, group in enumerate(sorted(set(groups)))}
+    return [numbers[group] for group in groups]
 
 
 class Fit(NamedTuple):
-    """The constants, and predicted / measured - 1 of each run."""
+    """The constants, and predicted / measured - 1 of the time of each run."""
 
-    constants: dict[str, float]
+    factors: Mapping[str, Mapping[str, float]]
+    """By the name of a GPU, what its shipped constants are multiplied by."""
+    before: FloatArray
+    """The errors with the shipped constants."""
     errors: FloatArray
     unseen: FloatArray | None
-    """The errors with constants fitted without the run's model; `None` with only one model."""
+    """The errors with constants fitted without the run's group; `None` with only one run."""
+    expected: Mapping[str, float]
+    """The fields of a calibration with the expected errors that these runs determine."""
 
-
-def _constants(logs: FloatArray) -> dict[str, float]:
-    return {name: float(START[name] * np.exp(x)) for name, x in zip(START, logs, strict=True)}
-
-
-def _log_errors(runs: Sequence[Measurement], points: FloatArray) -> FloatArray:
-    """Return log(predicted / measured) as `[run, point]`."""
-    fits, found = [Calibration().model_copy(update=_constants(x)) for x in points], []
-    for instance, plan, seconds in runs:
-        clusters = ([instance.clusters[0].model_copy(update={"calibration": x})] for x in fits)
-        costs = [
-            Iteration(View(instance.model_copy(update={"clusters": x})), plan, play=False)
-            for x in clusters
-        ]
-        passes = np.array([[(x.forward, x.backward) for x in each.stages] for each in costs])
-        forward, backward = passes.transpose(2, 3, 1, 0).reshape(2, -1, len(fits))
-        sends = np.array([[x[:2] for x in each.boundaries] for each in costs])
-        busy, delay = sends.reshape(len(fits), -1, 2).T
-        depths = tuple(x.depth for x in costs[0].stages)
-        ends = finish_times(forward, backward, busy, delay, depths, costs[0].batches)
-        tails = np.array([[x.sync + x.update for x in each.stages] for each in costs]).T
-        found.append(np.log((ends + tails).max(axis=0) / seconds))
-    return np.array(found)
-
-
-def _slopes(runs: Sequence[Measurement], logs: FloatArray) -> FloatArray:
-    errors = _log_errors(runs, np.vstack([logs, logs + _STEP * np.eye(len(logs))]))
-    return (errors[:, 1:] - errors[:, :1]) / _STEP
-
-
-def _minimise(
-    runs: Sequence[Measurement], logs: FloatArray, slopes: FloatArray | None = None
-) -> FloatArray:
-    """Return the best logarithms by Gauss-Newton steps; given `slopes` are not computed anew."""
-    highest = np.array(
-        [-np.log(x) if name.endswith("efficiency") else 5.0 for name, x in START.items()]
-    )
-    errors, reach = _log_errors(runs, logs[None])[:, 0], 0.7
-    # Among fewer runs than constants none can be told for an outlier.
-    outlier = _OUTLIER if len(runs) > len(START) else np.inf
-
-    def roots(errors: FloatArray, logs: FloatArray) -> FloatArray:
-        """Return terms whose squares add up to the loss, which is linear in large errors."""
-        return np.append(errors / (1 + (errors / outlier) ** 2) ** 0.25, _PULL * logs)
-
-    def linear(x: FloatArray, matrix: FloatArray) -> FloatArray:
-        return roots(errors + matrix @ (x - logs), x)
-
-    for _ in range(10):
-        matrix = _slopes(runs, logs) if slopes is None else slopes
-        box = np.maximum(logs - reach, -5.0), np.minimum(logs + reach, highest)
-        new = least_squares(linear, logs, bounds=box, args=(matrix,)).x
-        after = _log_errors(runs, new[None])[:, 0]
-        was, now = (float((roots(*each) ** 2).sum()) for each in ((errors, logs), (after, new)))
-        if now < was:
-            logs, errors = new, after
-        else:
-            reach /= 3
-        if abs(was - now) <= 0.005 * was:
-            break
-    return logs
+    def applied(self, gpu: str, shipped: Calibration) -> Calibration:
+        """Return the calibration of a GPU, from its shipped one."""
+        values = {name: getattr(shipped, name) * x for name, x in self.factors[gpu].items()}
+        values |= {name: min(values[name], 1.0) for name in SHARES}
+        return shipped.model_copy(update={**values, **self.expected, "name": "fitted"})
 
 
 def calibrate(runs: Sequence[Measurement]) -> Fit:
-    """Return the fit, and its errors where each model (in ten groups at most) is left out."""
-    start = np.zeros(len(START))
-    logs = _minimise(runs, start)
-    models = list(dict.fromkeys(run.instance.model for run in runs))
-    group: IntArray = np.array([models.index(run.instance.model) % 10 for run in runs])
-    # Of many runs a group moves the fit little: its slopes serve again.
-    slopes, unseen = _slopes(runs, logs) if len(runs) > _MANY else None, np.zeros(len(runs))
-    for out in (group == each for each in np.unique(group) if len(models) > 1):
-        kept, hidden = ([runs[at] for at in np.flatnonzero(x).tolist()] for x in (~out, out))
-        own = _minimise(kept, start) if slopes is None else _minimise(kept, logs, slopes[~out])
-        unseen[out] = np.expm1(_log_errors(hidden, own[None])[:, 0])
-    errors = np.expm1(_log_errors(runs, logs[None])[:, 0])
-    return Fit(_constants(logs), errors, unseen if len(models) > 1 else None)
+    """Return factors on the shipped constants for each GPU of some runs, and their errors.
+
+    Where all runs are of one group, single runs are left out in place of groups.
+    """
+    gpus = [run.instance.clusters[0].gpu.name for run in runs]
+    samples = [
+        Sample(run, run.instance.view.constants[0], {gpu})
+        for run, gpu in zip(runs, gpus, strict=True)
+    ]
+    factors = [
+        Factor(gpu, name, OWN_EFFICIENCY_SPREAD if name.endswith("efficiency") else OWN_SPREAD)
+        for gpu in dict.fromkeys(gpus)
+        for name in CONSTANTS
+    ]
+    regression = Regression(samples, factors)
+    before = regression.errors(np.zeros(len(factors)), range(len(runs)))
+    logs, errors = regression.fit()
+    found: dict[str, dict[str, float]] = {gpu: {} for gpu in gpus}
+    for factor, value in zip(factors, np.exp(logs).tolist(), strict=True):
+        found[factor.owner][factor.constant] = value
+    groups = [run.group for run in runs]
+    has_groups = len(set(groups)) > 1
+    unseen = None
+    expected = {}
+    if len(runs) > 1:
+        folds = folds_of(groups if has_groups else [str(at) for at in range(len(runs))])
+        unseen = np.expm1(regression.left_out(folds)[:, 0])
+        kinds = [kind_of(run.instance.view.transformer, run.plan) for run in runs]
+        for kind, count in Counter(kinds).items():
+            if count >= FEWEST_FOR_ERROR:
+                mean = float(np.abs(unseen[np.array(kinds) == kind]).mean())
+                expected[KINDS[kind]] = max(mean, NOISE)
+    return Fit(found, np.expm1(before[:, 0]), np.expm1(errors[:, 0]), unseen, expected)

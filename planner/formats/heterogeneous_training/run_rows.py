@@ -1,0 +1,282 @@
+"""The rows of a table of training runs, each as an instance, a plan and what was measured."""
+
+import math
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from planner.formats.options import Options
+from planner.formats.source import Source, whole_cell
+from planner.loading.words import quote
+from planner.models.base.errors import InputError
+from planner.models.base.quantities import LINK_RATE
+
+if TYPE_CHECKING:
+    from planner.models.heterogeneous_training import Instance
+    from planner.models.heterogeneous_training.plan import PipelinePlan
+    from planner.solvers.heterogeneous_training.calibration import Measurement
+
+Columns = Mapping[str, tuple[str, ...]]
+"""Columns with their other names."""
+
+_NEEDED: Columns = {
+    "layers": ("num_layers",),
+    "hidden": ("hidden_size",),
+    "heads": ("attention_heads", "num_attention_heads"),
+    "sequence": ("sequence_length", "seq_length"),
+    "global_batch": ("global_batch_size", "gbs"),
+    "micro_batch": ("micro_batch_size", "mbs"),
+    "tensor": ("tensor_parallelism", "tp", "tensor_model_parallel_size"),
+    "pipeline": ("pipeline_parallelism", "pp", "pipeline_model_parallel_size"),
+    "data": ("data_parallelism", "dp", "data_parallel_size"),
+}
+_SHAPE: Columns = {
+    "vocabulary": ("vocab_size",),
+    "feed_forward": ("ffn_hidden_size", "intermediate_size"),
+    "key_value_heads": ("num_query_groups", "num_key_value_heads"),
+    "head_size": ("head_dim", "kv_channels"),
+    "experts": ("num_experts",),
+    "experts_per_token": ("top_k", "moe_router_topk", "num_experts_per_tok"),
+    "expert_feed_forward": ("moe_ffn_hidden_size", "moe_intermediate_size"),
+    "shared_feed_forward": ("moe_shared_expert_intermediate_size",),
+    "query_rank": ("q_lora_rank",),
+    "key_value_rank": ("kv_lora_rank",),
+    "rope_size": ("qk_rope_head_dim",),
+    "value_size": ("v_head_dim",),
+    "window": ("sliding_window",),
+    "full_attention_every": (),
+    "prediction_layers": ("mtp_num_layers",),
+}
+_DEGREES: Columns = {
+    "interleave": ("vpp",),
+    "context": ("cp", "context_parallelism", "context_parallel_size"),
+    "expert": ("ep", "expert_parallelism", "expert_model_parallel_size"),
+    "expert_tensor": ("etp", "expert_tensor_parallel_size"),
+    "shard_group": (),
+}
+_COUNTS: Columns = {
+    **_NEEDED,
+    **_SHAPE,
+    **_DEGREES,
+    "gpus": ("num_gpus", "world_size"),
+    "gpus_per_node": (),
+}
+_ZERO_MEANS_NONE = set(_SHAPE) - {"vocabulary", "feed_forward", "key_value_heads", "head_size"}
+_TIMES = {"iteration_time_s": 1.0, "iteration_time_ms": 1e-3}
+_BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
+_FIGURES = (*_TIMES, *_BYTES, "nic_gbps", "memory_gib")
+_KERNELS = ("flash_attention", "sequence_parallel")
+_OVERLAPS = ("overlap_gradients", "overlap_tensor", "overlap_experts")
+_FLAGS = (*_KERNELS, *_OVERLAPS, "gated", "tied", "sharded_optimizer", "offload")
+_SOFTWARE = ("framework", "precision", "dispatcher", "cuda_graphs")
+_WORDS = (*_SOFTWARE, "sharding", "recompute", "memory_kind")
+_LISTS = ("dense_layers", "recompute_modules")
+_COLUMNS: Columns = {
+    **_COUNTS,
+    **dict.fromkeys((*_FIGURES, *_FLAGS, *_WORDS, *_LISTS, "group"), ()),
+    "gpu": ("gpu_type",),
+    "precision": ("dtype",),
+}
+_SIGNS_OF_TODAY = {"framework", "sharding", "precision", "context", "expert"}
+"""A table with one of these columns describes software that has both `_KERNELS`."""
+_TRUTH = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+
+
+class Runs(NamedTuple):
+    """A table that was read."""
+
+    runs: list["Measurement"]
+    cells: list[dict[str, str]]
+    """Of each run, by column."""
+    notes: list[str]
+    """What was assumed, and what was not used."""
+
+
+class _RowError(Exception):
+    """A message and a fix for one row."""
+
+
+def read_runs(source: Path, options: Options) -> Runs:
+    """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
+    file = Source(source)
+    table = file.table(_COLUMNS, needed=_NEEDED, numbers=(*_COUNTS, *_FIGURES))
+    column = next((name for name in _TIMES if name in table.columns), None)
+    if column is None or not table.rows:
+        file.stop(
+            "import-syntax",
+            "there are no measured times",
+            "Give them in a column `iteration_time_s` or `iteration_time_ms`.",
+        )
+    defaults = _defaults(options, table.columns)
+    found = Runs([], [], _notes(table.columns, options, defaults))
+    for line, cells in table.records():
+        try:
+            row = defaults | _values(cells, needed=(*_NEEDED, column))
+            found.runs.append(_run(row, row[column] * _TIMES[column]))
+            found.cells.append(cells)
+        except _RowError as error:
+            file.fault("import-syntax", *error.args, line=line)
+    file.stop_if_faulty()
+    return found
+
+
+def _defaults(options: Options, columns: tuple[str, ...]) -> dict[str, Any]:
+    """Return what holds where no column says it."""
+    is_of_today = not _SIGNS_OF_TODAY.isdisjoint(columns)
+    return {
+        "gpu": options.text("gpu", "A100-80G"),
+        "gpus_per_node": options.whole("gpus_per_node", 8, least=1, most=1024),
+        "bandwidth": options.quantity("bandwidth", LINK_RATE, "800 Gbit/s"),
+        "recompute": options.choice("recompute", ("none", "selective", "full"), "full"),
+        "vocabulary": options.whole("vocabulary", 51200, least=1, most=10**7),
+        "gradient_bytes": options.positive("gradient_bytes", 2),
+        **{name: options.flag(name) if name in options else is_of_today for name in _KERNELS},
+        **{x: options.flag(x) for x in ("sharded_optimizer", "overlap_gradients", "gated")},
+    }
+
+
+def _notes(columns: tuple[str, ...], options: Options, defaults: Mapping[str, Any]) -> list[str]:
+    replaced = {"bandwidth": "nic_gbps", "sharded_optimizer": "sharding"}
+    shown = {**defaults, "bandwidth": f"{defaults['bandwidth'] * 8e-9:g} Gbit/s"}
+    assumed = [
+        f"{name}={str(value).lower() if isinstance(value, bool) else value}"
+        for name, value in shown.items()
+        if name not in options and name not in columns and replaced.get(name) not in columns
+    ]
+    unused = [quote(name) for name in columns if name and name not in _COLUMNS]
+    notes = [f"Assumed, as no column or option gives it: {', '.join(assumed)}."] * bool(assumed)
+    return notes + [f"Columns not used: {', '.join(unused)}."] * bool(unused)
+
+
+def _values(cells: Mapping[str, str], needed: tuple[str, ...]) -> dict[str, Any]:
+    """Return the cells of the known columns that say something."""
+    row = {}
+    for name, cell in cells.items():
+        is_absent = not cell or (name in _ZERO_MEANS_NONE and whole_cell(cell) == 0)
+        if name in _COLUMNS and (name in needed or not is_absent):
+            row[name] = _value(name, cell)
+    return row
+
+
+def _value(name: str, cell: str) -> Any:
+    value: Any = cell.lower() if name in _WORDS else cell
+    fix = "Write a bare number above zero; leave out runs that failed."
+    if name in _COUNTS:
+        value = whole_cell(cell) or None
+    elif name in _FIGURES:
+        is_number = re.fullmatch(r"\d{0,15}\.?\d{1,20}([eE][+-]?0?\d)?", cell)
+        value = (float(cell) or None) if is_number else None
+    elif name in _FLAGS:
+        value = _TRUTH.get(re.sub(r"\.0+$", "", cell.lower()))
+        fix = "Write 1 or 0."
+    elif name == "recompute_modules":
+        value = re.findall(r"\w+", cell.lower())
+    elif name == "dense_layers":
+        indices = [whole_cell(word) for word in re.split(r"[\s,]+", cell.strip("[] "))]
+        value = None if None in indices else indices
+        fix = "Write the indices of the layers, from 0, with blanks between them."
+    if value is None:
+        raise _RowError(f"`{name}` is {quote(cell) if cell else 'empty'}", fix)
+    return value
+
+
+def _given(row: Mapping[str, Any], *names: str) -> dict[str, Any]:
+    return {name: row[name] for name in names if name in row}
+
+
+def _run(row: Mapping[str, Any], seconds: float) -> "Measurement":
+    from planner.models.heterogeneous_training import evaluate
+    from planner.solvers.heterogeneous_training.calibration import Measurement
+
+    gpus = row["tensor"] * row.get("context", 1) * row["pipeline"] * row["data"]
+    if row.get("gpus", gpus) != gpus:
+        message = f"tensor x context x pipeline x data is {gpus}, but `gpus` is {row['gpus']}"
+        raise _RowError(message, "Correct the degrees; expert parallelism is no further factor.")
+    if "memory_gib" in row and row.get("memory_kind") not in ("allocated", "reserved"):
+        message = "`memory_gib` needs a `memory_kind`"
+        raise _RowError(message, "Write `allocated` or `reserved`, as PyTorch reports them.")
+    instance = _instance(row, gpus)
+    plan = _plan(row, instance)
+    # A run that ran is evidence, whatever is predicted for its memory or known of its framework.
+    evaluation = evaluate(instance, plan)
+    if evaluation.objective.value is None:
+        raise _RowError(evaluation.violations[0].where, "Correct the row, or the options.")
+    has_memory = "memory_gib" in row and not row.get("offload")
+    return Measurement(
+        instance,
+        plan,
+        seconds,
+        group=row.get("group") or str(instance.model),
+        memory=row["memory_gib"] * 2**30 if has_memory else None,
+        is_reserved=row.get("memory_kind") == "reserved",
+    )
+
+
+def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
+    from planner.loading.load import load_instance
+    from planner.models.heterogeneous_training import Instance
+
+    width = row["gpus_per_node"]
+    nic = {"bandwidth": f"{row['bandwidth']} B/s"}
+    if "nic_gbps" in row:
+        nic = {"count": width, "bandwidth": f"{row['nic_gbps']} Gbit/s"}
+    sharding = row.get("sharding") or ("optimizer" if row["sharded_optimizer"] else "none")
+    values = {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": "measured",
+        "clusters": [
+            {
+                "name": "measured",
+                "nodes": math.ceil(gpus / width),
+                "gpus_per_node": width,
+                "gpu": row["gpu"],
+                "nics": [{"fabric": "ib", "protocol": "ib", **nic}],
+            }
+        ],
+        "model": _given(
+            row, "layers", "hidden", "heads", "sequence", *_SHAPE, "gated", "tied", "dense_layers"
+        ),
+        "training": _given(
+            row, "global_batch", *_BYTES, *_KERNELS, *_OVERLAPS, *_SOFTWARE, "recompute_modules"
+        ),
+        "search": {
+            "sharding": sharding,
+            "interleave": 1,
+            **_given(row, "tensor", "pipeline", "data", "micro_batch", "recompute", *_DEGREES),
+        },
+    }
+    try:
+        instance = load_instance(values)
+    except InputError as error:
+        first = error.findings[0]
+        column = first.path.rpartition(".")[2]
+        raise _RowError(f"`{column}`: {first.message}", first.fix) from None
+    assert isinstance(instance, Instance)
+    return instance
+
+
+def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
+    """Return the plan of a row, with its layers divided as evenly as its chunks allow."""
+    from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
+
+    count = row["pipeline"]
+    chunks = row.get("interleave", 1)
+    if why := instance.view.indivisible(row["data"], row["micro_batch"], chunks, count):
+        raise _RowError(why, "Correct the row.")
+    if count > 512:
+        raise _RowError(f"`pipeline` is {count}, more than 512", "Correct the row.")
+    layers = [(row["layers"] + count - 1 - at) // count for at in range(count)]
+    if row["layers"] == count * chunks - 2:  # The embedding and the loss are chunks of their own.
+        layers = [chunks - 1, *[chunks] * (count - 2), chunks - 1]
+    hosts = (Host(cluster="measured"),)
+    assert instance.search.sharding is not None
+    return PipelinePlan(
+        stages=tuple(
+            Stage(hosts=hosts, layers=each, tensor=row["tensor"], recompute=row["recompute"])
+            for each in layers
+        ),
+        sharding=instance.search.sharding[0],
+        **_given(row, "data", "micro_batch", *_DEGREES),
+    )
