@@ -19,6 +19,8 @@ MARK = "<!-- benchmarks -->"
 """Stands before and after the table in the README."""
 HEADLINE = "external_tools"
 """The subject whose first table the README shows."""
+FITTED = "training_accuracy"
+"""The subject whose constants `--refit` writes."""
 
 
 def main() -> None:
@@ -32,16 +34,21 @@ def main() -> None:
         "--repeats", type=int, default=REPEATS, metavar="N", help="timed runs; 0 for one cold run"
     )
     parser.add_argument("--record", action="store_true", help=f"write {RESULTS}")
+    parser.add_argument("--refit", action="store_true", help="fit a subject's constants again")
     options = parser.parse_args()
     if unknown := sorted(set(options.subjects) - set(names)):
         parser.error(f"no subject {', '.join(unknown)}; there are {', '.join(names)}")
     subjects = options.subjects or names
     if options.record and options.quick and HEADLINE in subjects:
         parser.error(f"the README shows {HEADLINE}: record it without --quick")
+    if options.refit and subjects != [FITTED]:
+        parser.error(f"--refit is for {FITTED} alone")
     failed = []
     for name in subjects:
         print(f"## {name}\n", flush=True)
         try:
+            if options.refit:
+                importlib.import_module(f"benchmarks.{name}").refit()
             text = run(name, options.quick, options.repeats)
         except Exception:
             traceback.print_exc()

@@ -74,16 +74,18 @@ def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, A
     return factors
 
 
-def shipped(
-    gpu: DataSheet, framework: str, constants: Mapping[str, Any] | None = None
-) -> Calibration:
-    """Return the calibration of a GPU and a framework, from `constants` or the shipped table."""
-    constants = constants or shipped_table()
+def shipped(gpu: DataSheet, framework: str) -> Calibration:
+    """Return the calibration of a GPU and a framework."""
+    constants = shipped_table()
     of_gpu = _gpu_factors(gpu, constants)
-    of_framework = constants["frameworks"].get(framework, {})
+    entry = constants["frameworks"].get(framework)
+    of_framework = entry["factors"] if entry else {}
+    is_measured = entry is not None and family_of(gpu, constants) is not None
     values = {}
     for name, common in constants["common"].items():
         value = common * of_gpu.get(name, 1.0) * of_framework.get(name, 1.0)
+        if name.endswith("error") and not is_measured:
+            value = max(value, constants["unmeasured_error"])
         values[name] = float(f"{min(value, 1.0) if name in SHARES else value:.4g}")
     if gpu.link == "measured":
         values["link_efficiency"] = 1.0  # The measurement includes the losses.

@@ -61,6 +61,11 @@ def _read(name: str, edition: Edition) -> Mapping[str, Any]:
     return tomllib.loads((resources.files(package) / f"{name}.toml").read_text(encoding="utf-8"))
 
 
+def forget_tables() -> None:
+    """Make `table` read the files again, after one was rewritten."""
+    _read.cache_clear()
+
+
 class NamedRecord(Record):
     """A record that looks up names after validation, in the edition that it was validated with."""
 

@@ -1,10 +1,35 @@
-"""How far a predicted time can be trusted."""
+"""How far a predicted time can be trusted: its expected error, and what no measurement covers."""
 
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import View
+
+WARNINGS = {
+    "outside-validated-range": (
+        "No run behind the constants is like this plan, so it may miss by more than "
+        "`expected_error`.",
+        "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
+        "Measure a few runs, and fit them with `planner import training-runs`.",
+    ),
+    "even-routing-assumed": (
+        "Every expert is taken to get equally many tokens, as most published benchmarks force.",
+        "any model with experts",
+        "Allow for a lower throughput, or fit runs with real routing.",
+    ),
+}
 
 KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 """The field of a calibration with the expected error of each kind of run."""
+
+FEWEST_TOKENS = 1024
+"""Tokens of a tensor group in the smallest measured micro-batch."""
+
+_NEVER_MEASURED = ("sparse_attention", "linear_attention", "mamba")
 
 
 def kind_of(model: Transformer, plan: PipelinePlan) -> str:
@@ -12,3 +37,100 @@ def kind_of(model: Transformer, plan: PipelinePlan) -> str:
     if model.moe_layers:
         return "moe"
     return "fsdp" if plan.effective_sharding in ("gradients", "parameters") else "dense"
+
+
+def features_of(view: View, plan: PipelinePlan) -> list[str]:
+    """Return the mechanisms of a plan whose speed depends on the GPU and on the framework."""
+    precision = view.training.precision
+    present = {
+        precision: precision != "bf16",
+        "experts": bool(view.transformer.moe_layers),
+        "context parallelism": plan.context > 1,
+    }
+    return [name for name, is_present in present.items() if is_present]
+
+
+def sizes_of(played: Iteration) -> dict[str, int]:
+    """Return the degrees and sizes of a plan that are compared with the largest measured ones."""
+    plan = played.plan
+    layout = played.layouts[0]
+    return {
+        "gpus": sum(each.stage_gpus for each in played.layouts),
+        "sequence": played.view.prices.sequence,
+        "tensor": max(each.tensor for each in played.layouts),
+        "pipeline": len(plan.stages),
+        "interleave": plan.interleave,
+        "context": plan.context,
+        "expert": plan.expert,
+        "expert_tensor": plan.expert_tensor,
+        "shard_group": layout.shards if layout.zero_stage >= 2 else 1,
+    }
+
+
+def _used_clusters(played: Iteration) -> list[int]:
+    return sorted({part.cluster for place in played.places for part in place.parts})
+
+
+def expected_error(played: Iteration) -> float | None:
+    """Return the mean relative error of the time of such plans, of the least certain cluster.
+
+    It is `None` if the constants of a cluster come without one.
+    """
+    field = KINDS[kind_of(played.view.transformer, played.plan)]
+    errors = [getattr(played.view.constants[at], field) for at in _used_clusters(played)]
+    return None if None in errors else float(max(errors))
+
+
+def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
+    """Yield what makes the time of a plan under cost model 2 less certain."""
+    view = played.view
+    borrowing = [at for at in _used_clusters(played) if view.constants[at].name == SHIPPED]
+    gaps = [*_unmeasured_constants(played, borrowing), *_unmeasured_layout(played)]
+    if gaps:
+        yield PlanWarning(
+            code="outside-validated-range",
+            field=f"clusters[{borrowing[0]}].calibration" if borrowing else "model",
+            message=f"The time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
+            "`planner import training-runs` fits a few runs of your own.",
+        )
+    if view.transformer.moe_layers and borrowing:
+        yield PlanWarning(
+            code="even-routing-assumed",
+            field="model.experts",
+            message="Tokens are taken to spread evenly over the experts. With real routing "
+            "Qwen3-235B lost 8 to 20 % of its throughput (Megatron-MoE-ModelZoo).",
+        )
+
+
+def _unmeasured_constants(played: Iteration, clusters: list[int]) -> Iterator[str]:
+    """Yield what the runs behind the shipped constants of some clusters did not have."""
+    view = played.view
+    table = shipped_table()
+    framework = view.training.framework or "megatron"
+    entries = {f"`framework: {framework}`": table["frameworks"].get(framework)} if clusters else {}
+    for at in clusters:
+        gpu = view.clusters[at].gpu
+        entries[f"the GPU `{gpu.name}`"] = table["gpus"].get(family_of(gpu, table))
+    features = features_of(view, played.plan)
+    for name, entry in entries.items():
+        if entry is None:
+            yield name
+        elif missing := [each for each in features if each not in entry["measured"]]:
+            yield f"{' and '.join(missing)} with {name}"
+
+
+def _unmeasured_layout(played: Iteration) -> Iterator[str]:
+    view = played.view
+    plan = played.plan
+    features = view.transformer.features
+    yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
+    if len(_used_clusters(played)) > 1:
+        yield "a job across clusters"
+    if plan.shard_group not in (None, played.layouts[0].replicas):
+        yield "hybrid sharding"
+    largest = shipped_table()["largest"]
+    for name, size in sizes_of(played).items():
+        if size > largest[name]:
+            yield f"`{name}` above {largest[name]:,}"
+    if view.prices.sequence * plan.micro_batch < FEWEST_TOKENS * plan.context:
+        yield f"passes of fewer than {FEWEST_TOKENS:,} tokens"
