@@ -50,12 +50,12 @@ class Prices:
             for cluster, fit in zip(view.clusters, view.constants, strict=True)
         ]
 
-    def costs(self, at: int, layout: Layout, rings: Rings) -> ModelCosts:
-        """Return the costs on a GPU of a cluster."""
+    def links(self, at: int, rings: Rings) -> Links:
+        """Return how the GPUs of a stage in a cluster reach each other."""
         cluster = self.view.clusters[at]
         hop = self.view.network.hop((at,))
         nodes = cluster.gpus_per_domain // cluster.gpus_per_node
-        links = Links(
+        return Links(
             inside=cluster.gpu.link_bandwidth,
             is_mesh=cluster.gpu.link == "mesh",
             domain=cluster.gpus_per_domain,
@@ -65,6 +65,11 @@ class Prices:
             latency=hop.latency if hop else 0.0,
             **rings._asdict(),
         )
+
+    def costs(self, at: int, layout: Layout, rings: Rings) -> ModelCosts:
+        """Return the costs on a GPU of a cluster."""
+        cluster = self.view.clusters[at]
+        links = self.links(at, rings)
         found = model_costs(self.view.transformer, self.sequence, layout, self._devices[at], links)
         if cluster.speed == 1:
             return found
