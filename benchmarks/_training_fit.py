@@ -45,25 +45,30 @@ class Prior(NamedTuple):
 
 
 PRIORS = {
-    "matrix_efficiency": Prior(0.72, 0.15, by_generation=0.15, by_gpu=0.1),
+    "matrix_efficiency": Prior(0.72, 0.15, by_generation=0.15, by_gpu=0.1, by_framework=0.05),
     "matrix_width": Prior(30, 0.5),
     "kernel_time": Prior(1e-4, 0.5, by_generation=0.5),
     "token_bytes": Prior(24, 0.3, by_framework=0.5),
     "score_bytes": Prior(14, 0.3),
-    "logit_bytes": Prior(10, 0.3, by_framework=0.5),
-    "update_bytes": Prior(40, 0.3),
+    "logit_bytes": Prior(12, 0.2, by_framework=0.45),
+    "update_bytes": Prior(40, 0.3, by_framework=0.4),
     "launch_time": Prior(7e-4, 0.3, by_generation=0.3, by_framework=0.4),
     "collective_launch": Prior(1e-4, 0.5),
     "batch_time": Prior(1e-3, 0.5),
-    "link_efficiency": Prior(0.72, 0.1, by_generation=0.15),
-    "collective_time": Prior(5e-5, 0.5, by_generation=0.5),
-    "send_time": Prior(0.01, 0.7),
+    "link_efficiency": Prior(0.8, 0.1, by_generation=0.15, by_framework=0.1),
+    "collective_time": Prior(3e-5, 0.4, by_generation=1.0),
+    "send_time": Prior(0.008, 0.4, by_generation=0.8),
     "attention_speed": Prior(0.8, 0.3, by_generation=0.3, by_gpu=0.1, by_framework=0.4),
     "attention_keys": Prior(200, 0.5),
-    "softmax_flop": Prior(100, 0.5),
+    "softmax_flop": Prior(100, 0.5, by_generation=0.7),
     "inner_bytes": Prior(2.5, 0.4, by_framework=0.5),
     "weight_bytes": Prior(2, 0.5),
-    "network_efficiency": Prior(0.8, 0.2, by_framework=0.4),
+    "network_efficiency": Prior(0.85, 0.05, by_framework=0.4),
+    "small_group_loss": Prior(0.5, 0.6),
+    "hop_time": Prior(3e-6, 0.3, by_generation=1.2),
+    "buckets_per_gb": Prior(5, 0.1, by_framework=1.0),
+    "gradients_exposed": Prior(0.2, 0.1, by_framework=0.8),
+    "optimizer_exposed": Prior(0.25, 0.1, by_framework=1.0),
     "fp8_efficiency": Prior(0.92, 0.1, by_generation=0.1),
     "mxfp8_efficiency": Prior(0.9, 0.1),
     "nvfp4_efficiency": Prior(0.8, 0.2),
@@ -77,13 +82,13 @@ PRIORS = {
     "expert_efficiency": Prior(0.85, 0.15, by_generation=0.1),
     "expert_weight_bytes": Prior(3, 0.4),
     "routing_bytes": Prior(16, 0.5, by_framework=0.3),
-    "alltoall_bytes": Prior(16, 0.5),
+    "alltoall_bytes": Prior(20, 0.6),
     "routing_time": Prior(3e-4, 0.5),
     "expert_launch": Prior(1.2e-3, 0.5),
     "exchange_efficiency": Prior(0.9, 0.2),
     "partial_graph_launch": Prior(0.5, 0.3),
     "handoff_time": Prior(3e-4, 0.4),
-    "logit_memory": Prior(4, 0.5, by_framework=0.7),
+    "logit_memory": Prior(4, 0.05, by_framework=0.7),
     "reserved_share": Prior(0.12, 0.5, by_framework=0.5),
     "reserved_size": Prior(1.5e9, 0.5, by_framework=0.5),
 }
@@ -102,9 +107,13 @@ FAMILIES = {
 REFERENCES = ("A100", "H100", "B200")
 """The families between which other GPUs are interpolated, by rising peak."""
 FRAMEWORKS = ("megatron", "torchtitan", "composer", "automodel", "nanotron")
+EVEN_SWEEP = "sweep, layers divided evenly"
 EVERY = "common"
-LARGEST_GROUP = 40
+LARGEST_GROUP = 30
 """Runs beyond which a group gains no weight."""
+WEIGHTS = {"vTrain, several nodes": 4.0, "vTrain, one node": 0.25, "sweep": 0.4, EVEN_SWEEP: 1.6}
+"""One set of constants cannot match both vTrain files; large models on several nodes are what plans
+are made for. The sweep counts in both readings, most in the one that a user would write."""
 
 
 class Run(NamedTuple):
@@ -133,7 +142,20 @@ def public_runs() -> list[Run]:
             family = family_of(run.instance.clusters[0].gpu, families)
             assert family is not None, "add the GPU to FAMILIES"
             found.append(Run(run._replace(group=group), cells.get("kind", name), family, cells))
-    return found
+    return found + [_evenly(run) for run in found if run.kind == "sweep"]
+
+
+def _evenly(run: Run) -> Run:
+    """Return a run with equally many layers on all stages; its row does not say how they were."""
+    plan = run.measurement.plan
+    layers = sum(stage.layers for stage in plan.stages)
+    count = len(plan.stages)
+    stages = tuple(
+        stage.model_copy(update={"layers": (layers + count - 1 - at) // count})
+        for at, stage in enumerate(plan.stages)
+    )
+    even = run.measurement._replace(plan=plan.model_copy(update={"stages": stages}), memory=None)
+    return run._replace(measurement=even, kind=EVEN_SWEEP)
 
 
 def regression_of(runs: list[Run]) -> Regression:
@@ -157,6 +179,7 @@ def regression_of(runs: list[Run]) -> Regression:
     for run in runs:
         size = sizes[run.measurement.group]
         weight = math.sqrt(min(size, LARGEST_GROUP)) / size
+        weight *= WEIGHTS.get(run.kind, 1.0)
         owners = {EVERY, FAMILIES[run.family][0], run.family, run.framework}
         samples.append(Sample(run.measurement, start, owners, weight))
     return Regression(samples, factors)

@@ -19,6 +19,7 @@ from benchmarks._training_fit import (
 )
 from benchmarks.driver import table
 from planner.models.base.arrays import FloatArray
+from planner.models.heterogeneous_training.accuracy import KINDS
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.solvers.heterogeneous_training.calibration import calibrate
 
@@ -76,7 +77,7 @@ def out_of_memory(runs: list[Run], played: list[Iteration]) -> float:
     exceeds = [
         any(stage.memory > stage.room for stage in each.stages)
         for run, each in zip(runs, played, strict=True)
-        if run.cells.get("offload") != "1" and not run.kind.startswith("vTrain")
+        if run.cells.get("offload") != "1" and run.kind in (*KINDS, "sweep")
     ]
     return float(np.mean(exceeds))
 

@@ -29,7 +29,7 @@ def _leaves_domain(links: Links, span: Values) -> Values:
 def _inside_rate(setting: Setting, members: Values) -> Values:
     """Return the bytes per second that a GPU sends to the other members of a group in a domain."""
     links = setting.links
-    rate = links.inside * setting.fit.link_efficiency
+    rate = links.inside * setting.fit.link_efficiency / (1 + setting.fit.small_group_loss / members)
     if links.is_mesh and links.domain > 1:
         return rate * np.clip(members - 1, 1, links.domain - 1) / (links.domain - 1)
     return rate
@@ -43,7 +43,7 @@ def _outside_rate(setting: Setting) -> Values:
 def _ring(setting: Setting, size: Values, members: Values) -> Values:
     """Return the seconds of a reduce-scatter or all-gather round consecutive GPUs."""
     links = setting.links
-    inside = ring_seconds(size, members, _inside_rate(setting, members))
+    inside = ring_seconds(size, members, _inside_rate(setting, members), setting.fit.hop_time)
     # Groups that straddle domains share a domain's NICs with a neighbour.
     sharers = 1 + (members % links.domain != 0)
     outside = ring_seconds(size, members, _outside_rate(setting) / sharers, links.latency)

@@ -145,9 +145,10 @@ def _expert_inner(setting: Setting, experts: Experts, widths: Widths) -> Values:
 def _routing(setting: Setting, experts: Experts, hidden: int) -> Values:
     fit = setting.fit
     layout = setting.layout
-    # Every GPU of an expert-tensor group sorts the tokens of the whole group.
-    elements = setting.own_tokens * experts.per_token * hidden * layout.expert_tensor
-    per_element = fit.routing_bytes + (layout.dispatcher == "alltoall") * fit.alltoall_bytes
+    elements = setting.own_tokens * experts.per_token * hidden
+    # `alltoall` sorts what arrives again, by expert, for the whole expert-tensor group.
+    sorts_again = (layout.dispatcher == "alltoall") & (layout.expert < experts.count)
+    per_element = fit.routing_bytes + sorts_again * fit.alltoall_bytes * layout.expert_tensor
     sorting = per_element * elements / setting.device.memory_bandwidth
     # Unless the whole step is a graph, the GPU waits while the host reads the token counts.
     wait = fit.routing_time * _share_outside_graphs(setting)
@@ -167,7 +168,8 @@ def host_seconds(setting: Setting, widths: Widths) -> Values:
     collectives = (layout.tensor > 1) * fit.collective_launch
     context_steps = (layout.context - 1) * fit.context_launch if widths.attention else 0.0
     experts = fit.expert_launch if widths.experts else 0.0
-    return (kernels + collectives + context_steps + experts) * _share_outside_graphs(setting)
+    launches = kernels + collectives + context_steps + experts
+    return launches * _share_outside_graphs(setting)
 
 
 def loss_seconds(setting: Setting, hidden: int, vocabulary: int) -> Values:

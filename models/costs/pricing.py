@@ -23,8 +23,6 @@ from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
 
-OVERLAP_SLOWDOWN = 0.1256
-"""Share of hidden communication by which computing slows down (Galvatron's figure for A100)."""
 
 
 def layer_kinds(model: Transformer) -> tuple[int, ...]:
@@ -96,12 +94,15 @@ def _part(
     """Return the costs of a part, with as much of its transfers hidden as its own passes cover."""
     layout = setting.layout
     transfers = state.transfers
+    fit = setting.fit
     forward_wait = backward_wait = 0.0
-    share = OVERLAP_SLOWDOWN if layout.overlap_gradients else 1.0
+    share = 1.0
     if layout.zero_stage >= 2:
-        share = setting.fit.sharding_exposed  # FSDP always prefetches.
+        share = fit.sharding_exposed  # FSDP always prefetches.
         forward_wait = groups.exposed(transfers.forward, passes.forward_cover, share)
         backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
+    elif layout.overlap_gradients:
+        share = fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
     first_wait = groups.exposed(transfers.first_forward, passes.forward_cover, share)
     last_wait = groups.exposed(transfers.last_backward, passes.backward_cover, share)
     return PartCosts(

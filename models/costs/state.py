@@ -78,19 +78,20 @@ def _transfers(
 ) -> Transfers:
     layout = setting.layout
     per_byte = _per_byte(setting, ring)
-    scatter = per_byte * parameters * layout.gradient_bytes
-    if layout.sharding == "none":
-        return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * scatter)
-    if layout.sharding == "optimizer":
-        gather = per_byte * parameters * layout.parameter_bytes
+    gradients = parameters * layout.gradient_bytes
+    if layout.zero_stage <= 1:
+        latency = ring.latency * setting.fit.buckets_per_gb * gradients / 1e9
+        scatter = latency + per_byte * gradients
+        if layout.sharding == "none":
+            return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * scatter)
+        gather = latency + per_byte * parameters * layout.parameter_bytes
         return Transfers(0.0, 0.0, first_forward=gather, last_backward=scatter)
 
     # FSDP has collectives of its own for every part, so each pays the latency.
     gathered_bytes = min(layout.parameter_bytes, COMPUTED_BYTES)
     gather = ring.latency + per_byte * parameters * gathered_bytes
-    shard_bytes = parameters * layout.gradient_bytes / shards
-    among_copies = 2 * (copies.latency + _per_byte(setting, copies) * shard_bytes)
-    reduction = ring.latency + scatter + among_copies
+    among_copies = 2 * (copies.latency + _per_byte(setting, copies) * gradients / shards)
+    reduction = ring.latency + per_byte * gradients + among_copies
     once = _accumulates_whole(layout)
     regathers = layout.sharding == "parameters"
     return Transfers(

@@ -155,6 +155,17 @@ class Calibration(Record):
     """Memory traffic per dense parameter in the forward pass that the products do not hide."""
     network_efficiency: Efficiency = 1.0
     """Share of the rate of the NICs, after their own `efficiency`, that collectives reach."""
+    small_group_loss: Annotated[float, Field(ge=0, le=1e3), NUMBER] = 0.0
+    """A group of j GPUs in an NVLink domain takes 1 + this / j times as long per byte."""
+    hop_time: Duration = 0.0
+    """Latency of each hop of a tensor group's ring inside an NVLink domain."""
+    buckets_per_gb: Constant = 0.0
+    """Collectives in which a GB of gradients is reduced; each pays the latency of its ring."""
+    gradients_exposed: Share = 0.1256
+    """Share of an overlapped all-reduce of gradients that still delays a pass; the default is
+    Galvatron's figure for A100."""
+    optimizer_exposed: Share = 0.1256
+    """The same for the reduce-scatter and all-gather of a sharded optimizer."""
 
     # These price further mechanisms. One that is not given has the value shipped for the GPU.
     fp8_efficiency: Efficiency | None = None

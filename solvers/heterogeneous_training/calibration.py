@@ -25,6 +25,8 @@ from planner.solvers.heterogeneous_training.slopes import Sketch
 
 NOISE = 0.03
 """Relative error below which a miss counts by its square, and above which by its size."""
+OUTLIER = 0.2
+"""Relative error above which it counts only by its logarithm."""
 FOLDS = 5
 FEWEST_FOR_ERROR = 3
 """Runs of a kind from which their left-out error replaces the shipped one."""
@@ -80,6 +82,13 @@ class Sample(NamedTuple):
     """With every constant."""
     owners: Collection[str]
     weight: float = 1.0
+
+
+def _miss(errors: FloatArray) -> tuple[FloatArray, FloatArray]:
+    """Return the loss of each error, and its slope divided by the error."""
+    size = np.hypot(errors, NOISE)
+    loss = OUTLIER / NOISE * np.log1p((size - NOISE) / OUTLIER)
+    return loss, 1 / (NOISE * size * (1 + (size - NOISE) / OUTLIER))
 
 
 class Regression:
@@ -142,10 +151,8 @@ class Regression:
         return float(np.abs(change).max())
 
     def _loss(self, logs: FloatArray, errors: FloatArray, weights: FloatArray) -> float:
-        misses = 2 * weights * np.sqrt(1 + (errors / NOISE) ** 2)
-        return float(misses.sum() - 2 * errors.shape[1] * weights.sum()) + float(
-            ((logs / self._spreads) ** 2).sum()
-        )
+        misses = 2 * weights * _miss(errors)[0]
+        return float(misses.sum() + ((logs / self._spreads) ** 2).sum())
 
     def _minimise(self, chosen: Sequence[int], logs: FloatArray) -> FloatArray:
         """Return the best logarithms for some samples, by Levenberg-Marquardt steps."""
@@ -159,7 +166,7 @@ class Regression:
             step = np.zeros_like(logs)
             for _ in range(5):  # Reweighted least squares for the robust loss.
                 expected = errors + slopes @ step
-                trust = (weights / NOISE**2 / np.sqrt(1 + (expected / NOISE) ** 2)).ravel()
+                trust = (weights * _miss(expected)[1]).ravel()
                 curvature = (matrix.T * trust) @ matrix + np.diag((1 + damping) * pull)
                 gradient = matrix.T @ (trust * errors.ravel()) + pull * logs
                 step = -np.linalg.solve(curvature, gradient)

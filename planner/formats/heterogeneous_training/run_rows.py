@@ -13,6 +13,7 @@ from planner.models.base.errors import InputError
 from planner.models.base.quantities import LINK_RATE
 
 if TYPE_CHECKING:
+    from planner.models.descriptions.transformer import Transformer
     from planner.models.heterogeneous_training import Instance
     from planner.models.heterogeneous_training.plan import PipelinePlan
     from planner.solvers.heterogeneous_training.calibration import Measurement
@@ -80,6 +81,7 @@ _COLUMNS: Columns = {
 }
 _SIGNS_OF_TODAY = {"framework", "sharding", "precision", "context", "expert"}
 """A table with one of these columns describes software that has both `_KERNELS`."""
+MOST_STAGES = 512
 _TRUTH = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
 
@@ -258,18 +260,20 @@ def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
 
 
 def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
-    """Return the plan of a row, with its layers divided as evenly as its chunks allow."""
+    """Return the plan of a row, which does not say how its layers are divided."""
     from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 
     count = row["pipeline"]
     chunks = row.get("interleave", 1)
     if why := instance.view.indivisible(row["data"], row["micro_batch"], chunks, count):
         raise _RowError(why, "Correct the row.")
-    if count > 512:
-        raise _RowError(f"`pipeline` is {count}, more than 512", "Correct the row.")
+    if count > MOST_STAGES:
+        raise _RowError(f"`pipeline` is {count}, more than {MOST_STAGES}", "Correct the row.")
     layers = [(row["layers"] + count - 1 - at) // count for at in range(count)]
     if row["layers"] == count * chunks - 2:  # The embedding and the loss are chunks of their own.
         layers = [chunks - 1, *[chunks] * (count - 2), chunks - 1]
+    if row.get("framework") == "nanotron" and chunks == 1:
+        layers = _balanced(instance.view.transformer, count)
     hosts = (Host(cluster="measured"),)
     assert instance.search.sharding is not None
     return PipelinePlan(
@@ -280,3 +284,22 @@ def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
         sharding=instance.search.sharding[0],
         **_given(row, "data", "micro_batch", *_DEGREES),
     )
+
+
+def _balanced(model: "Transformer", count: int) -> list[int]:
+    """Return the layers of each stage as nanotron's `build_model` divides them.
+
+    A stage takes layers until their cost exceeds its share, with the output layer at the end. A
+    stage of a plan has a layer, so where nanotron leaves one empty it gets one from the largest.
+    """
+    layer = 4 * model.hidden + 3 * model.effective_feed_forward
+    total = model.layers * layer + model.vocabulary
+    layers = [0] * count
+    stage = 0
+    for placed in range(1, model.layers + 1):
+        layers[stage] += 1
+        stage += placed * layer * count > total * (stage + 1)
+    while 0 in layers:
+        layers[layers.index(max(layers))] -= 1
+        layers[layers.index(0)] = 1
+    return layers
