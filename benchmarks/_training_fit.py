@@ -84,7 +84,7 @@ PRIORS = {
     "routing_bytes": Prior(16, 0.5, by_framework=0.3),
     "alltoall_bytes": Prior(20, 0.6),
     "routing_time": Prior(3e-4, 0.5),
-    "expert_launch": Prior(1.2e-3, 0.5),
+    "expert_launch": Prior(1.8e-3, 0.4),
     "exchange_efficiency": Prior(0.9, 0.2),
     "partial_graph_launch": Prior(0.5, 0.3),
     "handoff_time": Prior(3e-4, 0.4),

@@ -21,11 +21,8 @@ from benchmarks.driver import table
 from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.accuracy import KINDS
 from planner.models.heterogeneous_training.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration import calibrate
 
 __all__ = ["refit", "report"]
-
-OWN_RUNS = 4
 
 
 def report(*, quick: bool, repeats: int) -> str:
@@ -41,7 +38,11 @@ def report(*, quick: bool, repeats: int) -> str:
         columns["group left out"] = groups_left_out(runs, regression)
         columns["GPU generation left out"] = gpus_left_out(runs, regression)
     rows = [
-        [name, str(chosen.sum()), *(_summary(errors[chosen, figure]) for errors in columns.values())]
+        [
+            name,
+            str(chosen.sum()),
+            *(_summary(errors[chosen, figure]) for errors in columns.values()),
+        ]
         for name, (chosen, figure) in selections(runs).items()
     ]
     header = ["mean (median) error", "runs", *columns]
@@ -53,6 +54,13 @@ def report(*, quick: bool, repeats: int) -> str:
         f"In the vTrain runs on several nodes, by model, at most "
         f"{max(sweep_regrets(runs, played, 'vTrain, several nodes')):.1%}.",
     ]
+    if not quick:
+        before, after = own_runs(runs, regression, columns["group left out"])
+        notes.append(
+            f"In the groups of more than {OWN_RUNS + 1} runs, fitting {OWN_RUNS} of them to constants "
+            f"that never saw the group takes the mean error of the others from {before:.1%} to "
+            f"{after:.1%}."
+        )
     return f"{table(header, rows)}\n\n{' '.join(notes)}"
 
 

@@ -24,7 +24,6 @@ from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.transformer import Transformer
 
 
-
 def layer_kinds(model: Transformer) -> tuple[int, ...]:
     """Return the kind of each layer, numbered from 0; layers of one kind cost the same."""
     return widths_of(model).layers

@@ -16,6 +16,8 @@ from planner.models.descriptions.tables import table
 
 SHIPPED = "shipped"
 """The `name` of a calibration from this table."""
+FITTED = "fitted"
+"""The `name` of one that `planner import training-runs` made from it."""
 
 SHARES = tuple(
     name

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import PlanWarning
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
@@ -15,6 +16,11 @@ WARNINGS = {
         "`expected_error`.",
         "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
         "Measure a few runs, and fit them with `planner import training-runs`.",
+    ),
+    "pipelines-share-nics": (
+        "Several pipelines share the NICs of a node, and such runs were often slower.",
+        "tensor degree 2 and several stages on nodes with 8 GPUs and 4 NICs",
+        "Measure the plan beside the best one whose tensor groups fill a node.",
     ),
     "even-routing-assumed": (
         "Every expert is taken to get equally many tokens, as most published benchmarks force.",
@@ -93,6 +99,14 @@ def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
             message=f"The time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
             "`planner import training-runs` fits a few runs of your own.",
         )
+    if any(_shares_nics(played, at) for at in borrowing):
+        yield PlanWarning(
+            code="pipelines-share-nics",
+            field="search.tensor",
+            message="Several pipelines share the NICs of a node. Of 22 such published runs "
+            "(vTrain), 9 took 10 to 65 % longer than predicted; pipelines whose tensor groups "
+            "filled a node were within 7 %.",
+        )
     if view.transformer.moe_layers and borrowing:
         yield PlanWarning(
             code="even-routing-assumed",
@@ -100,6 +114,16 @@ def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
             message="Tokens are taken to spread evenly over the experts. With real routing "
             "Qwen3-235B lost 8 to 20 % of its throughput (Megatron-MoE-ModelZoo).",
         )
+
+
+def _shares_nics(played: Iteration, at: int) -> bool:
+    """Return whether several tensor groups send between stages over fewer NICs than GPUs."""
+    view = played.view
+    width = view.clusters[at].gpus_per_node
+    crosses_nodes = any(boundary.fabric != INSIDE for boundary in played.boundaries)
+    has_neighbours = any(1 < x.tensor < width and x.replicas > 1 for x in played.layouts)
+    nics = max((nic.count for nic in view.clusters[at].nics), default=0)
+    return crosses_nodes and has_neighbours and nics < width
 
 
 def _unmeasured_constants(played: Iteration, clusters: list[int]) -> Iterator[str]:

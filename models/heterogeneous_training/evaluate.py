@@ -7,6 +7,7 @@ from itertools import pairwise
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.costs.layout import Layout
 from planner.models.costs.pricing import reserved_bytes, training_flop
+from planner.models.heterogeneous_training.accuracy import expected_error
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.grid import evaluate_grid
@@ -261,6 +262,7 @@ def _layout_metrics(played: Iteration, tokens_per_second: float, peak: float) ->
         "sharding": plan.effective_sharding,
         "mfu": float(tokens_per_second * training_flop(model, sequence, causal=False) / peak),
         "flops_per_gpu": float(executed / gpus),
+        "expected_error": expected_error(played),
         "reserved_memory": reserved,
         "idle_gpus": max(view.gpus - gpus, 0),
         **_parameters(view),

@@ -56,6 +56,9 @@ METRICS = {
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory of a GPU of each stage.", unit=SIZE),
     "peak_memory": Measure(meaning="The largest of them, as allocated.", unit=SIZE),
+    "expected_error": Measure(
+        meaning="Mean relative error of the predicted time on such runs, left out of the fit."
+    ),
     "reserved_memory": Measure(meaning="What PyTorch's allocator reserves for it.", unit=SIZE),
     "compute_time": Measure(
         meaning="The busiest stage computes; with the next four, the iteration.", unit=DURATION

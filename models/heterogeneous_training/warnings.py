@@ -6,8 +6,11 @@ from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import DURATION, RATE
 from planner.models.base.readable import readable
 from planner.models.costs.compute import layer_flop
+from planner.models.costs.pricing import training_flop
 from planner.models.costs.tensors import shape_of
 from planner.models.descriptions.hardware import LINK_LIMITS
+from planner.models.descriptions.shipped import FITTED, SHIPPED
+from planner.models.heterogeneous_training.accuracy import accuracy_warnings
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -26,9 +29,9 @@ WARNINGS = {
         "Untie the embedding, or add the stated time.",
     ),
     "window-as-full-attention": (
-        "Windowed attention is priced as full attention, which overstates its time.",
+        "Cost model 1 prices windowed attention as full attention, which overstates its time.",
         "`gemma-3-27b` with a sequence above 1,024 tokens",
-        "Take the time as an upper estimate, or give measured `profiles`.",
+        "Take the time as an upper estimate, or leave out `cost_model`.",
     ),
     "gpu-link-assumed": (
         "GPUs of a node communicate at an assumed rate: an A100's NVLink, or a line rate.",
@@ -54,21 +57,13 @@ BLOCKING_SHARE = 0.02
 
 def warnings_of(played: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
-    if (
-        not played.view.has_layouts
-        and isinstance(mfu, float)
-        and mfu * _executed_share(played.view) > PLAUSIBLE_MFU
-    ):
-        used = sorted({part.cluster for place in played.places for part in place.parts})
-        fastest = max(used, key=lambda at: played.view.constants[at].matrix_efficiency)
-        yield PlanWarning(
-            code="mfu-implausible",
-            field=f"clusters[{fastest}].calibration",
-            message=f"The predicted MFU of {100 * mfu:.0f} % is above the 56 % of the best "
-            "published runs. Fit the calibration to your runs with `planner import training-runs`.",
-        )
+    if isinstance(mfu, float):
+        yield from _implausible_speed(played, mfu)
     yield from _tied_embedding(played)
-    yield from _window(played.view)
+    if played.view.has_layouts:
+        yield from accuracy_warnings(played)
+    else:
+        yield from _window(played.view)
     yield from _assumed_links(played)
     yield from _missing_sizes(played)
     yield from _blocking_sends(played)
@@ -90,11 +85,42 @@ def _blocking_sends(played: Iteration) -> Iterator[PlanWarning]:
         )
 
 
+def _implausible_speed(played: Iteration, mfu: float) -> Iterator[PlanWarning]:
+    view = played.view
+    used = sorted({part.cluster for place in played.places for part in place.parts})
+    gain = max(_peak_gain(view, at) for at in used)
+    if mfu * _executed_share(view) / gain <= PLAUSIBLE_MFU:
+        return
+    is_measured = all(view.constants[at].name in (SHIPPED, FITTED) for at in used)
+    if is_measured and all(view.clusters[at].speed <= 1 for at in used):
+        return  # Measurements stand behind these, and a long sequence may well reach that.
+    fastest = max(used, key=lambda at: view.constants[at].matrix_efficiency)
+    of_peak = "" if gain == 1 else f" of the {view.training.precision} peak"
+    yield PlanWarning(
+        code="mfu-implausible",
+        field=f"clusters[{fastest}].calibration",
+        message=f"The predicted MFU of {100 * mfu / gain:.0f} %{of_peak} is above the 56 % of the "
+        "best published runs. Fit the calibration to your runs with "
+        "`planner import training-runs`.",
+    )
+
+
+def _peak_gain(view: View, at: int) -> float:
+    """Return the peak of a cluster's GPU in the job's precision, divided by its 16-bit peak."""
+    gpu = view.clusters[at].gpu
+    peaks = {"bf16": gpu.peak, "nvfp4": gpu.peak_4bit}
+    peak = peaks.get(view.training.precision, gpu.peak_8bit)
+    return peak / gpu.peak if peak and gpu.peak else 1.0
+
+
 def _executed_share(view: View) -> float:
     """Return the share of MFU's FLOP that is executed: FlashAttention skips masked scores."""
     model = view.model
     if model is None or not view.training.flash_attention:
         return 1.0
+    if view.has_layouts:
+        executed = training_flop(view.transformer, model.sequence, causal=True)
+        return executed / training_flop(view.transformer, model.sequence, causal=False)
     masked = 3 * model.layers * model.sequence * layer_flop(shape_of(model), model.sequence).core
     return float(1 - masked / model_flops(model))
 

@@ -14,7 +14,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.descriptions.hardware import CONSTANTS
-from planner.models.descriptions.shipped import SHARES
+from planner.models.descriptions.shipped import FITTED, SHARES
 from planner.models.heterogeneous_training.accuracy import KINDS, kind_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -177,7 +177,7 @@ class Regression:
                 errors, slopes = after
                 loss -= gain
             damping *= 1 / 3 if gain > 0 else 6
-            if abs(gain) <= 1e-3 * loss:
+            if abs(gain) <= 3e-4 * loss:
                 break
         return logs
 
@@ -225,7 +225,7 @@ class Fit(NamedTuple):
         """Return the calibration of a GPU, from its shipped one."""
         values = {name: getattr(shipped, name) * x for name, x in self.factors[gpu].items()}
         values |= {name: min(values[name], 1.0) for name in SHARES}
-        return shipped.model_copy(update={**values, **self.expected, "name": "fitted"})
+        return shipped.model_copy(update={**values, **self.expected, "name": FITTED})
 
 
 def calibrate(runs: Sequence[Measurement]) -> Fit:

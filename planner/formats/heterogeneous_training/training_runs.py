@@ -80,7 +80,10 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
     for what, errors in (
         ("of the shipped constants", fit.before),
         ("on them", fit.errors),
-        (f"with each {'model or `group`' if has_groups else 'run'} left out of the fit", fit.unseen),
+        (
+            f"with each {'model or `group`' if has_groups else 'run'} left out of the fit",
+            fit.unseen,
+        ),
     ):
         if errors is not None:
             size = np.abs(errors)

@@ -1,0 +1,188 @@
+"""`pricing` against published figures and the released formulas, and what searches rely on."""
+
+import random
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from planner.models.costs import compute, groups
+from planner.models.costs.compute import Device
+from planner.models.costs.layout import ZERO_STAGES, Layout
+from planner.models.costs.parts import Links, Ring
+from planner.models.costs.pricing import layer_kinds, model_costs, training_flop
+from planner.models.costs.setting import Setting
+from planner.models.costs.state import state_of
+from planner.models.costs.tensors import shape_of
+from planner.models.costs.widths import widths_of
+from planner.models.descriptions.catalog import model_catalog
+from planner.models.descriptions.hardware import CONSTANTS, Calibration, Gpu, catalog, look_up
+from planner.models.descriptions.shipped import completed, shipped
+from planner.models.descriptions.transformer import Transformer
+
+named = Transformer.named
+LINKS = Links(450e9, False, 8, False, 360e9, 2e-6, *[Ring(1e-4, 2e-11, True)] * 4)
+IDEAL = Device(989e12, 3350e9, Calibration())
+DEGREES = ("tensor", "data", "context", "expert", "expert_tensor", "micro_batch")
+
+
+def gpu(name):
+    return Gpu.model_validate(look_up("gpus", name))
+
+
+def device(name, framework="megatron"):
+    return Device.of(gpu(name), shipped(gpu(name), framework))
+
+
+@pytest.mark.parametrize(
+    ("name", "changes", "sequence", "gigaflop"),
+    [
+        ("llama-3-8b", {}, 8192, 51.47),
+        ("qwen3-235b-a22b", {}, 4096, 148.14),
+        ("gpt-oss-120b", {}, 4096, 32.61),
+        ("deepseek-v3", {}, 4096, 249.74),
+        ("deepseek-v3", {"prediction_layers": 1}, 4096, 260.02),
+    ],
+)
+def test_flop_of_nvidias_tables(name, changes, sequence, gigaflop):
+    """TFLOP/s divided by tokens/s in the performance summary of NVIDIA-NeMo/Megatron-Bridge."""
+    found = training_flop(named(name).model_copy(update=changes), sequence, causal=True)
+    assert found / 1e9 == pytest.approx(gigaflop, rel=1e-3)
+
+
+def test_every_model_of_the_catalog_has_its_parameters():
+    for name, entry in model_catalog().items():
+        if "layers" in entry:
+            model = named(name).model_copy(update={"positions": None})
+            costs = model_costs(model, 4096, Layout(), IDEAL, LINKS)
+            parts = [costs.embedding, costs.output, *(costs.layers[x] for x in layer_kinds(model))]
+            counted = sum(part.state for part in parts) / 18
+            assert counted == pytest.approx(model.parameters, rel=2e-3), name
+
+
+def test_memory_of_four_layers_of_llama_405b():
+    """SimuMax measured 81.59 GiB at tensor 2 and data 4; with a fused loss the terms are these."""
+    model = named("llama-3.1-405b").model_copy(update={"layers": 4, "key_value_heads": 16})
+    costs = model_costs(model, 4096, Layout(tensor=2, data=4, sharding="optimizer"), IDEAL, LINKS)
+    state = 4 * costs.layers[0].state + costs.embedding.state + costs.output.state
+    terms = np.array([state, 4 * costs.layers[0].kept, costs.output.buffers, costs.workspace])
+    assert terms / 2**30 == pytest.approx([71.61, 4.00, 0.49 + 1.96, 3.00], abs=0.01)
+
+
+def test_bytes_that_a_gpu_sends():
+    experts = widths_of(named("deepseek-v3")).kinds[1].experts
+    copies = [groups.copies_sent(experts, 8, one_per_place=each) for each in (False, True)]
+    assert [round(2 * 4096 * 7168 * each / 1e6) for each in copies] == [411, 270]
+    ring = Setting.of(131072, Layout(context=8), IDEAL, LINKS)
+    assert round(groups.context_bytes(ring, widths_of(named("llama-3-70b")).kinds[0]) / 1e6) == 470
+    per_byte = LINKS._replace(shard=Ring(0, 63 / 64), copies=Ring())
+    fsdp = Setting.of(8192, Layout(data=64, sharding="parameters"), IDEAL, per_byte)
+    assert round(sum(state_of(fsdp, named("llama-3-8b").parameters).transfers) / 1e9) == 63
+
+
+@pytest.mark.parametrize("name", ["a100", "a100_one_node", "h100", "ideal"])
+@pytest.mark.parametrize(
+    "layout",
+    [
+        Layout(tensor=4, micro_batch=2),
+        Layout(tensor=2, recompute="full", flash_attention=False, sequence_parallel=False),
+        Layout(recompute="selective"),
+    ],
+)
+def test_a_released_calibration_keeps_its_meaning(name, layout):
+    given = Calibration.model_validate({"name": name, **look_up("calibrations", name)})
+    own = Device.of(gpu("H100"), completed(given, gpu("H100"), "megatron"))
+    model = named("llama-3-8b")
+    output = 2 * 2048 * layout.micro_batch * 4096
+    ring = (1 - 1 / layout.tensor) * output / (450e9 * given.link_efficiency)
+    all_reduce = (layout.tensor > 1) * given.collective_time + 2 * ring
+    layer = compute.layer_seconds(shape_of(model), layout, 2048, own, all_reduce)
+    loss = compute.loss_seconds(shape_of(model), layout, 2048, own)
+    costs = model_costs(model, 2048, layout, own, LINKS)
+    assert costs.layers[0][:2] == pytest.approx((layer.forward, layer.total - layer.forward))
+    assert costs.output[:2] == pytest.approx((loss.forward, loss.backward + all_reduce))
+    borrowed = shipped(gpu("H100"), "megatron").routing_bytes
+    assert own.fit.routing_bytes == (0 if name == "ideal" else borrowed)
+
+
+def figures(costs):
+    parts = (*costs.layers, costs.embedding, costs.output)
+    return np.array(np.broadcast_arrays(*(x for part in parts for x in part), *costs[3:]), float)
+
+
+def random_case(seed):
+    """Return a model, and layouts that differ only in their degrees."""
+    draw = random.Random(seed)
+    model = named(draw.choice(["gpt2", "llama-3-8b", "gpt-oss-120b", "deepseek-v3"]))
+    model = model.model_copy(update={"prediction_layers": draw.choice([None, 1])})
+    flags = ("sequence_parallel", "flash_attention")
+    flags += ("overlap_gradients", "overlap_tensor", "overlap_experts")
+    common = Layout(
+        pipeline=draw.choice([1, 2]),
+        interleave=draw.choice([1, 2]),
+        sharding=draw.choice(ZERO_STAGES),
+        recompute=draw.choice(["none", "selective", "full"]),
+        recompute_modules=draw.choice([(), ("moe", "mlp"), ("layernorm", "mla_up_proj")]),
+        precision=draw.choice(["bf16", "fp8"]),
+        framework=draw.choice(["megatron", "torchtitan"]),
+        dispatcher=draw.choice(["alltoall", "deepep"]),
+        **{name: draw.random() < 0.5 for name in flags},
+    )
+    degrees = {name: [draw.choice([1, 2, 3, 4, 16]) for _ in range(6)] for name in DEGREES}
+    links = LINKS._replace(domain=draw.choice([1, 4, 8, 72]), is_mesh=draw.random() < 0.3)
+    return model, replace(common, **{x: np.array(y) for x, y in degrees.items()}), links
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_what_searches_rely_on(seed):
+    model, layout, links = random_case(seed)
+    h100 = device("H100")
+
+    def priced(links=links, **changes):
+        return figures(model_costs(model, 4096, replace(layout, **changes), h100, links))
+
+    together = priced()
+    assert np.isfinite(together).all()
+    assert (together >= 0).all()
+    for row in range(6):
+        alone = priced(**{name: int(getattr(layout, name)[row]) for name in DEGREES})
+        assert alone == pytest.approx(together[:, row], rel=1e-12)
+    deeper = {name: getattr(layout, name) ** 3 for name in ("pipeline", "interleave")}
+    assert (priced(**deeper, micro_batches=9) == together).all()
+    rings = dict.fromkeys(Links._fields[6:], Ring(2e-4, 5e-11, True))
+    for change in ({"inside": 30e9}, {"outside": 5e9}, {"latency": 1e-3}, rings):
+        slower = model_costs(model, 4096, layout, h100, links._replace(**change))
+        assert (figures(slower) >= together * (1 - 1e-12)).all()
+        plain = model_costs(model, 4096, layout, h100, links)
+        assert np.array_equal(slower.workspace, plain.workspace)
+        assert np.array_equal(slower.layers[-1].state, plain.layers[-1].state)
+
+
+def seconds(own, model="llama-3-8b"):
+    costs = model_costs(named(model), 4096, Layout(micro_batch=2), own, LINKS)
+    return np.array([sum(part[:2]) for part in (costs.layers[-1], costs.output)])
+
+
+@pytest.mark.parametrize("model", ["llama-3-8b", "qwen3-30b-a3b"])
+def test_newer_gpus_are_faster_in_layers_and_loss(model):
+    for ranking in (
+        ["V100-32G", "A100-40G", "A100-80G", "H100-96G", "H100", "H200", "B200", "GB200", "GB300"],
+        ["RTX-3090", "RTX-4090", "L40S", "MI300X", "MI325X", "MI355X"],
+        ["B200", "B300", "GB300"],
+    ):
+        times = np.array([seconds(device(name), model) for name in ranking])
+        assert (np.diff(times, axis=0) < 0).all(), ranking
+
+
+def test_a_gpu_given_by_figures_gains_from_a_higher_peak():
+    gpus = [gpu("H100").model_copy(update={"peak": x}) for x in np.geomspace(5e13, 5e15, 25)]
+    times = [seconds(Device.of(each, shipped(each, "megatron"))) for each in gpus]
+    assert (np.diff(times, axis=0) < 0).all()
+
+
+@pytest.mark.parametrize("framework", ["megatron", "nanotron", "other"])
+def test_shipped_constants_are_complete_and_valid(framework):
+    for name in catalog("gpus"):
+        fit = shipped(gpu(name), framework)
+        assert set(CONSTANTS) <= fit.model_fields_set
+        assert Calibration.model_validate(fit.model_dump(mode="json")) == fit

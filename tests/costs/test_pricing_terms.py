@@ -1,0 +1,419 @@
+"""Each term of `pricing` against a value worked out by hand.
+
+The models have h = 8 and 4 heads. A micro-batch is 3 samples of 16 tokens on 2 context ranks and a
+tensor group of 2: 24 tokens in the group, 12 on a GPU. Products run at
+1000 x 0.75 / (1 + 2 x 2 / 8) = 500 FLOP/s, and memory moves 100 B/s.
+"""
+
+from dataclasses import replace
+
+import pytest
+from pytest import approx  # noqa: PT013
+
+from planner.models.costs import groups, kernels
+from planner.models.costs.activations import whole_layer
+from planner.models.costs.compute import Device
+from planner.models.costs.layout import Layout
+from planner.models.costs.parts import Links, Ring
+from planner.models.costs.passes import layer_passes
+from planner.models.costs.pricing import layer_kinds, model_costs, reserved_bytes, training_flop
+from planner.models.costs.setting import Setting
+from planner.models.costs.state import bytes_per_parameter, state_of
+from planner.models.costs.widths import widths_of
+from planner.models.descriptions.hardware import Calibration
+from planner.models.descriptions.transformer import Transformer
+
+SMALL = {"layers": 2, "hidden": 8, "heads": 4, "feed_forward": 12, "vocabulary": 20, "gated": True}
+DENSE = Transformer(**SMALL, key_value_heads=2)
+"""Queries and output 64 each, keys and values 32 each, feed-forward 288."""
+MOE = Transformer(
+    **SMALL,
+    **{"head_size": 2, "rope_size": 1, "value_size": 3, "query_rank": 6, "key_value_rank": 5},
+    **{"experts": 8, "experts_per_token": 3, "expert_feed_forward": 4, "shared_feed_forward": 6},
+)
+"""Replicated: 48 + 48 down and 64 router. Divided: 72 + 100 up, 96 output, 144 shared. Expert: 96."""
+
+FIT = Calibration().model_copy(
+    update={
+        **{"matrix_efficiency": 0.75, "matrix_width": 2, "kernel_time": 0.5, "token_bytes": 11},
+        **{"score_bytes": 13, "logit_bytes": 17, "update_bytes": 19, "batch_time": 0.375},
+        **{"launch_time": 3, "collective_launch": 0.7, "context_launch": 0.3, "expert_launch": 5},
+        **{"attention_speed": 0.8, "attention_keys": 3, "softmax_flop": 7},
+        **{"inner_bytes": 2, "weight_bytes": 5, "cast_bytes": 1.5},
+        **{"fp8_efficiency": 0.8, "mxfp8_efficiency": 0.75, "nvfp4_efficiency": 0.6},
+        **{"link_efficiency": 0.8, "small_group_loss": 2, "hop_time": 0.25},
+        **{"collective_time": 1.5, "network_efficiency": 0.5, "exchange_efficiency": 0.4},
+        **{"context_time": 0.75, "buckets_per_gb": 1e7, "handoff_time": 0.6},
+        **{"tensor_exposed": 0.4, "context_exposed": 0.2, "experts_exposed": 0.1},
+        **{"gradients_exposed": 0.15, "optimizer_exposed": 0.35, "sharding_exposed": 0.3},
+        **{"expert_efficiency": 0.9, "expert_weight_bytes": 3, "routing_bytes": 4},
+        **{"alltoall_bytes": 6, "routing_time": 0.9, "partial_graph_launch": 0.45},
+        **{"logit_memory": 9, "reserved_share": 0.2, "reserved_size": 30},
+    }
+)
+DEVICE = Device(1000, 100, FIT, peak_8bit=2000, peak_4bit=4000)
+LAYOUT = Layout(tensor=2, context=2, data=4, micro_batch=3, expert=2)
+LINKS = Links(
+    inside=50,
+    is_mesh=False,
+    domain=4,
+    is_one_domain=False,
+    outside=40,
+    latency=0.125,
+    shard=Ring(0.5, 0.01, uses_nics=True),
+    expert_shard=Ring(0.25, 0.03),
+)
+COMPUTE = 35.04 + 25.2 + 10.56 + 14.4 + 0.5
+"""Of the forward pass of a dense layer."""
+ALL_REDUCE = 21.2
+RING = 10.35
+"""Of context parallelism."""
+WAITS = 2 * ALL_REDUCE + 0.2 * RING
+
+
+def setting(links=LINKS, device=DEVICE, **changes):
+    return Setting.of(16, replace(LAYOUT, **changes), device, links)
+
+
+def layer(model=DENSE):
+    return widths_of(model).kinds[0]
+
+
+def priced(model=DENSE, links=LINKS, **changes):
+    return model_costs(model, 16, replace(LAYOUT, **changes), DEVICE, links)
+
+
+def test_kernels_of_a_dense_layer():
+    assert kernels.layer_kernels(setting(), layer())._asdict() == approx(
+        {
+            "products": 2 * 24 * 240 / 500 + 5 * 240 / 100,
+            "core": 12 * (8 + 3 * 2) * (32 + 7 * 4) / (500 * 0.8),
+            "norms": 11 * 12 * 8 / 100,
+            "inner": 2 * 24 * (36 + 8 + 8 + 8) / 2 / 100,
+            **{"experts": 0, "expert_inner": 0, "routing": 0, "fixed": 0.5},
+        }
+    )
+
+
+def test_kernels_of_latent_attention_and_experts():
+    # One GPU has whole experts, which run at 750 / (1 + 2 / 8) = 600 FLOP/s.
+    assert kernels.layer_kernels(setting(), layer(MOE))._asdict() == approx(
+        {
+            "products": (2 * 24 * 206 + 2 * 12 * 160) / 500 + 5 * (206 + 160) / 100,
+            "core": 12 * 14 * (2 * 4 * (3 + 3) + 28) / 400,
+            "norms": 10.56,
+            "inner": 2 * 24 * (18 + 12 + 12 + 24) / 2 / 100,
+            "experts": 2 * 12 * 3 * 96 / (600 * 0.9) + 3 * 4 * 96 / 100,
+            "expert_inner": 2 * 12 * 3 * 12 / 100,
+            "routing": (4 + 6) * 12 * 3 * 8 / 100 + 0.9,
+            "fixed": 0.5,
+        }
+    )
+
+
+@pytest.mark.parametrize(
+    ("model", "changes", "term", "expected"),
+    [
+        (DENSE, {"precision": "fp8"}, "products", 23.04 / 1.6 + 12),
+        (DENSE, {"precision": "mxfp8"}, "products", 23.04 / 1.5 + 12),
+        (DENSE, {"precision": "nvfp4"}, "products", 23.04 / 2.4 + 12),
+        (DENSE, {"precision": "fp8"}, "core", 25.2),
+        (DENSE, {"precision": "fp8"}, "inner", 3.5 * 720 / 100),
+        (DENSE, {"flash_attention": False}, "core", 12 * 16 * (32 / 500 + 13 * 4 / 100)),
+        (DENSE, {"sequence_parallel": False}, "norms", 21.12),
+        # Four GPUs at 375 FLOP/s; each has one of the two heads of keys and values.
+        (DENSE, {"tensor": 4}, "products", 2 * 24 * (104 + 32) / 375 + 5 * 136 / 100),
+        (DENSE, {"tensor": 4}, "inner", 2 * 24 * (52 / 4 + 4) / 100),
+        (MOE, {"sequence_parallel": False}, "products", 2 * 24 * 366 / 500 + 18.3),
+        (MOE, {"precision": "fp8"}, "experts", 12.8 / 1.6 + 11.52),
+        (MOE, {"expert_tensor": 2}, "experts", 6912 / (500 * 0.9) + 3 * 4 * 48 / 100),
+        (MOE, {"expert_tensor": 2}, "routing", (4 + 12) * 2.88 + 0.9),
+        (MOE, {"expert": 8}, "routing", 4 * 2.88 + 0.9),
+        (MOE, {"dispatcher": "deepep", "cuda_graphs": "partial"}, "routing", 11.52 + 0.405),
+    ],
+)
+def test_kernels_under_other_settings(model, changes, term, expected):
+    found = kernels.layer_kernels(setting(**changes), layer(model))
+    assert getattr(found, term) == approx(expected)
+
+
+def test_a_precision_gains_nothing_without_its_peak():
+    assert kernels.precision_gain(setting(device=Device(1000, 100, FIT), precision="fp8")) == 1
+
+
+@pytest.mark.parametrize(("chunked", "seen"), [(None, 4 - 16 / 32), (True, 2)])
+def test_windows(chunked, seen):
+    model = Transformer(**SMALL, window=4, chunked=chunked, full_attention_every=2)
+    assert layer_kinds(model) == (0, 1)
+    cores = [kernels.layer_kernels(setting(), x).core for x in widths_of(model).kinds]
+    assert cores == approx([12 * (seen + 6) * 60 / 400, 25.2])
+    products = 2 * (2 * 544 + 160)
+    assert training_flop(model, 16, causal=True) == 3 * (products + 32 * (seen + 8))
+    assert training_flop(model, 16, causal=False) == 3 * (products + 32 * (4 + 16))
+
+
+def test_a_mamba_block_counts_its_matrices():
+    """Its input matrix has 2 x 6 + 2 x 5 + 2 = 24 rows, and its output matrix 6 columns."""
+    sizes = {"mamba_heads": 2, "mamba_head_size": 3, "mamba_groups": 1, "mamba_state_size": 5}
+    block = layer(Transformer(**SMALL, blocks="M-", **sizes))
+    total = 2 * 24 * 120 / 500 + 5 * 1.2 + 10.56 / 2 + 2 * 24 * 15 / 100 + 0.25
+    assert layer_passes(setting(), block).forward == approx(total + ALL_REDUCE + 0.75)
+    assert sum(whole_layer(setting(), block)) == 12 * (4 * 8 + 2 * 30)
+    assert kernels.host_seconds(setting(), block) == approx(1.5 + 0.7)
+
+
+@pytest.mark.parametrize(("graphs", "share"), [("none", 1), ("partial", 0.45), ("full", 0)])
+def test_host(graphs, share):
+    found = kernels.host_seconds(setting(context=4, cuda_graphs=graphs), layer(MOE))
+    assert found == approx(share * (3 + 0.7 + 3 * 0.3 + 5))
+
+
+def test_a_slow_host_sets_the_pace():
+    device = DEVICE._replace(fit=FIT.model_copy(update={"launch_time": 999}))
+    passes = layer_passes(setting(device=device, recompute="full"), layer())
+    assert (passes.forward, passes.backward, passes.forward_cover) == (1000, 3000, 1000)
+
+
+@pytest.mark.parametrize(
+    ("links", "tensor", "expected"),
+    [
+        ({}, 1, 0),
+        ({}, 2, 1.5 + 2 * (0.25 + 192 / 20)),
+        ({}, 4, 1.5 + 2 * 3 * (0.25 + 96 / (40 / 1.5))),
+        ({"is_mesh": True}, 2, 1.5 + 2 * (0.25 + 192 / (20 / 3))),
+        ({}, 8, 1.5 + 2 * 7 * (0.125 + 48 / 20)),
+        ({"domain": 3}, 2, 1.5 + 2 * (0.125 + 192 / 10)),
+        ({"domain": 3, "is_one_domain": True}, 2, ALL_REDUCE),
+    ],
+)
+def test_tensor_group(links, tensor, expected):
+    assert groups.tensor_seconds(setting(LINKS._replace(**links), tensor=tensor), 8) == approx(
+        expected
+    )
+
+
+def test_context_ring():
+    assert groups.context_seconds(setting(), layer()) == approx(2 * 24 * 4 / 20 + 0.75)
+    # Eight GPUs leave the domain, whose NICs give each of its four GPUs 5 B/s.
+    across = 3 * (2 * 12 * 4 / 5 + 0.125 + 0.75)
+    assert groups.context_seconds(setting(context=4), layer()) == approx(across)
+
+
+@pytest.mark.parametrize(
+    ("changes", "one_way"),
+    [
+        ({"expert": 1}, 0),
+        ({}, 192 * 1.5 / 20 + 0.75),
+        ({"dispatcher": "deepep"}, 192 * 0.875 / 20 + 0.75),
+        ({"expert": 8}, 192 * 1.5 / 2 + 4 * 0.125 + 0.75),
+        ({"expert": 8, "dispatcher": "hybridep"}, 192 * 0.875 / 2 + 0.125 + 0.75),
+        ({"expert_tensor": 2}, 14.4 + 0.75 + (0.25 + 192 * 3 / 20) + 0.75),
+        ({"expert": 4, "expert_tensor": 2}, 144 + 2 * 0.125 + 0.75 + 29.05 + 0.75),
+    ],
+)
+def test_exchange_between_experts(changes, one_way):
+    """A GPU has 192 bytes of tokens, and 20 x 0.4 / 4 = 2 B/s out of its domain."""
+    found = groups.expert_seconds(setting(**changes), layer(MOE).experts, 8)
+    assert found == approx(2 * one_way)
+
+
+def test_passes_of_a_dense_layer():
+    backward_waits = 2 * ALL_REDUCE + 2 * 0.2 * RING
+    assert layer_passes(setting(), layer()) == approx(
+        (
+            COMPUTE + WAITS,
+            2 * COMPUTE + backward_waits,
+            WAITS + backward_waits,
+            COMPUTE,
+            2 * COMPUTE,
+        )
+    )
+
+
+def test_overlap_of_the_tensor_group_is_limited_by_the_products():
+    passes = layer_passes(setting(overlap_tensor=True), layer())
+    assert passes.forward == approx(COMPUTE + (42.4 - 0.6 * 35.04) + 0.2 * RING)
+    assert passes.backward == approx(2 * COMPUTE + 0.4 * 42.4 + 0.4 * RING)
+    without = {"sequence_parallel": False}
+    assert priced(overlap_tensor=True, **without) == priced(**without)
+
+
+def test_overlap_of_the_exchange_is_limited_by_the_layer():
+    def saved(**changes):
+        plain, hiding = (priced(MOE, overlap_experts=x, **changes) for x in (False, True))
+        return plain.layers[0].forward - hiding.layers[0].forward
+
+    assert saved() == approx(0.9 * 30.3)
+    compute = 45.756 + 31.92 + 10.56 + 15.84 + (12.8 + 2.88) + 8.64 + 12.42 + 0.5
+    assert saved(expert=8) == approx(0.9 * 1.5 * compute)
+    assert saved(pipeline=2) == 0
+
+
+@pytest.mark.parametrize(
+    ("model", "changes", "seconds", "kept"),
+    [
+        (DENSE, {"recompute": "full"}, COMPUTE + WAITS, 192),
+        (DENSE, {"recompute": "selective"}, 25.2 + 0.2 * RING, 2208),
+        (DENSE, {"recompute_modules": ("layernorm",)}, 5.28, 2208 - 384),
+        (DENSE, {"recompute_modules": ("mlp",)}, 24 * 288 / 500 + ALL_REDUCE, 2208 - 864),
+        (DENSE, {"recompute_modules": ("moe", "mla_up_proj")}, 0, 2208),
+        (
+            DENSE,
+            {"recompute": "selective", "framework": "torchtitan"},
+            0.3 * (COMPUTE - 25.2 + 2 * ALL_REDUCE),
+            1104,
+        ),
+        (MOE, {"recompute_modules": ("mla_up_proj",)}, 24 * 172 / 500, 4320 - 864),
+        (MOE, {"recompute_modules": ("moe_act",)}, 8.64, 4320 - 288),
+        (
+            MOE,
+            {"recompute_modules": ("moe", "moe_act")},
+            24 * 144 / 500 + 24.32 + 8.64 + 29.7 + ALL_REDUCE + 30.3,
+            4320 - 432 - 576 - 576 - 288,
+        ),
+    ],
+)
+def test_recomputation(model, changes, seconds, kept):
+    plain = priced(model)
+    again = priced(model, **changes)
+    assert again.layers[0].backward - plain.layers[0].backward == approx(seconds)
+    assert again.layers[0].kept == kept
+    buffer = 0 if "framework" in changes else plain.workspace
+    assert again.workspace == buffer + plain.layers[0].kept - kept
+
+
+@pytest.mark.parametrize(("precision", "q"), [("bf16", 2), ("fp8", 1)])
+def test_activations(precision, q):
+    found = whole_layer(setting(precision=precision, expert_tensor=2), layer(MOE))
+    per_token = {
+        **{"norm_inputs": 4 * 8, "norm_outputs": 2 * q * 8, "dropout_masks": 0, "scores": 0},
+        "queries_keys_values": 2 * (4 * 3 + 4 * 6),
+        "core_output": 2 * 4 * 3,
+        "latents": (2 + q) * (6 + 5),
+        "mixer": 0,
+        "feed_forward": (4 + q) * 6,
+        "expert_inputs": 3 * q * 8 * 2,
+        "expert_inner": 3 * 4 * 4,
+        "expert_activated": 3 * q * 4,
+    }
+    assert found._asdict() == {name: 12 * size for name, size in per_token.items()}
+
+
+def test_activations_of_older_code():
+    """Korthikanti et al. 2022, table 2: s b h (10 + 24 / t + 5 a s / (h t))."""
+    gpt = Transformer(layers=1, hidden=8, heads=4, vocabulary=20)
+    older = {"flash_attention": False, "sequence_parallel": False, "context": 1}
+    assert priced(gpt, **older).layers[0].kept == 48 * 8 * (10 + 12 + 20)
+    assert priced(gpt, **older, recompute="selective").layers[0].kept == 48 * 8 * (10 + 12)
+
+
+def test_only_megatron_keeps_inputs_in_eight_bits():
+    assert priced(precision="fp8", framework="torchtitan").layers[0].kept == 2208
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"sharding": "none"}, 18),
+        ({"sharding": "optimizer"}, 6 + 12 / 8),
+        ({"sharding": "optimizer", "gradient_bytes": 2}, 4 + 16 / 8),
+        ({"sharding": "optimizer", "gradient_bytes": 2, "optimizer_bytes": 8}, 4 + 8 / 8),
+        ({"sharding": "optimizer", "gradient_bytes": 2, "framework": "other"}, 4 + 12 / 8),
+        ({"sharding": "gradients"}, 18 / 8 + 2),
+        ({"sharding": "gradients", "pipeline": 2}, 18 / 8 + 2 + 4),
+        ({"sharding": "parameters"}, 18 / 8),
+        ({"sharding": "parameters", "pipeline": 2}, 18 / 8),
+        ({"sharding": "parameters", "pipeline": 2, "framework": "torchtitan"}, 18 / 8 + 2 + 4),
+    ],
+)
+def test_bytes_of_a_parameter(changes, expected):
+    assert bytes_per_parameter(Layout(**changes), 8) == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"sharding": "none"}, (0, 0, 0, 2 * (2 + 8))),
+        ({"sharding": "optimizer"}, (0, 0, 2 + 4, 2 + 8)),
+        ({"sharding": "gradients"}, (0, 8.5, 4.5, 0)),
+        ({"sharding": "gradients", "pipeline": 2}, (0, 0, 4.5, 8.5)),
+        ({"sharding": "parameters", "parameter_bytes": 4}, (4.5, 13, 0, 0)),
+    ],
+)
+def test_transfers_of_100_parameters(changes, expected):
+    """The ring takes 0.02 s per byte and 0.5 s per collective; 400 bytes are four buckets."""
+    assert state_of(setting(**changes), 100).transfers == approx(expected)
+
+
+def test_hybrid_sharding_with_experts():
+    links = LINKS._replace(copies=Ring(1, 0.05), expert_copies=Ring(2, 0.07, uses_nics=True))
+    state = state_of(setting(links, sharding="parameters", shard_group=4, expert=4), 100, 10)
+    assert state.size == 100 * 18 / 4 + 10 * 18 / 2
+    assert state.update == approx(19 * (25 + 5) / 100)
+    dense = 4.5 + 8.5 + 2 * (1 + 0.05 * 100)
+    routed = 0.85 + 1.45 + 2 * (2 + 0.14 * 20)
+    assert state.transfers == approx((4.5 + 0.85, dense + routed, 0, 0))
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({}, 48),
+        ({"overlap_gradients": True}, 0.15 * 48),
+        ({"sharding": "optimizer"}, 14.4 + 24),
+        ({"sharding": "optimizer", "overlap_gradients": True}, 0.35 * 38.4),
+        ({"sharding": "gradients"}, 0.3 * 10.1),
+    ],
+)
+def test_synchronisation_of_a_layer(changes, expected):
+    assert priced(**changes).layers[0].sync == approx(expected)
+
+
+def test_fsdp_hides_no_more_than_a_pass():
+    slow = LINKS._replace(shard=Ring(0, 1))
+    plain = priced(recompute="full").layers[0]
+    sharded = priced(links=slow, sharding="parameters", recompute="full").layers[0]
+    forward = 480 - 0.7 * COMPUTE
+    backward = 1440 - 0.7 * 3 * COMPUTE
+    assert sharded.forward - plain.forward == approx(forward)
+    assert sharded.backward - plain.backward == approx(backward)
+    assert plain.communication == approx(3 * WAITS + 0.2 * RING)
+    assert sharded.communication - plain.communication == approx(forward + backward)
+
+
+def test_ends_of_the_model():
+    """A GPU has 80 parameters of each table, and 240 logits."""
+    costs = priced(overlap_gradients=True)
+    loss = 2 * 240 * 8 / 500 + (17 * 240 + 5 * 80) / 100
+    state = (19 * 80 / 100, 18 * 80, 0)
+    assert costs.embedding == approx((ALL_REDUCE, 0, ALL_REDUCE, 16, *state, 0))
+    assert costs.output == approx(
+        (loss + 0.375, 2 * loss + ALL_REDUCE, ALL_REDUCE, 0.15 * 16, *state, 9 * 240 + 2 * 80)
+    )
+    assert priced(framework="other").output.buffers == 9 * 240
+
+
+def test_a_tied_matrix_counts_twice_only_in_a_pipeline():
+    tied = Transformer(**SMALL, tied=True)
+    assert [priced(tied, pipeline=stages).output.state for stages in (1, 2)] == [0, 18 * 80]
+
+
+def test_a_prediction_layer():
+    plain = priced(MOE, pipeline=2)
+    output = priced(MOE.model_copy(update={"prediction_layers": 1}), pipeline=2).output
+    last = plain.layers[0]
+    joining = 2 * 24 * 64 / 500
+    assert output.forward == approx(2 * plain.output.forward + joining + ALL_REDUCE + last.forward)
+    assert output.backward == approx(2 * plain.output.backward + 2 * joining + last.backward)
+    assert output.state == 18 * (80 + 80 + 64 + 366 + 384)
+    assert (output.kept, output.buffers) == (4320, 2 * 9 * 240 + 160)
+
+
+def test_constants_of_a_stage():
+    costs = priced(MOE, pipeline=2)
+    assert (costs.workspace, costs.sync_latency, costs.handoff) == (2 * 366, 1.5, 0.6)
+    assert (costs.sent, priced().sync_latency, priced().handoff) == (384, 1, 0)
+    sharded = priced(MOE, sharding="parameters")
+    assert (sharded.workspace, sharded.sync_latency) == ((2 * 2 + 4) * 750, 0)
+    assert priced(MOE, sharding="gradients").workspace == 4 * 750
+    assert reserved_bytes(100, LAYOUT, FIT) == 150

@@ -1,0 +1,196 @@
+"""The table of runs, the fit, expected errors, and the shipped constants against public runs."""
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.formats.heterogeneous_training.run_rows import read_runs
+from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements
+from planner.formats.options import Options
+from planner.models.descriptions.shipped import shipped_table
+from planner.models.heterogeneous_training import evaluate
+from planner.solvers.heterogeneous_training.slopes import Sketch
+
+ROW = {
+    **{"gpu": "H100", "nic_gbps": 400, "framework": "megatron", "recompute": "none"},
+    **{"layers": 8, "hidden": 2048, "heads": 16, "sequence": 4096, "vocabulary": 32000},
+    **{"global_batch": 32, "micro_batch": 1, "tp": 1, "pp": 1, "dp": 8, "sharding": "optimizer"},
+    "iteration_time_s": 1,
+}
+EXPERTS = {"num_experts": 16, "top_k": 2, "expert_feed_forward": 1024, "ep": 8}
+
+
+@pytest.fixture
+def table(tmp_path):
+    def write(*changes):
+        rows = [ROW | each for each in changes]
+        columns = list(dict.fromkeys(name for row in rows for name in row))
+        lines = [columns, *([row.get(name, "") for name in columns] for row in rows)]
+        path = tmp_path / "runs.csv"
+        path.write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
+        return path
+
+    return write
+
+
+def first_run(path):
+    return measurements(path, Options(FORMAT))[0]
+
+
+def test_every_column_reaches_the_run(table):
+    changes = {"cp": 2, "pp": 2, "vpp": 2, "etp": 2, "gpus": 32, "gpus_per_node": 4, "tied": 0}
+    changes |= {"precision": "FP8", "dispatcher": "deepep", "overlap_experts": 1, "offload": 0}
+    changes |= {"dense_layers": "0 1", "recompute_modules": "layernorm moe_act", "note": "x"}
+    changes |= {"optimizer_bytes": 8, "memory_gib": 20, "memory_kind": "reserved", "window": 0}
+    (run,), _, notes = read_runs(table(EXPERTS | changes), Options(FORMAT))
+    played = run.played()
+    layout = played.layouts[0]
+    assert (layout.context, layout.expert, layout.expert_tensor, layout.interleave) == (2, 8, 2, 2)
+    assert (layout.precision, layout.dispatcher, layout.optimizer_bytes) == ("fp8", "deepep", 8)
+    assert layout.recomputed_modules == ("layernorm", "moe_act")
+    assert layout.overlaps_experts
+    assert layout.flash_attention
+    assert played.view.transformer.moe_layers == (2, 3, 4, 5, 6, 7)
+    cluster = run.instance.clusters[0]
+    assert (cluster.nodes, cluster.nics[0].count, cluster.nics[0].bandwidth) == (8, 4, 50e9)
+    assert (run.memory, run.is_reserved) == (20 * 2**30, True)
+    assert "flash_attention=true" in notes[0]
+    assert notes[1] == "Columns not used: `note`."
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"num_experts": 16}, "experts_per_token"),
+        ({"ep": 4}, "expert"),
+        ({"gpus": 16}, "`gpus` is 16"),
+        ({"gpu": "A100-80G", "precision": "fp8"}, "fp8"),
+        ({"precision": "int8"}, "`precision`"),
+        ({"sharding": "zero9"}, "sharding"),
+        ({"gated": "maybe"}, "`gated` is `maybe`"),
+        ({"memory_gib": 20}, "memory_kind"),
+        ({"dp": 3}, "does not divide"),
+        ({"hidden": ""}, "`hidden` is empty"),
+    ],
+)
+def test_a_row_that_cannot_be_is_refused(table, changes, message):
+    with pytest.raises(pl.InputError) as error:
+        first_run(table({}, changes))
+    (finding,) = error.value.findings
+    assert finding.line == 3
+    assert message in finding.message
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"pp": 4, "layers": 10}, [3, 3, 2, 2]),
+        ({"pp": 4, "vpp": 3, "layers": 10}, [2, 3, 3, 2]),
+        # The output layer costs as much as four of the 16 layers, so they end at layers 6, 11 and 16.
+        ({"pp": 4, "layers": 16, "vocabulary": 131072, "framework": "nanotron"}, [5, 5, 5, 1]),
+    ],
+)
+def test_layers_of_the_stages(table, changes, expected):
+    assert [stage.layers for stage in first_run(table(changes)).plan.stages] == expected
+
+
+@pytest.mark.parametrize(
+    "changes", [{}, EXPERTS | {"sharding": "parameters", "dp": 16}, {"tp": 2, "pp": 2, "vpp": 2}]
+)
+def test_the_fit_sees_what_the_evaluator_gives(table, changes):
+    run = first_run(table(changes))
+    played = run.played()
+    assert played.time == evaluate(run.instance, run.plan).objective.value
+    fit = played.view.constants[0]
+    factors = {"link_efficiency": 0.95, "token_bytes": 2, "logit_memory": 2, "handoff_time": 2}
+    moved = {name: getattr(fit, name) * factor for name, factor in factors.items()}
+    points = {name: np.array([getattr(fit, name), value]) for name, value in moved.items()}
+    estimate = Sketch(played).estimate(points)
+    both = (played, run.played(fit.model_copy(update=moved)))
+    closeness = 0.03 if "pp" in changes else 1e-12
+    assert estimate.seconds == pytest.approx([each.time for each in both], rel=closeness)
+    assert estimate.allocated == pytest.approx([max(x.memory for x in y.stages) for y in both])
+
+
+def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
+    rows = [{"gpu": gpu, "hidden": h} for gpu in ("H100", "A100-80G") for h in (2048, 3072, 4096)]
+    predicted = [run.played().time for run in measurements(table(*rows), Options(FORMAT))]
+    slowdowns = [1.25] * 3 + [1] * 3
+    times = [
+        {"iteration_time_s": round(x * y, 4)} for x, y in zip(predicted, slowdowns, strict=True)
+    ]
+    path = table(*(row | time for row, time in zip(rows, times, strict=True)))
+    fitted = pl.load(pl.import_("training-runs", path))
+    assert [(x.gpu.name, x.nodes) for x in fitted.clusters] == [("H100", 1), ("A100-80G", 0)]
+    for at, run in enumerate(measurements(path, Options(FORMAT))):
+        own = fitted.clusters[at // 3].calibration
+        assert run.played(own).time == pytest.approx(run.seconds, rel=0.02)
+    evaluation = evaluate(fitted, first_run(path).plan)
+    assert evaluation.metrics["expected_error"] == 0.03
+    assert not evaluation.warnings
+
+
+@pytest.mark.parametrize(
+    ("changes", "error", "warnings"),
+    [
+        ({}, "dense_error", {}),
+        ({"sharding": "parameters"}, "fsdp_error", {}),
+        (EXPERTS, "moe_error", {"even-routing-assumed": "8 to 20 %"}),
+        ({"gpu": "V100-32G"}, None, {"outside-validated-range": "for the GPU `V100-32G`."}),
+        ({"framework": "other"}, None, {"outside-validated-range": "`framework: other`"}),
+        (
+            {"gpu": "A100-80G", "cp": 2},
+            "dense_error",
+            {"outside-validated-range": "context parallelism with the GPU `A100-80G`"},
+        ),
+        (
+            {"sequence": 2**19, "recompute": "full"},
+            "dense_error",
+            {"outside-validated-range": "`sequence` above 262,144"},
+        ),
+        ({"cp": 8}, "dense_error", {"outside-validated-range": "fewer than 1,024 tokens"}),
+        (
+            {"sharding": "parameters", "dp": 16, "shard_group": 8},
+            "fsdp_error",
+            {"outside-validated-range": "hybrid sharding"},
+        ),
+        ({"tp": 2, "pp": 2}, "dense_error", {}),
+        ({"tp": 2, "pp": 2, "nic_gbps": ""}, "dense_error", {"pipelines-share-nics": "vTrain"}),
+    ],
+)
+def test_expected_error_and_warnings(table, changes, error, warnings):
+    evaluation = evaluate(*first_run(table(changes))[:2])
+    constants = shipped_table()
+    expected = constants["common"][error] if error else constants["unmeasured_error"]
+    assert evaluation.metrics["expected_error"] == expected
+    found = {warning.code: warning.message for warning in evaluation.warnings}
+    assert found.keys() == warnings.keys()
+    assert all(words in found[code] for code, words in warnings.items())
+
+
+def test_ideal_constants_have_no_expected_error_and_a_warning(table):
+    run = first_run(table({"precision": "fp8"}))
+    values = run.instance.data()
+    values["clusters"][0]["calibration"] = "ideal"
+    evaluation = evaluate(pl.load(values), run.plan)
+    assert evaluation.metrics["expected_error"] is None
+    (warning,) = evaluation.warnings
+    assert (warning.code, "of the fp8 peak" in warning.message) == ("mfu-implausible", True)
+
+
+@pytest.mark.slow
+def test_shipped_constants_against_public_runs(public):
+    if not (public.parent / "training_runs").is_dir():
+        pytest.skip("public data training_runs is not in PLANNER_DATA")
+    from benchmarks import training_accuracy
+
+    runs = training_accuracy.public_runs()
+    played = [run.measurement.played() for run in runs]
+    errors = np.abs(np.expm1(training_accuracy.shipped_errors(runs, played)))
+    limits = {"dense": 0.07, "fsdp": 0.07, "moe": 0.15, "sweep": 0.07}
+    limits |= {"sweep, layers divided evenly": 0.07, "vTrain, several nodes": 0.05}
+    limits |= {"vTrain, one node": 0.09, "allocated memory": 0.02, "reserved memory": 0.13}
+    for name, (chosen, figure) in training_accuracy.selections(runs).items():
+        assert errors[chosen, figure].mean() <= limits[name], name
+    assert training_accuracy.out_of_memory(runs, played) <= 0.02
+    assert np.median(training_accuracy.sweep_regrets(runs, played)) <= 0.03
