@@ -29,6 +29,8 @@ FILES = {
     "sweep": DATA / "training_runs/sweep.csv",
     "vTrain, several nodes": DATA / "heterogeneous_training/vtrain/measured_multi_calibration.csv",
     "vTrain, one node": DATA / "heterogeneous_training/vtrain/measured_single_calibration.csv",
+    "Megatron-LM, A100": ROOT / "instances/heterogeneous_training/runs/megatron_a100.csv",
+    "Megatron-LM, H100": ROOT / "instances/heterogeneous_training/runs/megatron_h100.csv",
 }
 
 
@@ -66,7 +68,7 @@ PRIORS = {
     "network_efficiency": Prior(0.85, 0.05, by_framework=0.4),
     "small_group_loss": Prior(0.5, 0.6),
     "hop_time": Prior(3e-6, 0.3, by_generation=1.2),
-    "buckets_per_gb": Prior(5, 0.1, by_framework=1.0),
+    "buckets_per_gb": Prior(5, 0.1, by_framework=1.2),
     "gradients_exposed": Prior(0.2, 0.1, by_framework=0.8),
     "optimizer_exposed": Prior(0.25, 0.1, by_framework=1.0),
     "fp8_efficiency": Prior(0.92, 0.1, by_generation=0.1),
@@ -111,9 +113,17 @@ EVEN_SWEEP = "sweep, layers divided evenly"
 EVERY = "common"
 LARGEST_GROUP = 30
 """Runs beyond which a group gains no weight."""
-WEIGHTS = {"vTrain, several nodes": 4.0, "vTrain, one node": 0.25, "sweep": 0.4, EVEN_SWEEP: 1.6}
+WEIGHTS = {
+    "vTrain, several nodes": 5.0,
+    "Megatron-LM, H100": 4.0,
+    "vTrain, one node": 0.25,
+    "sweep": 0.6,
+    EVEN_SWEEP: 1.6,
+}
 """One set of constants cannot match both vTrain files; large models on several nodes are what plans
-are made for. The sweep counts in both readings, most in the one that a user would write."""
+are made for. Megatron-LM's five runs on H100 have few micro-batches, and so determine how much of
+the gradients' reduction hides. The sweep counts in both readings, most in the one that a user would
+write."""
 
 
 class Run(NamedTuple):
@@ -121,7 +131,7 @@ class Run(NamedTuple):
 
     measurement: Measurement
     kind: str
-    """The row of the report: `dense`, `fsdp`, `moe`, `sweep`, or one of the vTrain files."""
+    """The row of the report: `dense`, `fsdp`, `moe`, `sweep`, or another of the `FILES`."""
     family: str
     cells: dict[str, str]
 
@@ -138,7 +148,9 @@ def public_runs() -> list[Run]:
     for name, path in FILES.items():
         table = read_runs(path, Options(FORMAT))
         for run, cells in zip(table.runs, table.cells, strict=True):
-            group = cells.get("group") or f"{name}, hidden {cells['hidden']}"
+            group = cells.get("group") or (
+                f"{name}, hidden {cells['hidden']}" if name.startswith("vTrain") else name
+            )
             family = family_of(run.instance.clusters[0].gpu, families)
             assert family is not None, "add the GPU to FAMILIES"
             found.append(Run(run._replace(group=group), cells.get("kind", name), family, cells))
@@ -156,6 +168,11 @@ def _evenly(run: Run) -> Run:
     )
     even = run.measurement._replace(plan=plan.model_copy(update={"stages": stages}), memory=None)
     return run._replace(measurement=even, kind=EVEN_SWEEP)
+
+
+def thinned(runs: list[Run]) -> list[Run]:
+    """Return the runs that are fitted: of the 720 in one node, every fifth is enough."""
+    return [run for at, run in enumerate(runs) if run.kind != "vTrain, one node" or at % 5 == 0]
 
 
 def regression_of(runs: list[Run]) -> Regression:
@@ -197,7 +214,7 @@ def gpus_left_out(runs: list[Run], regression: Regression) -> FloatArray:
 
 def refit() -> None:
     """Fit all constants, and write their table."""
-    runs = public_runs()
+    runs = thinned(public_runs())
     regression = regression_of(runs)
     logs, _ = regression.fit()
     unseen = np.abs(np.expm1(groups_left_out(runs, regression)[:, 0]))

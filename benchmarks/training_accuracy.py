@@ -16,13 +16,22 @@ from benchmarks._training_fit import (
     public_runs,
     refit,
     regression_of,
+    thinned,
 )
 from benchmarks.driver import table
 from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.accuracy import KINDS
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.solvers.heterogeneous_training.calibration import (
+    FOLDS,
+    Regression,
+    calibrate,
+    folds_of,
+)
 
 __all__ = ["refit", "report"]
+
+OWN_RUNS = 4
 
 
 def report(*, quick: bool, repeats: int) -> str:
@@ -32,18 +41,15 @@ def report(*, quick: bool, repeats: int) -> str:
         return f"Not run: `PLANNER_DATA` lacks {', '.join(missing)}."
     runs = public_runs()
     played = [run.measurement.played() for run in runs]
-    columns = {"shipped constants": shipped_errors(runs, played)}
+    columns = {"shipped constants": _column(runs, shipped_errors(runs, played))}
     if not quick:
-        regression = regression_of(runs)
-        columns["group left out"] = groups_left_out(runs, regression)
-        columns["GPU generation left out"] = gpus_left_out(runs, regression)
+        fitted = thinned(runs)
+        regression = regression_of(fitted)
+        columns["group left out"] = _column(fitted, groups_left_out(fitted, regression))
+        columns["GPU generation left out"] = _column(fitted, gpus_left_out(fitted, regression))
     rows = [
-        [
-            name,
-            str(chosen.sum()),
-            *(_summary(errors[chosen, figure]) for errors in columns.values()),
-        ]
-        for name, (chosen, figure) in selections(runs).items()
+        [name, str(chosen.sum()), *(column[name] for column in columns.values())]
+        for name, (chosen, _) in selections(runs).items()
     ]
     header = ["mean (median) error", "runs", *columns]
     regrets = sweep_regrets(runs, played)
@@ -55,11 +61,10 @@ def report(*, quick: bool, repeats: int) -> str:
         f"{max(sweep_regrets(runs, played, 'vTrain, several nodes')):.1%}.",
     ]
     if not quick:
-        before, after = own_runs(runs, regression, columns["group left out"])
+        before, after = own_runs(fitted, regression)
         notes.append(
-            f"In the groups of more than {OWN_RUNS + 1} runs, fitting {OWN_RUNS} of them to constants "
-            f"that never saw the group takes the mean error of the others from {before:.1%} to "
-            f"{after:.1%}."
+            f"Fitting {OWN_RUNS} runs of a left-out group takes the mean error of its other runs "
+            f"from {before:.1%} to {after:.1%}."
         )
     return f"{table(header, rows)}\n\n{' '.join(notes)}"
 
@@ -98,6 +103,30 @@ def sweep_regrets(runs: list[Run], played: list[Iteration], kind: str = "sweep")
             batch = each.view.training.global_batch
             jobs[run.measurement.group].append((each.time / batch, run.measurement.seconds / batch))
     return [min(job)[1] / min(measured for _, measured in job) - 1 for job in jobs.values()]
+
+
+def own_runs(runs: list[Run], regression: Regression) -> FloatArray:
+    """Return the mean error of left-out groups before and after a fit to a few of their runs."""
+    groups = defaultdict(list)
+    for at, run in enumerate(runs):
+        if run.kind in (*KINDS, "sweep"):
+            groups[run.measurement.group, run.family].append(at)
+    folds = folds_of([run.measurement.group for run in runs])
+    logs = [regression.fit_without(folds, fold) for fold in range(FOLDS)]
+    errors = []
+    for members in (each for each in groups.values() if len(each) > OWN_RUNS + 1):
+        start = regression.calibration(members[0], logs[folds[members[0]]])
+        drawn = [runs[at].measurement for at in np.random.default_rng(0).permutation(members)]
+        gpu = drawn[0].instance.clusters[0].gpu
+        given = [run for run in drawn if run.instance.clusters[0].gpu == gpu]
+        fitted = calibrate(given[:OWN_RUNS], start).applied(gpu.name, start)
+        for run in given[OWN_RUNS:]:
+            errors.append([run.played(fit).time / run.seconds - 1 for fit in (start, fitted)])
+    return np.abs(errors).mean(axis=0)
+
+
+def _column(runs: list[Run], errors: FloatArray) -> dict[str, str]:
+    return {name: _summary(errors[chosen, at]) for name, (chosen, at) in selections(runs).items()}
 
 
 def _summary(log_errors: FloatArray) -> str:

@@ -102,8 +102,10 @@ def _part(
         backward_wait = groups.exposed(transfers.backward, passes.backward_cover, share)
     elif layout.overlap_gradients:
         share = fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
-    first_wait = groups.exposed(transfers.first_forward, passes.forward_cover, share)
-    last_wait = groups.exposed(transfers.last_backward, passes.backward_cover, share)
+    # An interleaved stage runs a chunk on as many micro-batches as there are stages: two at least.
+    repeats = 1 + (layout.interleave > 1)
+    first_wait = groups.exposed(transfers.first_forward, repeats * passes.forward_cover, share)
+    last_wait = groups.exposed(transfers.last_backward, repeats * passes.backward_cover, share)
     return PartCosts(
         forward=passes.forward + forward_wait,
         backward=passes.backward + backward_wait,

@@ -32,8 +32,10 @@ FEWEST_FOR_ERROR = 3
 """Runs of a kind from which their left-out error replaces the shipped one."""
 OWN_SPREAD = 0.4
 """How far the logarithm of a site's constant is expected to lie from the shipped one."""
-OWN_EFFICIENCY_SPREAD = 0.15
+OWN_EFFICIENCY_SPREAD = 0.2
 """The same for a share of a data sheet's rate."""
+OWN_WEIGHT = 2.0
+"""The runs of one site are more alike than published ones, and count so much more."""
 _STEP = 1e-3
 _MOST_STEPS = 25
 _CORRECTIONS = 3
@@ -104,6 +106,7 @@ class Regression:
         self._starts = np.array([[getattr(x.start, name) for name in self._names] for x in samples])
         self._highest = np.array([1.0 if name in SHARES else np.inf for name in self._names])
         self._weights = np.array([[sample.weight] for sample in samples])
+        self._partial_fits: dict[tuple[int, ...], FloatArray] = {}
         played = [sample.run.played(sample.start) for sample in samples]
         self._sketches = [Sketch(each) for each in played]
         self._levels = np.zeros((len(samples), 2))
@@ -192,13 +195,19 @@ class Regression:
                 break
         return logs, exact
 
+    def fit_without(self, folds: Sequence[object], fold: object) -> FloatArray:
+        """Return the logarithms of the factors for the samples of all other `folds`."""
+        kept = tuple(at for at, each in enumerate(folds) if each != fold)
+        if kept not in self._partial_fits:
+            self._partial_fits[kept] = self._minimise(kept, np.zeros(len(self.factors)))
+        return self._partial_fits[kept]
+
     def left_out(self, folds: Sequence[object]) -> FloatArray:
-        """Return each sample's errors after a fit without its fold; NaN where that is `None`."""
+        """Return each sample's errors after a fit without its fold."""
         errors = np.full((len(self.samples), 2), np.nan)
-        for fold in dict.fromkeys(each for each in folds if each is not None):
-            kept = [at for at, each in enumerate(folds) if each != fold]
+        for fold in dict.fromkeys(folds):
             hidden = [at for at, each in enumerate(folds) if each == fold]
-            errors[hidden] = self.errors(self._minimise(kept, np.zeros(len(self.factors))), hidden)
+            errors[hidden] = self.errors(self.fit_without(folds, fold), hidden)
         return errors
 
 
@@ -228,14 +237,15 @@ class Fit(NamedTuple):
         return shipped.model_copy(update={**values, **self.expected, "name": FITTED})
 
 
-def calibrate(runs: Sequence[Measurement]) -> Fit:
+def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> Fit:
     """Return factors on the shipped constants for each GPU of some runs, and their errors.
 
-    Where all runs are of one group, single runs are left out in place of groups.
+    Where all runs are of one group, single runs are left out in place of groups. `start` replaces
+    the shipped constants.
     """
     gpus = [run.instance.clusters[0].gpu.name for run in runs]
     samples = [
-        Sample(run, run.instance.view.constants[0], {gpu})
+        Sample(run, start or run.instance.view.constants[0], {gpu}, OWN_WEIGHT)
         for run, gpu in zip(runs, gpus, strict=True)
     ]
     factors = [

@@ -31,7 +31,8 @@ MOE = Transformer(
     **{"head_size": 2, "rope_size": 1, "value_size": 3, "query_rank": 6, "key_value_rank": 5},
     **{"experts": 8, "experts_per_token": 3, "expert_feed_forward": 4, "shared_feed_forward": 6},
 )
-"""Replicated: 48 + 48 down and 64 router. Divided: 72 + 100 up, 96 output, 144 shared. Expert: 96."""
+"""An expert has 96 parameters. Replicated: 48 + 48 down and 64 of the router. Divided: 72 + 100 up,
+96 of the output and 144 of the shared experts."""
 
 FIT = Calibration().model_copy(
     update={
@@ -367,6 +368,13 @@ def test_hybrid_sharding_with_experts():
 )
 def test_synchronisation_of_a_layer(changes, expected):
     assert priced(**changes).layers[0].sync == approx(expected)
+
+
+@pytest.mark.parametrize(("interleave", "passes"), [(1, 1), (3, 2)])
+def test_synchronisation_hides_behind_the_passes_of_a_chunk(interleave, passes):
+    changes = {"sharding": "optimizer", "overlap_gradients": True, "pipeline": 4}
+    costs = priced(links=LINKS._replace(shard=Ring(0, 1)), interleave=interleave, **changes)
+    assert costs.layers[0].sync == approx(1440 - 0.65 * passes * 3 * COMPUTE)
 
 
 def test_fsdp_hides_no_more_than_a_pass():

@@ -172,6 +172,7 @@ def iteration(*, tied=False, sharded=True, recompute="none", **recipe):
         model=Transformer(**FIELDS, tied=tied),
         job={"sequence": SEQUENCE, "global_batch": 6, **recipe},
         search={"micro_batch": 3, "sharded_optimizer": sharded},
+        cost_model=1,
     )
     stage = {"hosts": [{"cluster": "a"}], "layers": 2, "tensor": 2, "recompute": recompute}
     plan = PipelinePlan(data=2, micro_batch=3, sharded_optimizer=sharded, stages=[stage])

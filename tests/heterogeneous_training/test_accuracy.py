@@ -86,7 +86,7 @@ def test_a_row_that_cannot_be_is_refused(table, changes, message):
     [
         ({"pp": 4, "layers": 10}, [3, 3, 2, 2]),
         ({"pp": 4, "vpp": 3, "layers": 10}, [2, 3, 3, 2]),
-        # The output layer costs as much as four of the 16 layers, so they end at layers 6, 11 and 16.
+        # The output layer costs as much as four layers, so stages end at 6, 11 and 16.
         ({"pp": 4, "layers": 16, "vocabulary": 131072, "framework": "nanotron"}, [5, 5, 5, 1]),
     ],
 )
@@ -190,6 +190,7 @@ def test_shipped_constants_against_public_runs(public):
     limits = {"dense": 0.07, "fsdp": 0.07, "moe": 0.15, "sweep": 0.07}
     limits |= {"sweep, layers divided evenly": 0.07, "vTrain, several nodes": 0.05}
     limits |= {"vTrain, one node": 0.09, "allocated memory": 0.02, "reserved memory": 0.13}
+    limits |= {"Megatron-LM, A100": 0.07, "Megatron-LM, H100": 0.07}
     for name, (chosen, figure) in training_accuracy.selections(runs).items():
         assert errors[chosen, figure].mean() <= limits[name], name
     assert training_accuracy.out_of_memory(runs, played) <= 0.02
