@@ -6,6 +6,8 @@ Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao
 
 from typing import NamedTuple
 
+import numpy as np
+
 from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Ring
 from planner.models.costs.setting import Setting
@@ -14,6 +16,10 @@ COMPUTED_BYTES = 2.0
 """Bytes of a parameter that FSDP has gathered."""
 MASTER_BYTES = 4.0
 """Bytes of a 32-bit number."""
+MEGATRON_BUCKET_RING = 40
+"""Replicas beyond which Megatron-Core enlarges its buckets in proportion."""
+BUCKET_RING = 128
+"""The most replicas of a measured run of other frameworks; beyond, they are taken to do so too."""
 
 
 class Transfers(NamedTuple):
@@ -73,6 +79,15 @@ def _per_byte(setting: Setting, ring: Ring) -> Values:
     return ring.per_byte * (1 + ring.uses_nics * (1 / setting.fit.network_efficiency - 1))
 
 
+def _buckets(setting: Setting, gradients: Values, shards: Values) -> Values:
+    """Return the collectives for so many bytes of gradients; without overlap a stage has one."""
+    layout = setting.layout
+    if not layout.overlap_gradients:
+        return 0.0
+    longest = MEGATRON_BUCKET_RING if layout.framework == "megatron" else BUCKET_RING
+    return setting.fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
+
+
 def _transfers(
     setting: Setting, parameters: Values, shards: Values, ring: Ring, copies: Ring
 ) -> Transfers:
@@ -80,7 +95,7 @@ def _transfers(
     per_byte = _per_byte(setting, ring)
     gradients = parameters * layout.gradient_bytes
     if layout.zero_stage <= 1:
-        latency = ring.latency * setting.fit.buckets_per_gb * gradients / 1e9
+        latency = ring.latency * _buckets(setting, gradients, shards)
         scatter = latency + per_byte * gradients
         if layout.sharding == "none":
             return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * scatter)

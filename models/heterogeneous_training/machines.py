@@ -78,7 +78,8 @@ class Cluster(NamedRecord):
     """One entry per fabric."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
     """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `ideal` for profiled
-    layers, `h100` above 500 TFLOP/s, else `a100`."""
+    layers, and for a `model` those shipped for the GPU and the framework. Cost model 1 takes `h100`
+    above 500 TFLOP/s, else `a100`."""
     speed: Factor = 1.0
     """Layers take their time divided by this: 0.8 for stragglers."""
     hosts: tuple[Name, ...] = ()
@@ -95,7 +96,7 @@ class Cluster(NamedRecord):
         return self.gpus_per_node * min(self.nodes_per_domain, max(self.nodes, 1))
 
     def default_calibration(self) -> Calibration:
-        """Return the constants that price a `model` where `calibration` is not given."""
+        """Return the constants of cost model 1 where `calibration` is not given."""
         return default_calibration(self.gpu.peak, self.gpu.link, self.edition)
 
     def constants(self, framework: Framework | None) -> Calibration:

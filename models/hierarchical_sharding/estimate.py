@@ -1,21 +1,27 @@
 """Estimates `training.batch` of a transformer with the formulas of `models/costs`."""
 
+import math
 from dataclasses import replace
 from typing import Any
 
 from planner.models.base.quantities import DURATION, SIZE
-from planner.models.costs.compute import Device, model_seconds
+from planner.models.costs.compute import Device, Seconds
 from planner.models.costs.layout import Layout, Recompute
 from planner.models.costs.memory import model_activation_bytes
+from planner.models.costs.parts import Links
+from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.expansion import gpu_value, quantity
 from planner.models.descriptions.job import Job
+from planner.models.descriptions.shipped import completed
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import FeatureName
 
 NOTICEABLE_SHARE = 0.03
 _DENSE_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
 """Features that leave the kernels of a dense layer as they are."""
+_ALONE = Links(inside=1.0, is_mesh=False, domain=1, is_one_domain=True, outside=1.0, latency=0.0)
+"""A GPU in no group, whose rates are never used."""
 
 
 def estimated_batch(
@@ -30,9 +36,10 @@ def estimated_batch(
     sequences
         Sequences of one GPU per optimizer step.
     """
-    device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), pool.fit)
-    layout = Layout.of(job)
-    single = model_seconds(model, layout, sequence, device)
+    layout = Layout(flash_attention=job.flash_attention)
+    fit = completed(pool.calibration, pool.gpu, layout.framework)
+    device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), fit)
+    single = _seconds(model, layout, sequence, device)
     activations = model_activation_bytes(model, layout, sequence)
     ways: tuple[Recompute, ...] = ("none", "selective", "full")
     recomputation = []
@@ -41,7 +48,7 @@ def estimated_batch(
             continue  # No scores are kept that it could drop.
         again = replace(layout, recompute=way)
         kept = model_activation_bytes(model, again, sequence) / activations
-        repeated = model_seconds(model, again, sequence, device).recomputation / single.forward
+        repeated = (_seconds(model, again, sequence, device).total - single.total) / single.forward
         recomputation.append({"name": way, "activations": kept, "forward": float(repeated)})
 
     notes = _model_notes(model)
@@ -49,7 +56,7 @@ def estimated_batch(
         scale = job.step_time / (sequences * single.total)
     else:
         scale = 1 / pool.speed
-        at_once = model_seconds(model, replace(layout, micro_batch=sequences), sequence, device)
+        at_once = _seconds(model, replace(layout, micro_batch=sequences), sequence, device)
         saving = 1 - at_once.total / (sequences * single.total)
         if saving > NOTICEABLE_SHARE:
             notes.append(
@@ -66,6 +73,17 @@ def estimated_batch(
     return batch, notes
 
 
+def _seconds(model: Transformer, layout: Layout, sequence: int, device: Device) -> Seconds:
+    """Return the 16-bit passes of a micro-batch through the whole model on one GPU."""
+    model = model.model_copy(update={"prediction_layers": None})
+    costs = model_costs(model, sequence, layout, device, _ALONE)
+    parts = [costs.output, *(costs.layers[kind] for kind in layer_kinds(model))]
+    return Seconds(
+        forward=math.fsum(part.forward for part in parts),
+        backward=math.fsum(part.backward for part in parts),
+    )
+
+
 def _model_notes(model: Transformer) -> list[str]:
     notes = []
     features = model.features
@@ -75,8 +93,8 @@ def _model_notes(model: Transformer) -> list[str]:
         notes.append("Sparse attention is priced as full attention.")
     if unfitted := [each.phrase for name, each in features.items() if name not in _DENSE_FEATURES]:
         notes.append(
-            f"Estimates for {', '.join(unfitted)} count the matrices that a token passes, with "
-            "constants fitted to dense models; real steps are likely slower. A measured "
+            f"Estimates for {', '.join(unfitted)} count the matrices that a token passes, and "
+            "are less certain than those for dense layers. A measured "
             "`job.step_time` replaces the time."
         )
     return notes

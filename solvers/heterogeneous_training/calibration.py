@@ -29,7 +29,7 @@ OUTLIER = 0.2
 """Relative error above which it counts only by its logarithm."""
 FOLDS = 5
 FEWEST_FOR_ERROR = 3
-"""Runs of a kind from which their left-out error replaces the shipped one."""
+"""Runs of a kind from which their left-out error may lower the shipped one."""
 OWN_SPREAD = 0.4
 """How far the logarithm of a site's constant is expected to lie from the shipped one."""
 OWN_EFFICIENCY_SPREAD = 0.2
@@ -268,7 +268,7 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
         unseen = np.expm1(regression.left_out(folds)[:, 0])
         kinds = [kind_of(run.instance.view.transformer, run.plan) for run in runs]
         for kind, count in Counter(kinds).items():
-            if count >= FEWEST_FOR_ERROR:
-                mean = float(np.abs(unseen[np.array(kinds) == kind]).mean())
-                expected[KINDS[kind]] = max(mean, NOISE)
+            mean = float(np.abs(unseen[np.array(kinds) == kind]).mean())
+            published = getattr(samples[kinds.index(kind)].start, KINDS[kind]) or NOISE
+            expected[KINDS[kind]] = max(mean, NOISE if count >= FEWEST_FOR_ERROR else published)
     return Fit(found, np.expm1(before[:, 0]), np.expm1(errors[:, 0]), unseen, expected)

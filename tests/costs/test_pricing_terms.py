@@ -336,6 +336,8 @@ def test_bytes_of_a_parameter(changes, expected):
     [
         ({"sharding": "none"}, (0, 0, 0, 2 * (2 + 8))),
         ({"sharding": "optimizer"}, (0, 0, 2 + 4, 2 + 8)),
+        ({"sharding": "optimizer", "data": 80}, (0, 0, 0.5 + 4, 0.5 + 8)),
+        ({"sharding": "optimizer", "data": 128, "framework": "other"}, (0, 0, 1 + 4, 1 + 8)),
         ({"sharding": "gradients"}, (0, 8.5, 4.5, 0)),
         ({"sharding": "gradients", "pipeline": 2}, (0, 0, 4.5, 8.5)),
         ({"sharding": "parameters", "parameter_bytes": 4}, (4.5, 13, 0, 0)),
@@ -343,7 +345,7 @@ def test_bytes_of_a_parameter(changes, expected):
 )
 def test_transfers_of_100_parameters(changes, expected):
     """The ring takes 0.02 s per byte and 0.5 s per collective; 400 bytes are four buckets."""
-    assert state_of(setting(**changes), 100).transfers == approx(expected)
+    assert state_of(setting(overlap_gradients=True, **changes), 100).transfers == approx(expected)
 
 
 def test_hybrid_sharding_with_experts():
@@ -359,9 +361,9 @@ def test_hybrid_sharding_with_experts():
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({}, 48),
+        ({}, 38.4),
         ({"overlap_gradients": True}, 0.15 * 48),
-        ({"sharding": "optimizer"}, 14.4 + 24),
+        ({"sharding": "optimizer"}, 9.6 + 19.2),
         ({"sharding": "optimizer", "overlap_gradients": True}, 0.35 * 38.4),
         ({"sharding": "gradients"}, 0.3 * 10.1),
     ],

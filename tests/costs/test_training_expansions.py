@@ -170,7 +170,7 @@ def test_refusals(problem, changes, words):
     ("problem", "fields", "words"),
     [
         (HIERARCHICAL, {"experts": 4, "experts_per_token": 2}, "no expert parallelism"),
-        (HIERARCHICAL, {"key_value_rank": 4, "rope_size": 2}, "fitted to dense models"),
+        (HIERARCHICAL, {"key_value_rank": 4, "rope_size": 2}, "less certain"),
         (HIERARCHICAL, {"prediction_layers": 1}, "prediction layers are left out"),
         (OPERATOR, {"window": 4}, "as full attention"),
         (OPERATOR, {"tied": True}, "adds 13.8%"),

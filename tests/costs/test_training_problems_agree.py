@@ -9,6 +9,7 @@ from planner.models.costs.collectives import ring_seconds
 from planner.models.costs.layout import ZERO_STAGES, Layout
 from planner.models.costs.memory import state_bytes
 from planner.models.descriptions.catalog import model_catalog
+from planner.models.heterogeneous_training.layouts.prices import NO_RINGS
 
 PROBLEMS = ("hierarchical_sharding", "operator_sharding", "heterogeneous_training")
 REPRESENTATIVE = ("llama-3-8b", "qwen3-0.6b")
@@ -36,7 +37,7 @@ def is_dense(model):
     return model.features.keys() <= {"head_size", "window"}
 
 
-def question(problem, model, gpus_per_node=8, global_batch=64, recipe=None, **own):
+def question(problem, model, gpus_per_node=8, global_batch=64, recipe=None, fit="h100", **own):
     """Return a job on eight nodes of H100 whose memory holds every model."""
     pool = {
         "name": "hopper",
@@ -44,15 +45,17 @@ def question(problem, model, gpus_per_node=8, global_batch=64, recipe=None, **ow
         "gpus_per_node": gpus_per_node,
         "gpu": {"base": "H100-80G", "memory": "100 TB"},
         "nics": [{"fabric": "ib", "profile": "NDR", "count": 8}],
+        "calibration": fit,
     }
     job = {"sequence": 4096, "global_batch": global_batch, **(recipe or {})}
     return pl.instance(problem, cluster={"pools": [pool]}, model=model, job=job, **own)
 
 
 def pipeline_metrics(model, tensor, data, recompute="none", sharded=True, **job):
+    """Return the metrics under cost model 1, whose memory the other two problems share."""
     search = {"tensor": tensor, "pipeline": 1, "data": data, "micro_batch": 1}
     search |= {"recompute": recompute, "sharded_optimizer": sharded}
-    result = pl.solve(question("heterogeneous_training", model, **job, search=search))
+    result = pl.solve(question("heterogeneous_training", model, **job, search=search, cost_model=1))
     return {**result.metrics, "step_time": result.value}
 
 
@@ -68,11 +71,19 @@ def test_only_the_problem_changes():
     }
     results = {problem: pl.solve(instance) for problem, instance in instances.items()}
     assert [result.status for result in results.values()] == ["optimal"] * 3
-    pipeline = results["heterogeneous_training"]
-    assert (pipeline.plan.data, pipeline.plan.sharded_optimizer) == (64, True)
-    zero1 = pl.solve(instances["hierarchical_sharding"], "zero1")
-    assert zero1.metrics["memory"] == pytest.approx(pipeline.metrics["peak_memory"], rel=0.01)
-    assert zero1.value == pytest.approx(pipeline.value, rel=0.03)
+
+
+@pytest.mark.parametrize("name", ["llama-3-8b", "gemma-3-27b", "mixtral-8x7b"])
+def test_data_parallelism_with_the_shipped_constants(name):
+    search = {"data": 64, "tensor": 1, "pipeline": 1, "context": 1, "expert": 1, "micro_batch": 1}
+    search |= {"recompute": "none", "sharding": "optimizer"}
+    pipeline = pl.solve(question("heterogeneous_training", name, fit=None, search=search))
+    training = {"batch": {"recomputation": [{"name": "none", "activations": 1, "forward": 0}]}}
+    zero1 = pl.solve(question("hierarchical_sharding", name, fit=None, training=training), "zero1")
+    assert zero1.metrics["compute_time"] == pytest.approx(pipeline.metrics["compute_time"])
+    # Only the pipeline has Megatron's buffers, the update and the losses of collectives.
+    assert zero1.metrics["memory"] == pytest.approx(pipeline.metrics["peak_memory"], rel=0.03)
+    assert zero1.value == pytest.approx(pipeline.value, rel=0.05)
 
 
 @pytest.mark.parametrize("name", named(is_dense, REPRESENTATIVE))
@@ -144,8 +155,10 @@ def test_parameters_agree_or_a_note_says_why(name):
         if problem == "operator_sharding":
             counted = sum(each.size / each.width for each in instance.view.parameters)
         else:
-            layers = instance.view.costs(0, 1, 1, "none")
-            counted = layers.parameters.sum() - layers.tied
+            prices = instance.view.prices
+            costs = prices.costs(0, Layout(), NO_RINGS)
+            parts = [costs.embedding, costs.output, *(costs.layers[kind] for kind in prices.kinds)]
+            counted = sum(part.state for part in parts) / 18
         has_note = any("the parameters" in note for note in instance.origin.notes)
         assert has_note or counted == pytest.approx(model.parameters, rel=0.002)
 

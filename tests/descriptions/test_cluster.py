@@ -128,7 +128,7 @@ def test_no_efficiency_is_taken_off_a_measured_rate():
     level = pl.instance("hierarchical_sharding", **shared).topology.levels[0]
     assert (level.unit_bandwidth, level.efficiency) == (12e9, 1)
     stored = pl.instance("heterogeneous_training", **shared).expanded_data()["clusters"][0]
-    assert stored["calibration"]["name"] == "a100"
+    assert stored["calibration"]["name"] == "shipped"
     assert "link_efficiency" not in stored["calibration"]
 
 

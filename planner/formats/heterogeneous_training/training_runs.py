@@ -66,7 +66,10 @@ def read(source: Path, options: Options) -> InstanceData:
     if len(clusters) > 1:
         told.append("The constants of the other GPUs are in clusters without `nodes`.")
     values = largest.data() | {"clusters": list(clusters.values())}
-    values["search"] = {"sharding": [by_size[0].plan.effective_sharding]}
+    sharding = by_size[0].plan.effective_sharding
+    values["search"] = {"sharding": [sharding]}
+    if sharding in ("none", "optimizer"):
+        values["search"] = {"sharded_optimizer": sharding == "optimizer"}
     return InstanceData(
         values | {"name": source.stem, "source": source.name, "description": " ".join(told)},
         header=told,
