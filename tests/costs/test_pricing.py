@@ -171,7 +171,9 @@ def test_newer_gpus_are_faster_in_layers_and_loss(model):
         ["B200", "B300", "GB300"],
     ):
         times = np.array([seconds(device(name), model) for name in ranking])
-        assert (np.diff(times, axis=0) < 0).all(), ranking
+        layer, loss = np.diff(times, axis=0).T
+        assert (layer <= 0).all(), ranking  # Equal where both wait for their host.
+        assert (loss < 0).all(), ranking
 
 
 def test_a_gpu_given_by_figures_gains_from_a_higher_peak():
