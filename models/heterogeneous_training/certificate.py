@@ -116,7 +116,7 @@ def _refusal(instance: HeterogeneousTraining, kind: str, value: float) -> Checke
     if kind == "period":
         if instance.cost_model != 2:
             return refused("certificate-kind", "it needs a `model` under cost model 2")
-        if not table_of(instance.view).refutes(value):
+        if len(table_of(instance.view).left_open(value).bound):
             return refused("certificate-value", f"the period bound does not reach {value!r} s")
     elif kind == "pooled":
         if not instance.profiles or not (pools := Pools(instance.view)).is_tractable:

@@ -101,6 +101,7 @@ class Network:
         self.nics = [{x.fabric: x for x in each.nics if x.count} for each in given.clusters]
         self.width = [cluster.gpus_per_domain for cluster in given.clusters]
         """GPUs of an NVLink domain, which counts as one node but for the NICs within reach."""
+        self._gpus = [cluster.gpus for cluster in given.clusters]
         self._per_node = [cluster.gpus_per_node for cluster in given.clusters]
         self.inside = [
             each.gpu.link_bandwidth * fit.link_efficiency
@@ -134,16 +135,22 @@ class Network:
             latency + max((link.latency for link in links), default=0.0),
         )
 
-    def mixed_rate(self, at: int, tensor: Any) -> Any:
-        """Return the most B/s of each of `tensor` rings through a cluster and any others, or 0."""
+    def mixed_rate(self, at: int, tensor: Any, stages: int = 1) -> Any:
+        """Return the most B/s of each of `tensor` rings through a cluster and any others, or 0.
+
+        So many `stages` with the same clusters share an NVLink domain of this one.
+        """
         best = 0.0 * tensor
         for other in range(len(self.nics)):
             for fabric in self.nics[at] if other != at else ():
                 if hop := self._over((at, other), fabric):
-                    rate = hop.trunk / tensor
+                    rate = hop.trunk / tensor / stages
                     for member, cards in zip((at, other), hop.cards, strict=True):
-                        nodes = self.width[member] // self._per_node[member]
-                        rings = np.minimum(tensor, self.width[member])
+                        # A hierarchical reduction uses the NICs of all nodes at once.
+                        reach = self.width[member] if self._is_flat else self._gpus[member]
+                        nodes = reach // self._per_node[member]
+                        sharing = stages if member == at and self._is_flat else 1
+                        rings = np.minimum(tensor, self.width[member]) * sharing
                         rate = np.minimum(rate, cards * nodes / rings)
                     best = np.maximum(best, rate)
         return best

@@ -33,8 +33,7 @@ class Found(NamedTuple):
 def faster_layout(view: View, value: float, effort: Effort) -> float | None:
     """Return the seconds of a plan that takes less than `value`, or `None`; raises `SpentError`."""
     table, lines = table_of(view), Lines(view)
-    left_open = table.open_at(table.settings(table.below(value)), value, lambda: effort.spend(0))
-    for degrees in table.degrees(left_open):
+    for degrees in table.degrees(table.left_open(value)):
         if found := fastest(lines, degrees, value, effort):
             return found.time
     return None
@@ -104,11 +103,11 @@ def _divisions(line: Line, ceiling: float) -> IntArray:
     ceiling *= 1 + 1e-12
     is_allowed = (batches * load + closing < ceiling) & (count >= line.fewest[:, None])
     if line.chunks == 1 and batches > line.depths[0] and is_allowed[:, 1].all():
-        # Loads grow faster and faster with the layers, so the cheapest ones make the least trip.
-        growth = np.diff(np.where(is_allowed, load, ceiling)[:, 1:])[is_allowed[:, 2:]]
+        # The round trip has at least the cheapest layers beyond the first of each stage.
+        growth = np.diff(np.where(is_allowed, load, 0)[:, 1:])[is_allowed[:, 2:]]
         trip = load[:, 1].sum() + np.sort(growth)[: total - line.stages].sum()
         is_allowed &= (
-            2 * trip + (batches - line.depths[0] - 1) * np.minimum(load, ceiling) < ceiling
+            2 * trip + (batches - line.depths[0] - 1) * np.where(is_allowed, load, 0) < ceiling
         )
     most = (is_allowed * count).max(axis=1)
     found = np.zeros((int(most.sum() >= total), 0), np.int64)

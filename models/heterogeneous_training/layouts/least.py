@@ -1,7 +1,8 @@
 """The least that a stage of many families can cost on each cluster, wherever it is placed.
 
 A stage is pure, on the GPUs of one cluster, or mixed. A mixed stage costs no less than its part in
-any one of its clusters does with the best rings that leave this cluster.
+any one of its clusters does with the best rings that leave this cluster. That part sends to the
+next stage over NVLink only if both stages have the same mix and share a domain, and so its NICs.
 """
 
 import functools
@@ -23,7 +24,8 @@ from planner.models.heterogeneous_training.layouts.families import (
 from planner.models.heterogeneous_training.layouts.prices import Rings, block_gpus
 from planner.models.heterogeneous_training.view import View
 
-PURE, MIXED = 0, 1
+PURE, MIXED, SHARING = range(3)
+"""The kinds of stage; the last is mixed, and shares an NVLink domain with a neighbour."""
 EMBEDDING, OUTPUT = -2, -1
 """Where the ends stand among the parts of a model, after the kinds of layers."""
 NEVER = 1e30
@@ -31,7 +33,7 @@ NEVER = 1e30
 
 
 class Least(NamedTuple):
-    """Seconds and bytes as `[pure or mixed, cluster, variant, part, family]`, or without a part."""
+    """Seconds and bytes as `[kind of stage, cluster, variant, part, family]`, or without a part."""
 
     forward: FloatArray
     work: FloatArray
@@ -57,7 +59,8 @@ class Sides(NamedTuple):
     outer: FloatArray
     """Of a pure stage, to one that is not in its cluster alone."""
     mixed: FloatArray
-    """Of a mixed stage."""
+    sharing: FloatArray
+    """Of the two kinds of mixed stage."""
     outer_busy: FloatArray
     """The part of `outer` for which the boundary carries nothing else."""
 
@@ -88,10 +91,10 @@ class LeastCosts:
         self._rings = functools.cache(self._pure_rings)
         self._sends = functools.cache(self._best_sends)
 
-    def costs(self, style: Style, families: Families) -> Least:
+    def costs(self, style: Style, families: Families, last_kind: int = SHARING) -> Least:
         """Return the costs of families of one style; mixed stages only where there can be any."""
         layouts, count = variants(self.view, style, families), len(families.data)
-        shape = 1 + self.may_mix, len(self.clusters), len(layouts)
+        shape = 1 + self.may_mix * last_kind, len(self.clusters), len(layouts)
         parts = int(self.view.prices.kinds.max()) + 3
         found = Least(*np.zeros((5, *shape, parts, count)), *np.zeros((5, *shape, count)))
         found = found._replace(is_possible=np.zeros((*shape, count), bool))
@@ -109,18 +112,20 @@ class LeastCosts:
                 is_possible = can_run & np.all(is_reached, axis=0)
                 is_possible &= layout.stage_gpus <= self.gpus[cluster]
                 self._fill(found, (PURE, cluster, variant), layout, Rings(*rings), is_possible)
-                if self.may_mix:
-                    crossing = slice(2, 4) if style.is_hybrid else slice(0, 2)
-                    rings[crossing] = [self._mixed_ring(at, *x) for x in groups[crossing]]
-                    is_possible = can_run & self.can_mix(cluster, layout)
-                    self._fill(found, (MIXED, cluster, variant), layout, Rings(*rings), is_possible)
+                crossing = slice(2, 4) if style.is_hybrid else slice(0, 2)
+                for kind in range(MIXED, shape[0]):
+                    stages = 2 if kind == SHARING else 1
+                    rings[crossing] = [self._mixed_ring(at, *x, stages) for x in groups[crossing]]
+                    is_possible = can_run & self._can_mix(at, layout, stages)
+                    self._fill(found, (kind, cluster, variant), layout, Rings(*rings), is_possible)
         return found
 
-    def can_mix(self, cluster: int, layout: Layout) -> BoolArray:
-        """Return whether a part of a stage can lie in a cluster, and the rest elsewhere."""
-        block = block_gpus(layout)
-        has_fabric = self.view.network.mixed_rate(self.clusters[cluster], 1) > 0
-        return np.asarray(has_fabric & (block <= self.gpus[cluster]) & (block < layout.stage_gpus))
+    def _can_mix(self, at: int, layout: Layout, stages: int) -> BoolArray:
+        """Return whether a part of a stage can lie in a cluster, or those of two in one domain."""
+        cluster, block = self.view.clusters[at], block_gpus(layout)
+        has_gpus = stages * block <= (cluster.gpus if stages == 1 else cluster.gpus_per_domain)
+        has_fabric = self.view.network.mixed_rate(at, 1) > 0
+        return np.asarray(has_fabric & has_gpus & (block < layout.stage_gpus))
 
     def _fill(
         self,
@@ -162,9 +167,9 @@ class LeastCosts:
             found += (ring.latency, ring.per_byte, ring.fabric != INSIDE, 1) if ring else (0,) * 4
         return found
 
-    def _mixed_ring(self, at: int, stride: IntArray, members: IntArray) -> Ring:
+    def _mixed_ring(self, at: int, stride: IntArray, members: IntArray, stages: int) -> Ring:
         """Return a ring that none through this cluster and another beats."""
-        rate = np.maximum(self.view.network.mixed_rate(at, stride), 1.0)
+        rate = np.maximum(self.view.network.mixed_rate(at, stride, stages), 1.0)
         # A hierarchical reduction sends at least half of the bytes across.
         share = 1 - 1 / (members if self.view.training.collectives == "flat" else 2)
         return Ring(0.0, share * (members > 1) / rate, True)
@@ -178,13 +183,11 @@ class LeastCosts:
         domain = np.array([[self.view.network.width[at]] for at in self.clusters])
         over_nics = np.minimum(in_cluster, outer)
 
-        def least(gpus: IntArray) -> FloatArray:
-            """Return the boundary where so many GPUs of a stage face as many of the next."""
-            may_share_domain = 2 * gpus <= domain
-            return np.minimum(np.where(may_share_domain, in_domain, NEVER), over_nics, dtype=float)
-
-        mixed = least(families.tensor)
-        return Sides(least(families.stage_gpus), outer, mixed, sent * busy[2])
+        shares_domain = 2 * families.stage_gpus <= domain
+        inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
+        # Where the mix changes, replicas cross between some two clusters.
+        mixed = np.minimum(in_cluster, outer.min(axis=0))
+        return Sides(inner, outer, mixed, np.minimum(in_domain, mixed), sent * busy[2])
 
     def _best_sends(self, is_interleaved: bool, tensor: int, replicas: int) -> list[float]:
         """Return for each cluster the sends in a domain, in the cluster and out of it.

@@ -27,7 +27,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 
 _NARROWEST = 0.002
 """An interval of E that is not refuted at this share of T leaves the setting open."""
-_MOST_TRIES = 40
+_MOST_TRIES = 60
 _SLACK = 1e-9
 """Layers by which a limit is rounded up."""
 _TINY = 1e-30
@@ -130,24 +130,28 @@ def is_open(pipelines: Pipelines, seconds: FloatArray, tick: Callable[[], None])
     """
     found = np.ones(len(seconds), bool)
     index = np.arange(len(seconds))
-    high, width, trip = seconds, seconds, pipelines.least_trip
+    high, width = seconds, seconds
+    # What has been learnt of R holds only for E from `learnt_from` upwards.
+    trip, learnt_from = pipelines.least_trip, np.zeros(len(seconds))
     for _ in range(_MOST_TRIES):
         tick()
-        low = np.maximum(high - width, 0.0)
+        low = np.maximum(high - width, learnt_from)
         holds, longer_trip = _holds_model(pipelines, seconds, low, high, trip)
+        has_learnt = holds & (longer_trip > trip * (1 + _NARROWEST))
         is_refuted = ~holds & (low == 0)
+        stays_open = holds & ~has_learnt & (high - low <= _NARROWEST * seconds)
         found[index[is_refuted]] = False
-        goes_on = ~is_refuted & ~(holds & (width <= _NARROWEST * seconds))
-        # What has been learnt of R holds inside the interval alone.
-        trip = np.where(holds, longer_trip, pipelines.least_trip)
-        width = np.where(holds, (high - low) / 4, 3 * width)
-        high = np.where(holds, high, low)
-        if not goes_on.any():
+        if not (goes_on := ~is_refuted & ~stays_open).any():
             break
+        leaves = ~holds & (low <= learnt_from)
+        trip = np.where(has_learnt, longer_trip, np.where(leaves, pipelines.least_trip, trip))
+        learnt_from = np.where(has_learnt, low, np.where(leaves, 0.0, learnt_from))
+        width = np.where(has_learnt, width, np.where(holds, (high - low) / 4, 4 * width))
+        high = np.where(holds, high, low)
         if not goes_on.all():
             pipelines = pipelines.take(goes_on)
             index, seconds, high = index[goes_on], seconds[goes_on], high[goes_on]
-            width, trip = width[goes_on], trip[goes_on]
+            width, trip, learnt_from = width[goes_on], trip[goes_on], learnt_from[goes_on]
     return found
 
 
@@ -228,44 +232,50 @@ def _are_enough(given: Pipelines, limits: list[FloatArray]) -> BoolArray:
 
 
 def _most(given: Pipelines, worth: FloatArray) -> FloatArray:
-    """Return at least the largest sum of `worth` over the stages of a pipeline.
-
-    A slot has the price by which it is worth more than the last one that is needed.
-    """
+    """Return at least the largest sum of `worth` over the stages of a pipeline."""
+    worth = _by_slot(worth, np.max)
     can_exist = np.array(given.slots > 0)
     can_exist[MIXED_SLOT:] = True
     worth = np.where(can_exist[:, :, None, None], worth, _UNUSABLE)
     has_sizes = given.size.max() > 1
     if worth.shape[:2] == (1, 1) and not has_sizes:
         return np.asarray((given.positions * worth.max(axis=(0, 1, 2))).sum(axis=0))
-    is_usable = worth > _UNUSABLE
-    lowest = np.where(is_usable, worth, 0).min(axis=(0, 1, 2, 3), initial=0)
-    mean = (given.positions * np.maximum(worth, lowest)).sum(axis=3) / given.stages
-    mean = np.where(is_usable.any(axis=3), mean, _UNUSABLE / 2)
     found = np.full(len(given.stages), np.inf)
-    for marginal in _marginals(given, mean.max(axis=2), has_sizes):
-        price = np.maximum(((mean - marginal) / given.size).max(axis=2), 0)
+    for price in _prices(given, worth, has_sizes):
         best = (worth - (price[:, :, None] * given.size)[:, :, :, None]).max(axis=(0, 1, 2))
-        found = np.minimum(
-            found, (given.positions * best).sum(axis=0) + _supply(given.slots, price)
-        )
+        most = (given.positions * best).sum(axis=0) + _supply(given.slots, price)
+        found = np.minimum(found, most)
     return found
 
 
-def _marginals(given: Pipelines, worth: FloatArray, has_sizes: bool) -> Iterator[FloatArray]:
-    """Yield guesses at the worth of the last slot that is needed; any guess gives a bound."""
+def _prices(given: Pipelines, worth: FloatArray, has_sizes: bool) -> Iterator[FloatArray]:
+    """Yield guesses at prices, as `[type of slot, cluster, setting]`; any gives a bound.
 
-    def last_needed(worth: FloatArray) -> FloatArray:
-        order = np.argsort(-worth.reshape(-1, len(given.stages)), axis=0)
+    A slot is taken to be worth its mean over the positions, or its best between the ends. Its price is
+    what that exceeds the worth of the last slot that is needed.
+    """
+    at_best = np.maximum(worth.max(axis=3), _UNUSABLE / 2)
+    lowest = np.where(worth > _UNUSABLE, worth, 0).min(axis=(0, 1, 2, 3), initial=0)
+    mean = (given.positions * np.maximum(worth, lowest)).sum(axis=3) / given.stages
+    mean = np.minimum(mean, at_best)
+    at_best_between = np.maximum(worth[:, :, :, 1:-1].max(axis=3, initial=_UNUSABLE), mean)
+    for typical in (mean, at_best_between):
+        own = typical.max(axis=2)
+        if len(own) > MIXED_SLOT:
+            own = np.maximum(own, own[MIXED_SLOT])  # A mixed stage can take any slot.
+        order = np.argsort(-own.reshape(-1, len(given.stages)), axis=0)
         reached = _in_order(given.slots, order).cumsum(axis=0) >= given.stages - _SLACK
-        found = _in_order(worth, _in_order(order, reached.argmax(axis=0)[None]))[0]
-        return np.where(reached[-1], found, _UNUSABLE / 2)
+        last = _in_order(own, _in_order(order, reached.argmax(axis=0)[None]))[0]
+        last = np.where(reached[-1], last, _UNUSABLE / 2)
+        for share in (1.0, 0.5, 0.0) if has_sizes else (1.0,):
+            yield np.maximum(((typical - share * last) / given.size).max(axis=2), 0)
 
-    yield (marginal := last_needed(worth))
-    if len(worth) > MIXED_SLOT:
-        yield last_needed(np.maximum(worth, worth[MIXED_SLOT]))
-    if has_sizes:
-        yield from (marginal / 2, 0 * marginal)
+
+def _by_slot(figures: FloatArray, best: Callable[..., FloatArray]) -> FloatArray:
+    """Return the figures with one for mixed slots, which take two kinds of stage."""
+    if len(figures) <= MIXED_SLOT:
+        return figures
+    return np.concatenate([figures[:MIXED_SLOT], best(figures[MIXED_SLOT:], axis=0, keepdims=True)])
 
 
 def _supply(slots: FloatArray, price: FloatArray) -> FloatArray:
@@ -296,8 +306,8 @@ def _least_trip(given: Pipelines, count: Count, limit: FloatArray) -> FloatArray
 
     The reward is the excess of the last slot that is needed if the fastest are filled first.
     """
-    layers = (np.maximum(limit.max(axis=3), 0) / given.size).max(axis=2)
-    excess = count.excess.min(axis=(2, 3))
+    layers = _by_slot((np.maximum(limit.max(axis=3), 0) / given.size).max(axis=2), np.max)
+    excess = _by_slot(count.excess.min(axis=(2, 3)), np.min)
     order = np.argsort(excess.reshape(-1, len(given.stages)), axis=0)
     reached = _in_order(layers * given.slots, order).cumsum(axis=0) >= count.needed - _SLACK
     reward = _in_order(excess, _in_order(order, reached.argmax(axis=0)[None]))[0]

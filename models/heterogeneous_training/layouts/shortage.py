@@ -12,7 +12,7 @@ from planner.models.heterogeneous_training.layouts.families import Settings, can
 from planner.models.heterogeneous_training.layouts.period import fits_memory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.layouts.slots import Known, known_of, pipelines_of
-from planner.models.heterogeneous_training.layouts.table import Table
+from planner.models.heterogeneous_training.layouts.table import FINE, Table
 from planner.models.heterogeneous_training.view import View
 
 _MOST_BYTES = 2.0**53
@@ -43,7 +43,7 @@ def shortfalls(
 def _fits(table: Table, settings: Settings, known: Known, more: FloatArray | float) -> BoolArray:
     """Return whether settings may fit into GPUs with so many bytes more."""
     larger = known._replace(costs=known.costs._replace(free=known.costs.free + more))
-    return fits_memory(pipelines_of(table.least, table.families, settings, larger))
+    return fits_memory(pipelines_of(table.least, table.families, settings, larger, FINE))
 
 
 def closest(table: Table) -> tuple[float, Degrees] | None:

@@ -18,6 +18,7 @@ from planner.models.heterogeneous_training.layouts.least import (
     NEVER,
     OUTPUT,
     PURE,
+    SHARING,
     Least,
     LeastCosts,
     Sides,
@@ -26,8 +27,6 @@ from planner.models.heterogeneous_training.layouts.period import Count, Pipeline
 from planner.models.heterogeneous_training.layouts.prices import block_gpus
 
 _TINY = 1e-30
-_MIDDLE_POSITIONS = 14
-"""Between the first and the last stage, for one cluster; fewer for more clusters."""
 
 
 class Known(NamedTuple):
@@ -68,8 +67,9 @@ class _Positions(NamedTuple):
     is_last: BoolArray
 
 
-def _positions(stages: IntArray, clusters: int) -> _Positions:
-    middle = min(max(_MIDDLE_POSITIONS // clusters, 2), max(int(stages.max()) - 2, 0))
+def _positions(stages: IntArray, middle: int) -> _Positions:
+    """Return at most `middle` runs between the ends, and no more than there are stages."""
+    middle = min(middle, max(int(stages.max()) - 2, 0))
     between = np.maximum(stages - 2, 0) * np.arange(middle + 1)[:, None] // max(middle, 1)
     starts = np.vstack([0 * stages, 1 + between, stages])
     most_behind = stages - 1 - starts[:-1]
@@ -90,7 +90,7 @@ def _slots(least: LeastCosts, known: Known, gpus: IntArray, stages: IntArray) ->
         return np.array([inner, 0 * inner, 0 * inner], float)
     pure = available // gpus * can_be[PURE]
     edges = np.where(pure < stages, np.minimum(pure, 2), 0)
-    left_over = (available // known.block * known.block - pure * gpus) * can_be[-1] * least.may_mix
+    left_over = (available // known.block * known.block - pure * gpus) * can_be[MIXED:].any(axis=0)
     mixed = np.diff(left_over.cumsum(axis=0) // gpus, axis=0, prepend=0)
     return np.array([pure - edges, edges, mixed], float)
 
@@ -98,8 +98,9 @@ def _slots(least: LeastCosts, known: Known, gpus: IntArray, stages: IntArray) ->
 def _transfers(sides: Sides, slots: FloatArray, at: _Positions) -> FloatArray:
     """Return the seconds of a stage's two boundaries, as `[type of slot, cluster, position, _]`."""
     is_alone = slots[0] + slots[1] < 2
-    near = np.array([sides.inner, np.where(is_alone, sides.outer, sides.inner), sides.mixed])
-    far = np.array([sides.inner, sides.outer, sides.mixed])
+    mixed = sides.mixed, sides.sharing
+    near = np.array([sides.inner, np.where(is_alone, sides.outer, sides.inner), *mixed])
+    far = np.array([sides.inner, sides.outer, *mixed])
     boundaries = 2 - at.is_first.astype(int) - at.is_last
     return np.asarray(near[:, :, None] * (boundaries > 0) + far[:, :, None] * (boundaries > 1))
 
@@ -114,16 +115,16 @@ def _weights(work: FloatArray) -> Iterator[tuple[FloatArray, bool]]:
 
 
 def pipelines_of(
-    least: LeastCosts, families: Families, settings: Settings, known: Known
+    least: LeastCosts, families: Families, settings: Settings, known: Known, positions: int
 ) -> Pipelines:
-    """Return what the period bound needs of some settings."""
+    """Return what the period bound needs of settings, with `positions` between the two ends."""
     view, own = least.view, families.take(settings.family)
     stages, chunks = settings.stages, settings.interleave
     batches = -(-view.training.global_batch // (own.data * own.micro_batch))
     has_sizes = "tensor" in view.search.per_stage
-    types = [PURE, PURE, MIXED][: 1 + (len(least.clusters) > 1) + least.may_mix]
+    types = [PURE, PURE, MIXED, SHARING][: 1 + (len(least.clusters) > 1) + 2 * least.may_mix]
     slots = _slots(least, known, own.stage_gpus, stages)
-    at = _positions(stages, len(least.clusters))
+    at = _positions(stages, positions)
     blocks = (chunks == 1) & view.blocks_sends(1) & (not has_sizes)
     transfers = blocks * _transfers(known.sides, slots, at)[: len(types), :, None]
     costs = Least._make(figure[types] for figure in known.costs)
@@ -167,8 +168,7 @@ def pipelines_of(
         )
 
     handoffs = 2 * chunks * costs.handoff[:, :, :, None]
-    can_mix = is_possible[-1].any(axis=1) & least.may_mix
-    boundary = np.where(can_mix, known.sides.mixed, known.sides.inner)
+    boundary = known.sides.sharing if least.may_mix else known.sides.inner
     layers_work = (layers * fastest[:EMBEDDING]).sum(axis=0)
     least_trip = layers_work + fastest[EMBEDDING:].sum(axis=0)
     least_trip += stages * least_of(handoffs)[0] + blocks * 2 * (stages - 1) * boundary.min(axis=0)

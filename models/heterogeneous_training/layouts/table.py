@@ -16,7 +16,7 @@ from planner.models.heterogeneous_training.layouts.families import (
     settings_of,
     variants,
 )
-from planner.models.heterogeneous_training.layouts.least import NEVER, LeastCosts
+from planner.models.heterogeneous_training.layouts.least import MIXED, NEVER, LeastCosts
 from planner.models.heterogeneous_training.layouts.period import Pipelines, fits_memory, is_open
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.layouts.slots import known_of, pipelines_of
@@ -24,8 +24,10 @@ from planner.models.heterogeneous_training.view import View
 
 Tick = Callable[[], None]
 _FAMILIES_AT_ONCE = 16_384
-_SETTINGS_AT_ONCE = 12_000
-"""Of one cluster; with more there are fewer, so that the arrays stay small."""
+_ENTRIES_AT_ONCE = 50_000
+"""Settings times clusters times positions, so that the arrays stay small."""
+COARSE, FINE = 2, 24
+"""How many positions the period bound tells apart between the first and the last stage."""
 _ROUNDING = 1 - 1e-12
 
 
@@ -60,7 +62,7 @@ class Table:
         A GPU of a cluster has the price 1 / (its time for the whole model). The parts of the model,
         each where it is cheapest, cost no more than all GPUs for the time of an iteration.
         """
-        view, costs = self.view, self.least.costs(style, families)
+        view, costs = self.view, self.least.costs(style, families, last_kind=MIXED)
         layouts = variants(view, style, families)
         batches = -(-view.training.global_batch // (families.data * families.micro_batch))
         most_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
@@ -99,42 +101,49 @@ class Table:
         """Yield the degrees of each setting."""
         return degrees_of(self.view, self.families, settings)
 
-    def batches(self, settings: Settings) -> Iterator[Settings]:
+    def batches(self, settings: Settings, positions: int = FINE) -> Iterator[Settings]:
         """Yield the settings in batches that suit `pipelines`."""
-        size = _SETTINGS_AT_ONCE // max(len(self.least.clusters), 1)
+        size = _ENTRIES_AT_ONCE // (max(len(self.least.clusters), 1) * (positions + 2))
         settings = settings.take(np.argsort(settings.family, kind="stable"))  # and so by style
         for start in range(0, len(settings.family), size):
             yield settings.take(slice(start, start + size))
 
-    def pipelines(self, settings: Settings) -> Pipelines:
+    def pipelines(self, settings: Settings, positions: int = FINE) -> Pipelines:
         """Return what the period bound needs of a batch of settings."""
         known = known_of(self.least, self.families, settings.family)
-        return pipelines_of(self.least, self.families, settings, known)
+        return pipelines_of(self.least, self.families, settings, known, positions)
 
     def open_at(
-        self, settings: Settings, seconds: float, tick: Tick, precision: float = math.inf
+        self,
+        settings: Settings,
+        seconds: float,
+        tick: Tick,
+        precision: float = math.inf,
+        positions: int = COARSE,
     ) -> Settings:
         """Return the settings that may have a plan below a time.
 
         Their bounds are raised until one that is higher by the share `precision` is not refuted.
         """
         found = []
-        for batch in self.batches(settings.take(settings.bound < seconds)):
-            pipelines = self.pipelines(batch)
+        for batch in self.batches(settings.take(settings.bound < seconds), positions):
+            tick()
+            pipelines = self.pipelines(batch, positions)
             if math.isinf(seconds):
                 stays = fits_memory(pipelines)
             else:
                 stays = is_open(pipelines, np.full(len(batch.bound), seconds), tick)
-            batch = batch.take(stays)
+            left = batch.take(stays)
             if math.isfinite(precision):
-                bounds = _bisected(pipelines.take(stays), batch.bound, seconds, precision, tick)
-                batch = batch._replace(bound=bounds)
-            found.append(batch)
+                bounds = _bisected(pipelines.take(stays), left.bound, seconds, precision, tick)
+                left = left._replace(bound=bounds)
+            found.append(left)
         return Settings.joined(found)
 
-    def refutes(self, seconds: float, tick: Tick = lambda: None) -> bool:
-        """Return whether the bounds show that no plan takes less than a time."""
-        return not len(self.open_at(self.settings(self.below(seconds)), seconds, tick).bound)
+    def left_open(self, seconds: float, tick: Tick = lambda: None) -> Settings:
+        """Return all settings for which the bounds do not rule out a plan below a time."""
+        settings = self.open_at(self.settings(self.below(seconds)), seconds, tick)
+        return self.open_at(settings, seconds, tick, positions=FINE)
 
 
 def _bisected(

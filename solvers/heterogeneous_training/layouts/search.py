@@ -21,7 +21,7 @@ from planner.models.heterogeneous_training.layouts.exhaustion import PRICING_STE
 from planner.models.heterogeneous_training.layouts.families import Settings
 from planner.models.heterogeneous_training.layouts.line import Line, Lines
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.layouts.table import Table, table_of
+from planner.models.heterogeneous_training.layouts.table import FINE, Table, table_of
 from planner.models.heterogeneous_training.placements import SCOPE, in_turn
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.recheck import (
@@ -42,7 +42,7 @@ from planner.solvers.heterogeneous_training.layouts.division import (
 from planner.solvers.heterogeneous_training.proof import StoppedError
 
 _TIE = 2e-10
-_FIRST_FAMILIES = 400
+_FIRST_FAMILIES, _LOWEST_SETTINGS = 400, 8
 _FIRST_SETTINGS, _MOST_SETTINGS = 1_200, 3_000
 """For one cluster; each setting takes longer with more of them."""
 _COARSE, _FINE = 0.015, 0.002
@@ -299,20 +299,26 @@ class LayoutSearch:
         self.finish(best, margin=0.1)
         return self.timed.get(best.line.degrees, (math.inf, sketch))
 
+    def refine(self, most: int) -> None:
+        """Raise the lowest bounds of the listed settings by telling all positions apart."""
+        settings = self.settings.take(np.argsort(self.settings.bound, kind="stable"))
+        ceiling = min(self.unlisted, self.time * (1 + _FREE_GAIN))
+        refined = self.table.open_at(settings.take(slice(most)), ceiling, self.tick, _COARSE, FINE)
+        self.settings = Settings.joined([refined, settings.take(slice(most, None))])
+
     def bound(self) -> None:
         """Claim the highest time that the period bound refutes for all settings."""
-        table, settings = self.table, self.settings
-        if len(settings.bound):
-            lowest = settings.take(settings.bound <= settings.bound.min() * (1 + _COARSE))
-            ceiling = min(self.time, settings.bound.min() * (1 + 2 * _COARSE))
-            refined = table.open_at(lowest, ceiling, self.tick, _FINE).bound
-            value = min(float(refined.min(initial=ceiling)), self.target)
-            # The check must refute this very time, which those of single settings do not imply.
-            while not table.refutes(value, self.tick):
-                value /= 1 + _FINE
-        else:
-            value = self.target
-        if math.isinf(value) or value > ((self.certificate and self.certificate.value) or 0):
+        table, value = self.table, min(self.unlisted, self.target)
+        for some in _growing(self.settings, _LOWEST_SETTINGS):
+            refined = table.open_at(some, value, self.tick, _FINE, FINE)
+            value = float(refined.bound.min(initial=value))
+        known = (self.certificate.value or math.inf) if self.certificate else 0.0
+        # The check must refute this very time, which those of single settings do not imply.
+        retreat = _FINE
+        while known < value and len((left := table.left_open(value, self.tick)).bound):
+            value = value / (1 + retreat) if value < math.inf else float(left.bound.min())
+            retreat *= 4
+        if known < value:
             self.certificate = PeriodCertificate(value=value if value < math.inf else None)
             self.run.report("bound", answer=self.answer(), bound=self.certificate.value)
 
@@ -326,6 +332,7 @@ class LayoutSearch:
             for bound, degrees in zip(settings.bound, table.degrees(settings), strict=True):
                 ceiling = self.target if self.is_in_turn else self.time * (1 + _FREE_GAIN)
                 if bound < ceiling and degrees not in done:
+                    effort.most = min(steps, effort.steps + steps / 3)
                     try:
                         found = fastest(self.lines, degrees, ceiling, effort)
                     except SpentError:
@@ -340,8 +347,7 @@ class LayoutSearch:
         if not self.is_in_turn or value <= known * (1 if value == self.target else 1.02):
             return
         # The check leaves open what the period bound does not refute at this very time.
-        left_open = table.open_at(table.settings(table.below(value)), value, self.tick)
-        if reached(left_open) >= value:
+        if reached(table.left_open(value, self.tick)) >= value:
             value = min(value, self.target)
             claim = value if value < math.inf else None
             self.certificate = ExhaustionCertificate(value=claim, steps=effort.steps)
@@ -367,7 +373,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
 
 def searched(search: LayoutSearch) -> LayoutSearch:
     """Run all phases of a search, in further rounds of more effort while a time limit allows."""
-    run, clusters = search.run, len(search.view.alive)
+    run, clusters = search.run, max(len(search.view.alive), 1)
     if isinstance(run.previous, PipelinePlan):
         old = evaluate(search.instance, run.previous)
         if not old.violations and old.objective.value is not None:
@@ -375,12 +381,13 @@ def searched(search: LayoutSearch) -> LayoutSearch:
     left = run.remaining()
     if left is not None:
         search.deadline = run.elapsed() + _SEARCH_SHARE * left
-    effort = STEPS_PER_SECOND * min(0.6 * clusters**1.5, 8)
+    effort = STEPS_PER_SECOND * min(0.6 * clusters**1.5, 4)
     with contextlib.suppress(StoppedError):
         search.start()
         search.first_plan()
         for more in (1,) if left is None else (1, 4, 16):
             search.rank(more)
+            search.refine(more * _MOST_SETTINGS // 6 // clusters)
             search.bound()
             search.explore(search.settings, more * effort / min(clusters, 2))
             if clusters > 1 and not search.is_closed:
