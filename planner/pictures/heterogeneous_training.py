@@ -22,6 +22,7 @@ from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import BLUE, GREEN, GREY, ORANGE, PURPLE, SHARE, SKY, canvas, text
+from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
@@ -35,11 +36,16 @@ def pictures(result: Result) -> tuple[Picture, ...]:
         return (_graph(instance.graph, cast("GraphPlan", result.plan)),)
     played = Iteration(instance.view, cast("PipelinePlan", result.plan))
     names = [f"{at}: {named(played.view, place)}" for at, place in enumerate(played.places)]
-    return (*_schedule(instance, played, names), _stages(played, names), *_memory(played, names))
+    error = shown.error_words(result.metrics)
+    return (
+        *_schedule(instance, played, names, error),
+        _stages(played, names),
+        *_memory(played, names),
+    )
 
 
 def _schedule(
-    instance: HeterogeneousTraining, played: Iteration, names: list[str]
+    instance: HeterogeneousTraining, played: Iteration, names: list[str], error: str
 ) -> Iterator[Picture]:
     if instance.sailor_network:
         return
@@ -59,7 +65,7 @@ def _schedule(
         axes.set_title(title)
     caption = (
         f"The last backward pass ends after {text(drained, 's')}, the iteration after "
-        f"{text(time, 's')}; a gap in the row of a stage is time in which it waits."
+        f"{text(time, 's')}{error}; a gap in the row of a stage is time in which it waits."
     )
     table = [
         {
@@ -83,7 +89,8 @@ def _stages(played: Iteration, names: list[str]) -> Picture:
     waiting = np.maximum(played.time - work - sync - update, 0)
     parts = {
         "compute": work - tensor,
-        "tensor collectives": tensor,
+        # Those of context, expert and FSDP groups too, where a plan can have them.
+        "collectives" if played.view.has_layouts else "tensor collectives": tensor,
         "gradients": sync,
         "update": update,
         "waiting": waiting,

@@ -205,9 +205,10 @@ def duration_words(summary: TrainingSummary) -> tuple[str, str]:
     assert summary.tokens is not None
     assert summary.days is not None
     result, days = summary.result, summary.days
-    value, unit = (days, "days") if days >= 2 else (24 * days, "hours")
+    lengths = {"days": days, "hours": 24 * days, "minutes": 24 * 60 * days}
+    unit = next((unit for unit, length in lengths.items() if length >= 2), "minutes")
     error = shown.error_words(result.metrics)
-    return f"{_short(summary.tokens)} tokens", f"{_rounded(result, value)} {unit}{error}"
+    return f"{_short(summary.tokens)} tokens", f"{_rounded(result, lengths[unit])} {unit}{error}"
 
 
 def _memory(played: Iteration) -> Iterator[Row]:
@@ -291,4 +292,4 @@ def _no_plan(summary: TrainingSummary) -> Iterator[Row]:
     if summary.enough is not None:
         yield "would fit", enough_words(summary.enough)
     elif any(reason.code == "nothing-fits" for reason in result.why):
-        yield "would fit", "No larger pool that was tried has a plan; try a shorter sequence."
+        yield "would fit", "No plan was found on the larger pools that were tried."
