@@ -55,10 +55,10 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         names = " and ".join(view.clusters[at].name for at in pair)
         ways.setdefault(_way(instance, pair), []).append(names)
     for way, between in ways.items():
-        who = "All pools" if len(between) == len(pairs) > 1 else "Pools " + ", ".join(between)
+        who = "All pools" if len(between) == len(pairs) > 1 else "Pools " + "; ".join(between)
         yield f"{who} {way}."
     if len({is_amd(view.clusters[at].gpu.name) for at in view.alive}) > 1:
-        yield "AMD and NVIDIA GPUs can run one job; stock RCCL and NCCL cannot do that."
+        yield "Your software joins AMD and NVIDIA GPUs in one job; RCCL and NCCL do not."
 
 
 def _way(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:

@@ -47,7 +47,7 @@ def quick_plan(instance: HeterogeneousTraining, run: Run) -> Timed | None:
 
 def _kind(degrees: Degrees) -> tuple[object, ...]:
     """Return what makes layouts differ in kind, rather than in tuning."""
-    is_fsdp = degrees.sharding in FSDP
+    is_fsdp = degrees.sharding in FSDP and degrees.data * degrees.context > 1
     return degrees.tensors, degrees.stages, degrees.expert, is_fsdp
 
 
