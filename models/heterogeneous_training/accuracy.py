@@ -148,6 +148,8 @@ def _unmeasured_layout(played: Iteration) -> Iterator[str]:
     plan = played.plan
     features = view.transformer.features
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
+    if expected_error(played) is None:
+        return  # The constants were not fitted here, so their range is not known.
     if len(_used_clusters(played)) > 1:
         yield "a job across clusters"
     if plan.shard_group not in (None, played.layouts[0].replicas):

@@ -168,6 +168,18 @@ def test_expected_error_and_warnings(table, changes, error, warnings):
     assert all(words in found[code] for code, words in warnings.items())
 
 
+def test_hybrids_and_several_clusters_are_not_validated(table):
+    run = first_run(table({"pp": 2}))
+    values = run.instance.data()
+    sizes = {"mamba_heads": 16, "mamba_head_size": 64, "mamba_groups": 8, "mamba_state_size": 64}
+    values["model"] |= {"blocks": "M*M-M*M-", **sizes}
+    values["clusters"].append(values["clusters"][0] | {"name": "other"})
+    plan = run.plan.model_dump()
+    plan["stages"][1]["hosts"][0]["cluster"] = "other"
+    (warning,) = evaluate(pl.load(values), type(run.plan).model_validate(plan)).warnings
+    assert "for Mamba-2 layers; a job across clusters." in warning.message
+
+
 def test_ideal_constants_have_no_expected_error_and_a_warning(table):
     run = first_run(table({"precision": "fp8"}))
     values = run.instance.data()

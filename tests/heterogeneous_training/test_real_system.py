@@ -34,8 +34,13 @@ def job(peaks=(50, 30), trunk=1.0, memory=8.0):
     }
 
 
+def warned(result):
+    """Return the fields of the warnings, but for the one that every made-up GPU gets."""
+    return [each.field for each in result.warnings if each.code != "outside-validated-range"]
+
+
 def fields(data):
-    return [each.field for each in pl.solve(data).warnings]
+    return warned(pl.solve(data))
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -67,11 +72,11 @@ def test_an_assumed_gpu_link_is_named_where_it_matters(tensor, pipeline, replica
     assumed = copy.deepcopy(given)
     del assumed["clusters"][1]["gpu"]["link_bandwidth"]
     result = pl.solve(assumed)
-    assert [x.field for x in result.warnings] == ["clusters[1].gpu.link_bandwidth"] * is_used
+    assert warned(result) == ["clusters[1].gpu.link_bandwidth"] * is_used
     given["clusters"][1]["gpu"]["link_bandwidth"] = "1 MB/s"
     slow = pl.evaluate(given, result.plan)
     assert (slow.value > result.value) == is_used
-    assert not slow.warnings
+    assert not warned(slow)
 
 
 def test_costs_that_are_left_out():
