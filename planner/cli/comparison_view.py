@@ -27,7 +27,8 @@ def comparison(found: "Comparison") -> None:
         solvers = (result.provenance.solver for result in found.results.values())
         solver = next((name for name in solvers if name is not None), None)
         who = bound_source(found.bound_source, solver, scope=found.bound_scope)
-        bound = f"{shown.judged(found.bound, found.problem, first)} ({who})"
+        metrics = next((row.metrics for row in found.rows if row.objective), None)
+        bound = f"{shown.judged(found.bound, found.problem, first, metrics)} ({who})"
     show.wrapped(f"{found.name}: best bound {bound}", indent=2)
     warnings(found.warning_lines())
     show.line()

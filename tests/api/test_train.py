@@ -141,3 +141,18 @@ def test_a_large_bubble_hints_at_interleaving_unless_it_was_ruled_out(search, hi
 def test_a_prediction_has_the_digits_that_its_error_leaves(seconds, metrics, text):
     objective = pl.Objective(name="iteration_time", value=seconds, unit="s")
     assert shown.predicted(objective, "heterogeneous_training", metrics) == text
+
+
+def test_every_view_of_a_result_shows_the_error(summary):
+    result = summary.result
+    step = shown.predicted(result.objective, result.problem, result.metrics)
+    assert step.endswith(f" ± {100 * result.metrics['expected_error']:.0f} %")
+    for view in (summary, result, result._repr_html_(), pl.explain(result)):
+        assert step in str(view)
+
+
+def test_a_cluster_without_nodes_has_no_plan():
+    down = {"cluster.pools[0].nodes": 0}
+    summary = pl.train("gpt2", "H100:1", batch=1, sequence=1024, overrides=down)
+    assert summary.result.is_infeasible
+    assert "no plan" in str(summary)

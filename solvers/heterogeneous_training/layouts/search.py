@@ -138,7 +138,7 @@ class LayoutSearch:
         start, size = 0, _FIRST_FAMILIES
         while self.plan is None and start < len(families):
             settings = self.table.settings(families[start : start + size])
-            for some in _growing(settings, _FIRST_SETTINGS // len(self.view.alive)):
+            for some in _growing(settings, _FIRST_SETTINGS // max(len(self.view.alive), 1)):
                 self.explore(self.table.open_at(some, math.inf, self.tick, 4 * _COARSE), 60_000)
                 if self.plan:
                     break
@@ -149,7 +149,7 @@ class LayoutSearch:
 
         Of very many, those with the lowest bounds are listed; all others are above `unlisted`.
         """
-        table, most = self.table, more * _MOST_SETTINGS // len(self.view.alive)
+        table, most = self.table, more * _MOST_SETTINGS // max(len(self.view.alive), 1)
         ceiling = self.time * (1 + _FREE_GAIN)
         listed = Settings.joined([])
         for some in _growing(table.settings(table.below(ceiling)), 2 * most):
