@@ -6,6 +6,7 @@ lower bounds however tiers and regions are drawn; these only decide how tight th
 """
 
 import functools
+import math
 from collections.abc import Sequence
 from itertools import combinations, product
 from typing import NamedTuple
@@ -93,7 +94,7 @@ def _regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
         return hop.latency + 1e7 / hop.rate if hop else 1e9
 
     slowdown = {
-        (a, b): min(seconds(a, b), seconds(b, a)) / max(seconds(a, a), seconds(b, b))
+        (a, b): min(seconds(a, b), seconds(b, a)) / math.sqrt(seconds(a, a) * seconds(b, b))
         for a, b in combinations(clusters, 2)
     }
     region = {at: at for at in clusters}
