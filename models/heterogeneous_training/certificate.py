@@ -8,7 +8,7 @@ from planner.models.base.evaluation import CheckedBound
 from planner.models.base.record import Number
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
-from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.floors import least_floor
 from planner.models.heterogeneous_training.grid import neighbour_bound
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layer_graph import (
@@ -77,7 +77,7 @@ def work_bound(instance: HeterogeneousTraining) -> float:
     if instance.view.has_layouts:
         table = table_of(instance.view)
         return float(table.floors[table.below(math.inf)].min(initial=math.inf))
-    return min((floor for floor, _ in floors(instance.view)), default=math.inf)
+    return least_floor(instance.view)
 
 
 def check_certificate(

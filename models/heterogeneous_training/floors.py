@@ -9,7 +9,8 @@ the cheapest way to run all layers m times over the price of the GPUs that a pip
 """
 
 import functools
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable, Iterator
 
 import numpy as np
 
@@ -109,10 +110,40 @@ def work_bounds(view: View, family: Setting) -> FloatArray:
     return _Floors(view).work(family, tuple(runners(view, family)))
 
 
+def group_of(view: View, family: Setting) -> Setting:
+    """Return what the families share that are bounded together: all but the data degree.
+
+    With equally many micro-batches, more replicas save neither work nor unsharded memory.
+    """
+    batches = view.batches(family.data, family.micro_batch)
+    return family._replace(data=family.data if family.sharded else -batches, stages=0)
+
+
+def families(view: View) -> Iterator[tuple[Setting, list[int]]]:
+    """Yield the data degrees of each group, after the family of the least one."""
+    groups: dict[Setting, list[Setting]] = {}
+    for family in view.families():
+        if not view.indivisible(family.data, family.micro_batch, 1, 1):
+            groups.setdefault(group_of(view, family), []).append(family)
+    return ((group[0], [family.data for family in group]) for group in groups.values())
+
+
+def least_floor(view: View) -> float:
+    """Return a bound on all settings; infinite where none has a plan."""
+    found = _listed(view, (family for family, _ in families(view)), lambda: None)
+    return min((floor for floor, _ in found), default=math.inf)
+
+
 def floors(view: View, tick: Callable[[], None] = lambda: None) -> list[tuple[float, Setting]]:
     """Return every setting that may have a plan with its bound, the lowest first."""
+    return sorted(_listed(view, view.families(), tick))
+
+
+def _listed(
+    view: View, offered: Iterable[Setting], tick: Callable[[], None]
+) -> list[tuple[float, Setting]]:
     found, kept = [], _Floors(view)
-    for family in view.families():
+    for family in offered:
         tick()
         degrees = family.data, family.micro_batch, family.interleave
         if view.indivisible(*degrees[:2], 1, 1) or not (pairs := tuple(runners(view, family))):
@@ -124,7 +155,7 @@ def floors(view: View, tick: Callable[[], None] = lambda: None) -> list[tuple[fl
             for stages in view.pipelines
             if stages <= len(bounds) and fits[stages - 1] and not view.indivisible(*degrees, stages)
         ]
-    return sorted(found)
+    return found
 
 
 def memory_shortfalls(view: View, family: Setting, stages: int) -> FloatArray:

@@ -13,16 +13,11 @@ from planner.models.heterogeneous_training.certificate import (
     WorkCertificate,
     work_bound,
 )
+from planner.models.heterogeneous_training.floors import families, group_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.pooled.pipelines import (
-    Pipeline,
-    explore,
-    families,
-    group_of,
-    opener,
-)
+from planner.models.heterogeneous_training.pooled.pipelines import Pipeline, explore, opener
 from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
 from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
 from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort, SpentError
@@ -33,7 +28,8 @@ from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, StoppedErr
 
 _WIDTHS = (200, 3_000, 30_000)
 """Labels per stage in each round over the families that are still open."""
-_SAMPLED, _FIRST_WIDTH = 12, 20
+_SAMPLED, _FIRST_WIDTH, _FIRST_CEILING = 12, 20, 2.5
+"""The first look: its families, its labels per stage, and its ceiling in least floors."""
 _TIE = 2e-10
 
 
@@ -45,8 +41,14 @@ class _Family:
     bound: float
     table_steps: int
     label_steps: int = 0
-    is_settled: bool = False
-    """Whether no label was dropped, so that more of them tell nothing new."""
+    width: float = 0
+    """The labels per stage that were followed; infinite if more would tell nothing new."""
+
+
+def _estimate(family: _Family) -> float:
+    """Return a guess of the best time: layers divide less evenly among more GPUs."""
+    prefixes = family.prefixes
+    return prefixes.floor * (1 + float(prefixes.supply.max()) / (3 * prefixes.pools.view.layers))
 
 
 def _replicas(
@@ -180,14 +182,15 @@ class PooledSearch:
 
     def _explore(self, width: int, limit: float = math.inf) -> None:
         """Look in every open family for plans that beat the best one and `limit` seconds."""
-        for family in sorted(self.families, key=lambda x: x.bound):
+        for family in sorted(self.families, key=_estimate):
             ceiling = min(self.target, limit)
-            if family.is_settled or family.bound >= ceiling:
+            if family.width >= width or family.bound >= ceiling:
                 continue
             before = self.effort.steps
             outcome = explore(copy.copy(family.prefixes), ceiling, width)
             family.label_steps = self.effort.steps - before
-            family.is_settled = outcome.is_complete and (ceiling < limit or math.isinf(limit))
+            is_settled = outcome.is_complete and ceiling == self.target
+            family.width = math.inf if is_settled else width
             family.bound = max(family.bound, outcome.bound / (1 + _TIE / 4))
             for pipeline in outcome.pipelines:
                 if pipeline.seconds < self.target:
@@ -206,8 +209,9 @@ class PooledSearch:
             with contextlib.suppress(SpentError):
                 # A sample of families gives a plan at once, and with it a ceiling for the others.
                 self._open(_SAMPLED)
-                self._explore(_FIRST_WIDTH, 2.5 * min((x.bound for x in self.families), default=0))
-                self._open(len(self.unopened) or 1)
+                floor = min((x.prefixes.floor for x in self.families), default=0)
+                self._explore(_FIRST_WIDTH, _FIRST_CEILING * floor)
+                self._open(len(self.unopened) + 1)
                 most = CHECK_STEPS / 2 if self.run.remaining() is None else MAX_STEPS / 2
                 self.effort.most = self.effort.steps + most
                 for width in _WIDTHS:

@@ -5,12 +5,11 @@ import math
 from collections.abc import Iterator, Sequence
 
 from planner.models.heterogeneous_training.certificate import PooledCertificate, WorkCertificate
-from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.floors import floors, group_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.placements import in_turn
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.pooled.pipelines import group_of
 from planner.models.heterogeneous_training.pooled.pools import Pools, sample_seconds
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, Setting
 from planner.solvers.contract import Answer, Run, StopReason

@@ -14,10 +14,10 @@ from planner.models.heterogeneous_training.certificate import (
     WorkCertificate,
     work_bound,
 )
-from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.floors import families
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.pooled.pipelines import explore, families, opener
+from planner.models.heterogeneous_training.pooled.pipelines import explore, opener
 from planner.models.heterogeneous_training.pooled.pools import Pools
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.recheck.grids import faster_grid
@@ -172,7 +172,7 @@ def test_pooled_bound_hides_no_placement(seed, is_wired):
             outcome = explore(opener(pools)(family, datas, Effort()), ceiling, width)
             assert outcome.bound <= least * (1 + 1e-12)
     optimum = min(best.values())
-    assert min((x for x, _ in floors(view)), default=math.inf) <= optimum
+    assert work_bound(instance) <= optimum
     result = pl.solve(instance)
     assert result.verified
     assert (

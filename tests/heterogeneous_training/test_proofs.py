@@ -14,14 +14,9 @@ from planner.models.heterogeneous_training.certificate import (
     work_bound,
 )
 from planner.models.heterogeneous_training.enumeration import optimum, plans_of
-from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.floors import families, floors, group_of
 from planner.models.heterogeneous_training.placements import SCOPE
-from planner.models.heterogeneous_training.pooled.pipelines import (
-    explore,
-    families,
-    group_of,
-    opener,
-)
+from planner.models.heterogeneous_training.pooled.pipelines import explore, opener
 from planner.models.heterogeneous_training.pooled.pools import Pools
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.recheck.grids import faster_grid

@@ -2,18 +2,19 @@
 
 import functools
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.heterogeneous_training.floors import families
 from planner.models.heterogeneous_training.pooled.closed_form import ClosedForm, Fits
 from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
 from planner.models.heterogeneous_training.pooled.prefixes import Options, Prefixes
 from planner.models.heterogeneous_training.pooled.schedule import Links, Schedule
 from planner.models.heterogeneous_training.recheck import Effort
-from planner.models.heterogeneous_training.view import Setting, View
+from planner.models.heterogeneous_training.view import Setting
 
 _BATCH, _RIVALS, _KEPT_PIPELINES = 4_096, 3, 4
 
@@ -50,21 +51,6 @@ class _Labels(NamedTuple):
     def at(self, rows: IntArray) -> "_Labels":
         """Return some of the labels."""
         return _Labels._make(x[rows] for x in self)
-
-
-def group_of(view: View, family: Setting) -> Setting:
-    """Return what the families share that are bounded together: all but the data degree."""
-    batches = view.batches(family.data, family.micro_batch)
-    return family._replace(data=family.data if family.sharded else -batches, stages=0)
-
-
-def families(view: View) -> Iterator[tuple[Setting, list[int]]]:
-    """Yield the data degrees of each group, after the family of the least one."""
-    groups: dict[Setting, list[Setting]] = {}
-    for family in view.families():
-        if not view.indivisible(family.data, family.micro_batch, 1, 1):
-            groups.setdefault(group_of(view, family), []).append(family)
-    return ((group[0], [family.data for family in group]) for group in groups.values())
 
 
 def opener(pools: Pools) -> Callable[[Setting, list[int], Effort], Prefixes]:
