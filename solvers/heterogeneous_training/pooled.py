@@ -119,7 +119,7 @@ class PooledSearch:
     ) -> None:
         self.instance, self.pools, self.run = instance, pools, run
         left = run.remaining()
-        self.effort = Effort(math.inf, self._tick)
+        self.effort = Effort(MAX_STEPS / 2, self._tick)
         self.deadline = math.inf if left is None else run.elapsed() + share * left
         self.time = math.inf
         self.plan: PipelinePlan | None = None
@@ -213,7 +213,7 @@ class PooledSearch:
                 self._explore(_FIRST_WIDTH, _FIRST_CEILING * floor)
                 self._open(len(self.unopened) + 1)
                 most = CHECK_STEPS / 2 if self.run.remaining() is None else MAX_STEPS / 2
-                self.effort.most = self.effort.steps + most
+                self.effort.most = min(self.effort.most, self.effort.steps + most)
                 for width in _WIDTHS:
                     self._explore(width)
             self._polish()

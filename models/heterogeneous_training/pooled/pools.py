@@ -16,13 +16,14 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs import sailor
 from planner.models.heterogeneous_training.fields import Recompute
+from planner.models.heterogeneous_training.floors import families
 from planner.models.heterogeneous_training.view import View
 
 _MAX_TIERS, _MAX_REGIONS = 4, 3
 _SLOWER_TIER, _SLOWER_LINK = 1.05, 1.5
 """Factors of time from which GPUs are in another tier, and clusters in another region."""
-_MAX_ENTRIES = 1_000_000
-"""Of a table `[kind, start, end]`."""
+_MAX_ENTRIES, _LEAST_FAMILIES = 20_000_000, 50
+"""Of the tables `[kind, start, end]` of all families, each of which has at most its share."""
 
 
 class Pool(NamedTuple):
@@ -147,7 +148,8 @@ class Pools:
     @property
     def is_tractable(self) -> bool:
         """Whether there is any kind of stage, and the tables are small enough to be made."""
-        return 0 < len(self.kinds) * (self.view.layers + 1) ** 2 <= _MAX_ENTRIES
+        count = max(sum(1 for _ in families(self.view)), _LEAST_FAMILIES)
+        return 0 < count * len(self.kinds) * (self.view.layers + 1) ** 2 <= _MAX_ENTRIES
 
     def supply(self, data: int) -> IntArray:
         """Return the GPUs per replica in each of `limits`."""
@@ -227,4 +229,4 @@ class Pools:
             np.max([seconds[senders, receivers].min(axis=0) for senders, receivers in own], axis=0)
             for own in self._neighbours
         ]
-        return np.array(by_pool)[self._pool_of]
+        return np.asarray(np.array(by_pool)[self._pool_of])

@@ -80,12 +80,13 @@ class Prefixes(ABC):
         self._limit_prices[: len(prices)] = -np.diff(prices, axis=0, append=0)
         # Scaled so that all GPUs together cost 1.
         self._limit_prices /= np.maximum(self.supply @ self._limit_prices, 1e-300)
-        offered = (pools.demand <= self.supply).all(axis=1) & [
+        is_allowed = [
             tensor in family.tensors
             and recompute in family.recomputes
             and (max(datas) > 1 or not pool.spans_regions)
             for pool, tensor, recompute in pools.kinds
         ]
+        offered = np.logical_and(is_allowed, (pools.demand <= self.supply).all(axis=1))
         work = self.tables.work
         effort.spend(300 + work.size // 50)
         end, kind, start = np.nonzero(
@@ -145,7 +146,7 @@ class Prefixes(ABC):
     @property
     def shares(self) -> FloatArray:
         """The price of each option by the first list; those of a plan add up to at most 1."""
-        return self.worth(self.pools.demand)[self.options.kind, 0]
+        return np.asarray(self.worth(self.pools.demand)[self.options.kind, 0])
 
     def _shortest(self, costs: FloatArray, barred: FloatArray) -> FloatArray:
         """Return the cheapest stages for the layers before each, as `[layer, box, column]`.
