@@ -131,7 +131,7 @@ def _expert_products(setting: Setting, experts: Experts, hidden: int) -> Values:
     rate = matrix_rate(setting, hidden, layout.expert_tensor) * precision_gain(setting)
     flop = 2 * setting.own_tokens * experts.per_token * experts.parameters
     # The more experts a GPU has, the fewer tokens share the traffic of each weight.
-    own_parameters = experts.count * experts.parameters / layout.expert_gpus
+    own_parameters = experts.total * experts.parameters / layout.expert_gpus
     weight_traffic = fit.expert_weight_bytes * own_parameters
     return flop / (rate * fit.expert_efficiency) + weight_traffic / setting.device.memory_bandwidth
 
@@ -147,7 +147,7 @@ def _routing(setting: Setting, experts: Experts, hidden: int) -> Values:
     layout = setting.layout
     elements = setting.own_tokens * experts.per_token * hidden
     # `alltoall` sorts what arrives again, by expert, for the whole expert-tensor group.
-    sorts_again = (layout.dispatcher == "alltoall") & (layout.expert < experts.count)
+    sorts_again = (layout.dispatcher == "alltoall") & (layout.expert < experts.total)
     per_element = fit.routing_bytes + sorts_again * fit.alltoall_bytes * layout.expert_tensor
     sorting = per_element * elements / setting.device.memory_bandwidth
     # Unless the whole step is a graph, the GPU waits while the host reads the token counts.

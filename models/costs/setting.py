@@ -58,4 +58,4 @@ class Setting(NamedTuple):
         """Return the parameters of the routed experts that one GPU computes with."""
         if widths.experts is None:
             return 0.0
-        return widths.experts.count * widths.experts.parameters / self.layout.expert_gpus
+        return widths.experts.total * widths.experts.parameters / self.layout.expert_gpus

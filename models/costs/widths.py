@@ -40,7 +40,7 @@ class Attention(NamedTuple):
 class Experts(NamedTuple):
     """The routed experts of a layer."""
 
-    count: int
+    total: int
     per_token: int
     width: int
     """Inner width of one."""
@@ -75,7 +75,7 @@ class Widths(NamedTuple):
         dense = self.divided + self.key_value + self.replicated
         if self.experts is None:
             return dense
-        router = self.experts.count * self.hidden
+        router = self.experts.total * self.hidden
         return dense - router + self.experts.per_token * self.experts.parameters
 
 
@@ -99,7 +99,7 @@ def widths_of(model: Transformer) -> ModelWidths:
     members = [set(tensor.layers) for tensor in matrices]
     windowed = set(model.window_layers)
     numbers: dict[tuple[bool, ...], int] = {}
-    kinds = []
+    kinds: list[Widths] = []
     layers = []
     for layer in range(model.layers):
         key = (layer in windowed, *(layer in each for each in members))
@@ -162,7 +162,7 @@ def _experts(model: Transformer) -> Experts:
     width = model.effective_expert_feed_forward
     matrices = 3 if model.gated else 2
     return Experts(
-        count=model.experts or 1,
+        total=model.experts or 1,
         per_token=model.experts_per_token or 1,
         width=width,
         parameters=matrices * model.hidden * width,
