@@ -173,7 +173,7 @@ def test_torchtitans_flags(export, caplog):
 def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
     plan = pipeline([17, 15], 2, data=8, sharding="parameters", shard_group=4, micro_batch=2)
     text = export(job("llama-3-8b", framework="torchtitan"), plan, "torchtitan", "r.py", changes)
-    assert text.startswith("# A recipe for TorchTitan 0.4 on 32 GPUs")
+    assert text.startswith("# A recipe for TorchTitan 0.4 and a world size of 32")
     assert builder in text
     constants = {
         x.targets[0].id: x.value for x in ast.parse(text).body if isinstance(x, ast.Assign)
@@ -201,7 +201,6 @@ def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
         (["model.tied=true"], "torchtitan", "out.txt", "`model.tied`.*framework=torchtitan"),
         (["model.gated=false"], "torchtitan", "out.py", "without a gate; export `megatron`"),
         (["training.precision=fp8"], "torchtitan", "out.py", "only `mxfp8` and `nvfp4`"),
-        ([], "torchtitan", "out.1.py", "Python module"),
         (["training.optimizer_bytes=6"], "megatron", "out.txt", "optimizer_bytes=12"),
         (["model.window=512", "model.chunked=true"], "megatron", "out.txt", "in chunks"),
         (["training.gradient_bytes=2"], "holmes", "out.json", "gradient_bytes=4"),
@@ -212,6 +211,11 @@ def test_refusals(export, tmp_path, changes, format, name, words):
     with pytest.raises(pl.CapabilityError, match=words):
         export(LLAMA, TWO_STAGES, format, name, changes)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("name", ["torchtitan.py", "plan.1.py"])
+def test_a_recipe_that_cannot_be_imported_says_so(export, name):
+    assert "# Rename the file to `recipe.py`" in export(LLAMA, TWO_STAGES, "torchtitan", name)
 
 
 def test_a_refusal_names_all_that_the_next_plan_must_avoid(export):

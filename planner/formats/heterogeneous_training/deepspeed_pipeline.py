@@ -37,7 +37,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     layers = launch.layers(options)
     obstacles = list(launch.byte_obstacles())
     if len(set(layers)) > 1:
-        advice = "export `megatron` instead, or solve with `--method uniform`"
+        advice = "use `--method uniform` (or export `megatron`)"
         obstacles.insert(0, Obstacle("uneven layers", advice=advice))
     launch.allow_only("mixed", obstacles=obstacles)
     layout = launch.layout()

@@ -104,11 +104,8 @@ class Launch:
             return
         for rule in broken_rules(self.model, self.sequence, replace(layout, framework=framework)):
             if rule.is_broken:
-                what = f"this layout with this `{rule.field}` ({rule.text})"
-                changes = [f"training.framework={framework}"]
-                if rule.field == "search.sharding" and framework == "megatron":
-                    changes.append("search.sharding=optimizer")
-                yield Obstacle(what, tuple(changes))
+                what = f"a layout that conflicts with `{rule.field}` ({rule.text})"
+                yield Obstacle(what, (f"training.framework={framework}",))
 
     def byte_obstacles(self, gradient_bytes: tuple[int, ...] = (2, 4)) -> Iterator[Obstacle]:
         """Yield an obstacle unless parameters are in bfloat16 and the optimizer is in float32."""

@@ -2,7 +2,6 @@
 
 import logging
 import shlex
-import textwrap
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,7 +12,7 @@ from planner.formats.heterogeneous_training.launch import (
     Launch,
     save,
 )
-from planner.formats.launch.megatron import arguments
+from planner.formats.launch.megatron import arguments, comment
 from planner.formats.launch.megatron_job import EXPERT_CAPACITY, VERSION, MegatronJob
 from planner.formats.launch.megatron_model import has_window, program, unknown_settings
 from planner.formats.options import Options
@@ -90,10 +89,6 @@ def _script(launch: Launch, job: MegatronJob, notes: list[str]) -> str:
         "[your arguments]. The nodes count from 0 in the order of the export `hostfile`. Without "
         "arguments, it takes 20 steps on random tokens."
     )
-    header = "\n".join(
-        textwrap.fill(note, 100, initial_indent="# ", subsequent_indent="# ")
-        for note in (usage, *notes)
-    )
     node_ranks: dict[tuple[int, ...], list[str]] = {}
     for node_rank, node in enumerate(nodes):
         node_ranks.setdefault(tuple(rank.gpu for rank in node), []).append(str(node_rank))
@@ -110,7 +105,7 @@ def _script(launch: Launch, job: MegatronJob, notes: list[str]) -> str:
     only_node = "0" if len(nodes) == 1 else ""
     return f"""\
 #!/bin/sh
-{header}
+{comment([usage, *notes])}
 set -e
 
 node_rank=${{NODE_RANK:-${{SLURM_NODEID:-{only_node}}}}}

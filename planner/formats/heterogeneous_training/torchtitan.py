@@ -1,7 +1,7 @@
 """A recipe of TorchTitan 0.4 for a file named `.py`, otherwise the flags of TorchTitan 0.3."""
 
 import logging
-import shlex
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,7 +18,6 @@ from planner.formats.launch.torchtitan import TorchTitanJob
 from planner.formats.launch.torchtitan_model import flavor_of
 from planner.formats.launch.torchtitan_recipe import VERSION, recipe, recipe_obstacles
 from planner.formats.options import Options
-from planner.loading.words import quote
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -96,11 +95,6 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
             f"A recipe of {VERSION} builds the model, and `profiles` do not describe one; "
             "name the output FILE.txt for the flags of TorchTitan 0.3"
         )
-    if "." in path.stem or not path.stem.isprintable():
-        raise CapabilityError(
-            f"{VERSION} imports a recipe as a Python module, which cannot be called "
-            f"{quote(path.stem)}; choose a name such as `recipe.py`"
-        )
     launch.allow_only(
         *_FEATURES,
         obstacles=[
@@ -108,11 +102,15 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
             *recipe_obstacles(job, model, sequence),
         ],
     )
+    module = path.stem
+    if not re.fullmatch(r"\w[\w-]*", module) or module in ("torch", "torchtitan"):
+        module = "recipe"
+        notes.append("Rename the file to `recipe.py`: TorchTitan imports it as a Python module.")
     gpus = job.layout.stage_gpus * job.layout.pipeline
     usage = (
-        f"A recipe for {VERSION} on {gpus} GPUs. Set its tokenizer, data, learning rate and steps. "
-        "Then, in its folder: torchrun [nodes in the order of the export `hostfile`] -m "
-        f"torchtitan.train --module {shlex.quote(path.stem)} --config plan"
+        f"A recipe for {VERSION} and a world size of {gpus}. Set its tokenizer, data, learning "
+        "rate and steps. Then, in its folder: torchrun [nodes in the order of the export "
+        f"`hostfile`] -m torchtitan.train --module {module} --config plan"
     )
     if flavor := flavor_of(model, sequence):
         notes.append(

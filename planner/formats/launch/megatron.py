@@ -1,6 +1,8 @@
 """The arguments of Megatron-LM for a layout."""
 
 import shlex
+import textwrap
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -61,3 +63,11 @@ def arguments(settings: dict[str, object]) -> str:
         values = [] if value is True else value if isinstance(value, list) else [value]
         words += ["--" + name.replace("_", "-"), *map(str, values)]
     return shlex.join(words) + "\n"
+
+
+def comment(notes: Iterable[str]) -> str:
+    """Return notes as a comment of a shell or Python script; no flag is split between lines."""
+    wrapper = textwrap.TextWrapper(
+        100, initial_indent="# ", subsequent_indent="# ", break_on_hyphens=False
+    )
+    return "\n".join(map(wrapper.fill, notes))

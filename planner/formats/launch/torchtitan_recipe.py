@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
+from planner.formats.launch.megatron import comment
 from planner.formats.launch.obstacles import Obstacle
 from planner.formats.launch.torchtitan import TorchTitanJob
 from planner.formats.launch.torchtitan_model import Source, model_obstacles, model_source
@@ -95,11 +96,8 @@ def recipe(job: TorchTitanJob, model: "Transformer", sequence: int, notes: Seque
         predictions = ""
     rank_tokens = layout.micro_batch * sequence // layout.context
     moments = "bfloat16" if job.dtypes.has_narrow_moments else "parameter"
-    header = "\n".join(
-        textwrap.fill(note, 100, initial_indent="# ", subsequent_indent="# ") for note in notes
-    )
     return f"""\
-{header}
+{comment(notes)}
 
 {_import_lines(imports)}
 

@@ -93,7 +93,7 @@ def fill_in(recipe, folder):
     recipe.DATASET = replace(local, source=replace(local.source, load_dataset_kwargs=files))
     recipe.TOKENIZER = str(folder)
     recipe.STEPS = STEPS
-    recipe.LEARNING_RATE = 1e-2
+    recipe.LEARNING_RATE = 2e-3
 
 
 def train(path, folder):
