@@ -149,7 +149,7 @@ class TorchTitanJob:
             f"training.{negation}disable_cuda_graphs": True,
             "optimizer.implementation": self.dtypes.has_narrow_moments and "fused_opt_states_bf16",
             "compile.enable": is_compiled,
-            "compile.components": is_compiled and ["model", "loss"],
+            "compile.components": is_compiled and "model,loss",
             "compile.enable_async_tensor_parallel": is_async,
             **{f"parallelism.{name}": value for name, value in parallelism.items()},
         }
