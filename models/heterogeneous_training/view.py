@@ -166,6 +166,11 @@ class View:
         """Return the micro-batches of one pipeline in an iteration."""
         return -(-self.training.global_batch // (data * micro_batch))
 
+    @property
+    def needs_full_pipeline(self) -> bool:
+        """Whether the framework's 1F1B schedule rejects fewer micro-batches than stages."""
+        return self.has_layouts and self.training.framework == "torchtitan"
+
     def indivisible(self, data: int, micro_batch: int, interleave: int, stages: int) -> str | None:
         """Return why batch or layers cannot be divided so, or `None`."""
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
@@ -174,6 +179,8 @@ class View:
             return "there are fewer layers than stages times chunks"
         if interleave > 1 and (stages == 1 or self.batches(data, micro_batch) % stages):
             return "interleaving needs several stages, whose number divides the micro-batches"
+        if self.needs_full_pipeline and self.batches(data, micro_batch) < stages:
+            return "TorchTitan needs at least as many micro-batches as stages"
         return None
 
     def cannot_run(self, at: int, tensor: int, micro_batch: int) -> str | None:

@@ -218,6 +218,14 @@ def test_a_recipe_that_cannot_be_imported_says_so(export, name):
     assert "# Rename the file to `recipe.py`" in export(LLAMA, TWO_STAGES, "torchtitan", name)
 
 
+def test_torchtitan_needs_a_micro_batch_per_stage():
+    instance = job("llama-3-8b", nodes=1, global_batch=2, framework="torchtitan")
+    (violation,) = pl.evaluate(instance, pipeline([8] * 4)).violations
+    assert "as many micro-batches as stages" in violation.where
+    statuses = [pl.solve(instance | {"search": {"pipeline": stages}}).status for stages in (2, 4)]
+    assert statuses == ["optimal", "infeasible"]
+
+
 def test_a_refusal_names_all_that_the_next_plan_must_avoid(export):
     with pytest.raises(pl.CapabilityError) as refusal:
         export(LLAMA, pipeline([16, 16], interleave=2), "galvatron")

@@ -194,6 +194,8 @@ def settings_of(view: View, families: Families, which: IntArray, bounds: FloatAr
     stages = np.array([count for count in view.pipelines if count <= view.layers], np.int64)
     is_possible = (own.stage_gpus[:, None] * stages <= view.gpus) & (has_pipeline == (stages > 1))
     is_possible &= ~is_interleaved | (batches[:, None] % stages == 0)
+    if view.needs_full_pipeline:
+        is_possible &= batches[:, None] >= stages
     row, column = np.nonzero(is_possible)
     chunks = np.array(view.interleaves)
     needed = stages[column, None] * chunks - 2 * (chunks > 1)
