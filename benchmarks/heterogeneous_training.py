@@ -23,10 +23,10 @@ from scipy.stats import spearmanr
 import planner as pl
 from benchmarks.driver import DATA, Case, Figure
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.iteration import places_of
+from planner.models.heterogeneous_training.layouts.line import Lines
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.solvers.heterogeneous_training.chains.chain import Chains
-from planner.solvers.heterogeneous_training.chains.labels import promising
 
 RUNS = DATA / "heterogeneous_training"
 CLASSES = (
@@ -83,7 +83,7 @@ def site(nodes: tuple[int, ...], model: str, batch: int) -> dict[str, Any]:
 def cases(*, quick: bool) -> Iterator[Case]:
     contenders = {
         "topoplan": partial(_ours, 1),
-        "topoplan, from ready tables": partial(_ours, 8192),
+        "topoplan, many divisions of the layers at once": partial(_ours, 8192),
         "Calculon": _calculon,
     }
     yield Case("evaluation speed", "175B, 8 stages, 64 micro-batches", contenders)
@@ -200,12 +200,14 @@ def _per_second(work: Any, plans: int) -> Figure:
 def _ours(plans: int) -> Figure:
     search = {"tensor": 8, "pipeline": 8, "data": 1, "micro_batch": 1, "recompute": "full"}
     instance = pl.load(site((0, 8), "gpt3-175b", 64) | {"search": search})
-    chain = Chains(instance.view).below(floors(instance.view)[0][1], np.inf)
-    trail, _ = promising(chain, lambda: None)
+    plan = pl.solve(instance).plan
+    assert isinstance(plan, PipelinePlan)
     if plans == 1:
-        return _per_second(partial(evaluate, instance, chain.plan(trail, 0)), 1)
-    trail = trail[:, :, np.arange(plans) % trail.shape[2]]
-    return _per_second(lambda: chain.paths.times(chain.ending(trail), lambda: None), plans)
+        return _per_second(partial(evaluate, instance, plan), 1)
+    line = Lines(instance.view).line(Degrees.of(plan), places_of(instance.view, plan))
+    assert line is not None
+    layers = np.tile([stage.layers for stage in plan.stages], (plans, 1))
+    return _per_second(lambda: line.times(line.price(layers)), plans)
 
 
 def calculon_file(name: str) -> dict[str, Any]:

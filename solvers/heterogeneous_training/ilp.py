@@ -19,8 +19,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.chains.chain import Chain, label
+from planner.solvers.heterogeneous_training.layouts.method import run_phases
 from planner.solvers.heterogeneous_training.layouts.programme import ByProgramme
-from planner.solvers.heterogeneous_training.layouts.search import searched
 from planner.solvers.heterogeneous_training.proof import StoppedError
 from planner.solvers.heterogeneous_training.search import PROOF_STEPS, Search
 
@@ -104,7 +104,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best of the programmes' plans, with the bound that the chains give."""
     if instance.view.has_layouts:
         layouts = ByProgramme(instance, run)
-        answer, version = searched(layouts).answer(), layouts.version
+        answer, version = run_phases(layouts), layouts.version
     else:
         search = _ByProgramme(instance, run)
         with contextlib.suppress(StoppedError):

@@ -4,19 +4,16 @@ from collections.abc import Iterator
 from itertools import combinations_with_replacement
 from typing import NamedTuple
 
-import numpy as np
-
 from planner.models.base.arrays import IntArray
 from planner.models.heterogeneous_training.costs.network import Place
+from planner.models.heterogeneous_training.layouts.divisions import divisions
 from planner.models.heterogeneous_training.layouts.line import Line, Lines
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.layouts.table import table_of
 from planner.models.heterogeneous_training.placements import Placements, State
-from planner.models.heterogeneous_training.recheck import Effort, SpentError
+from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.view import View
 
-MAX_DIVISIONS = 200_000
-"""Of the layers of one line."""
 PRICING_STEPS = 500
 _AT_ONCE = 20_000
 """Chunks that are priced in one call."""
@@ -78,11 +75,11 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
 
 
 def _fastest_on(line: Line, ceiling: float, effort: Effort) -> Found | None:
-    effort.spend(150)
-    divisions, best = _divisions(line, ceiling), None
+    effort.spend(150 + 20 * line.handoff.size)
+    left, best = divisions(line, ceiling), None
     size = max(_AT_ONCE // (line.stages * line.chunks), 64)
-    for start in range(0, len(divisions), size):
-        layers = divisions[start : start + size]
+    for start in range(0, len(left), size):
+        layers = left[start : start + size]
         effort.spend(300 + layers.size * (3 + line.chunks) * line.handoff[:, :, 0].size // 16)
         priced = line.price(layers)
         is_left = (priced.overflow <= 0).all(axis=0)
@@ -94,28 +91,3 @@ def _fastest_on(line: Line, ceiling: float, effort: Effort) -> Found | None:
                 ceiling = float(times.min())
                 best = Found(ceiling, line, layers[is_left][times.argmin()])
     return best
-
-
-def _divisions(line: Line, ceiling: float) -> IntArray:
-    """Return all divisions of the layers that no single stage rules out, as `[plan, stage]`."""
-    load, closing = line.by_layers()
-    count, batches, total = np.arange(load.shape[1]), line.batches, line.view.layers
-    ceiling *= 1 + 1e-12
-    is_allowed = (batches * load + closing < ceiling) & (count >= line.fewest[:, None])
-    if line.chunks == 1 and batches > line.depths[0] and is_allowed[:, 1].all():
-        # The round trip has at least the cheapest layers beyond the first of each stage.
-        growth = np.diff(np.where(is_allowed, load, 0)[:, 1:])[is_allowed[:, 2:]]
-        trip = load[:, 1].sum() + np.sort(growth)[: total - line.stages].sum()
-        is_allowed &= (
-            2 * trip + (batches - line.depths[0] - 1) * np.where(is_allowed, load, 0) < ceiling
-        )
-    most = (is_allowed * count).max(axis=1)
-    found = np.zeros((int(most.sum() >= total), 0), np.int64)
-    for stage in range(line.stages if len(found) else 0):
-        left = total - found.sum(axis=1, keepdims=True) - count
-        can_end = (left >= line.fewest[stage + 1 :].sum()) & (left <= most[stage + 1 :].sum())
-        plan, layers = np.nonzero(can_end & is_allowed[stage])
-        if len(plan) > MAX_DIVISIONS // (1 if stage == line.stages - 1 else 2):
-            raise SpentError
-        found = np.column_stack([found[plan], layers])
-    return found

@@ -54,6 +54,16 @@ def _family(degrees: Degrees) -> Degrees:
     return degrees._replace(stages=min(degrees.stages, 2), interleave=min(degrees.interleave, 2))
 
 
+def _windows(kinds_before: FloatArray) -> FloatArray:
+    """Return the kinds that consecutive layers can have, as `[layers, possibility, kind]`."""
+    found = [
+        np.unique(kinds_before[size:] - kinds_before[: len(kinds_before) - size], axis=0)
+        for size in range(len(kinds_before))
+    ]
+    most = np.arange(max(map(len, found)))
+    return np.array([each.take(most, axis=0, mode="clip") for each in found])
+
+
 class Lines:
     """Makes the lines of an instance, keeping what they share."""
 
@@ -63,6 +73,7 @@ class Lines:
         before = np.cumsum(kinds[:, None] == np.arange(kinds.max() + 1), axis=0)
         self.kinds_before = np.vstack([0 * before[:1], before]).astype(float)
         """The layers of each kind before each layer."""
+        self.windows = _windows(self.kinds_before)
         self.priced = 0
         """How often the cost formulas were called."""
         self._stage = functools.lru_cache(maxsize=65_536)(self._stage_type)
@@ -139,7 +150,8 @@ class Line:
         types: Sequence[StageType],
         boundaries: Sequence[tuple[float, float]],
     ) -> None:
-        self.view, self._kinds_before = lines.view, lines.kinds_before
+        self.view = lines.view
+        self.kinds_before, self._windows = lines.kinds_before, lines.windows
         self.degrees, self.places = degrees, tuple(places)
         self.stages, self.chunks = len(places), degrees.interleave
         self.extras = tuple(extras) or (0,) * self.stages
@@ -189,7 +201,7 @@ class Line:
         sizes = (layers.T + self.chunks - 1 - turn) // self.chunks
         sizes[:, 0] = np.where(layers[:, 0] < self.chunks, sizes[::-1, 0], sizes[:, 0])
         ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)
-        kinds = self._kinds_before[ends] - self._kinds_before[ends - sizes]
+        kinds = self.kinds_before[ends] - self.kinds_before[ends - sizes]
         # `[recomputation, cluster, turn, stage, plan, figure]`
         chunks = kinds @ self.parts[:, :, None, :, :STAGE]
         whole = chunks.sum(axis=2) + self.fixed[:, :, :, None]
@@ -233,6 +245,13 @@ class Line:
             has_both = batches > self.depths[:, None]
             passing_all = end + has_both * first + last
             end = np.maximum(end + first, passing_all)
+        else:
+            # Inequality 3: the last chunk of the model, and the other turns of this stage.
+            chunks = priced.forward + priced.backward
+            behind = np.arange(stages - 1, 0, -1)[:, None]
+            hidden = 2 * behind * (batches // stages - 1) * chunks[:, :-1].max(axis=0)
+            own = batches * chunks[:-1, :-1].sum(axis=0) - hidden
+            end[:-1] = np.maximum(end[:-1], before[:-1] + batches * chunks[-1, -1] + own)
         if not self.blocks:
             crossings = batches * self.chunks * self.busy[: stages - 1, None]
             end[:-1] = np.maximum(end[:-1], before[:-1] + crossings)
@@ -297,14 +316,20 @@ class Line:
     def by_layers(self, mix: FloatArray | None = None) -> tuple[FloatArray, FloatArray]:
         """Return load and closing time as `[stage, layers]`; infinite where they do not fit.
 
-        A layer is a `mix` of the kinds, or without one has the least figures of any kind.
+        A layer is a `mix` of the kinds. Without one, a chunk has the least figures of any so many
+        consecutive layers.
         """
         kinds = self.parts[:, :, :, :STAGE]
-        layer = (kinds.min(axis=3) if mix is None else mix @ kinds)[:, :, :, None]
         count = np.arange(self.view.layers - self.fewest.sum() + self.fewest.max() + 1)
-        whole = self.fixed[:, :, :, None] + count[:, None] * layer
-        in_flight = self.depths[:, None] * -(-count // self.chunks)
-        memory = (whole[..., HELD] + in_flight * layer[..., KEPT]).max(axis=1)
+        size, larger = np.divmod(count, self.chunks)
+        sizes = np.minimum(np.arange(size[-1] + 2), self.view.layers)
+        if mix is None:
+            chunk = (self._windows[sizes] @ kinds[:, :, :, None]).min(axis=4)
+        else:
+            chunk = sizes[:, None] * (mix @ kinds)[:, :, :, None]
+        small, large = chunk[:, :, :, size], chunk[:, :, :, size + (larger > 0)]
+        whole = self.fixed[:, :, :, None] + self.chunks * small + larger[:, None] * (large - small)
+        memory = (whole[..., HELD] + self.depths[:, None] * large[..., KEPT]).max(axis=1)
         fits = memory <= self.room[:, None] * (1 + 1e-9)
         work = (whole[..., FORWARD] + whole[..., BACKWARD]).max(axis=1)
         closing = (whole[..., SYNC] + whole[..., UPDATE]).max(axis=1)

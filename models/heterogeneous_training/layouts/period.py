@@ -10,6 +10,9 @@ R the sum of all loads, P the sum of those before a stage, and z its synchronisa
 2. Plain 1F1B: the first and the last micro-batch make the whole round trip, and the slowest stage
    cycles in between. The pipeline ends no sooner than E = 2 R + (m - p - 1) q. The last micro-batch
    passes each stage on its way back, so T >= E - (backward share of P) + z.
+3. With interleaving, E is the largest right side of 1. The last stage computes the loss of p
+   micro-batches in a row, while a stage k places before it gets through little more than its own
+   last chunk and 2 k others. So E holds the loss of all micro-batches and the rest of that stage.
 
 An interval of E thus limits the layers of a stage by its cluster and its position, and so does
 memory. The GPUs are cut into slots of one stage each. For any prices of the slots, a pipeline
@@ -67,6 +70,8 @@ class Count(_Arrays):
     least_weight: FloatArray
     work: FloatArray
     closing: FloatArray
+    both: FloatArray
+    """The work of all micro-batches, and the closing."""
     excess: FloatArray
     """Work beyond that of the same layers on the fastest slot."""
     fitting: FloatArray
@@ -115,6 +120,8 @@ class Pipelines(_Arrays):
     """The least of any layer."""
     embedding: FloatArray
     """The most work of the embedding."""
+    output: FloatArray
+    """The least work of the output layer and the loss."""
     lead_share: FloatArray
     lead_deficit: FloatArray
     empty_chunk: FloatArray
@@ -192,7 +199,9 @@ def _holds_model(
 
     def limit(count: Count) -> FloatArray:
         layers = np.minimum(for_work / count.work, for_closing / count.closing)
-        layers = np.minimum(layers, for_both / (batches * count.work + count.closing))
+        if count is given.counts[0] and not is_plain.all():
+            layers = np.minimum(layers, _beside_loss(given, count.work, high - lead))
+        layers = np.minimum(layers, for_both / count.both)
         return np.asarray(np.minimum(layers, count.fitting))
 
     limits = list(_usable(given, map(limit, given.counts), given.crossing_time <= seconds))
@@ -203,6 +212,18 @@ def _holds_model(
             trip, np.where(holds, _least_trip(given, given.counts[-1], limits[-1]), 0)
         )
     return holds, trip
+
+
+def _beside_loss(given: Pipelines, layer: FloatArray, seconds: FloatArray) -> FloatArray:
+    """Return the most layers of an interleaved stage by inequality 3; `layer` is the fastest."""
+    batches, chunks = given.batches, given.chunks
+    hidden_chunks = 2 * given.most_behind * (batches - given.stages) / (batches * given.stages)
+    exposed_share = 1 - (1 + hidden_chunks) / chunks
+    # A chunk has less than one layer above the mean; that of an embedding may have none.
+    spare_layers = hidden_chunks + (given.most_behind == given.stages - 1) / chunks
+    exposed_layers = (seconds / batches - given.output) / layer + spare_layers
+    applies = (exposed_share > 0) & (given.fewest_behind > 0)
+    return np.where(applies, exposed_layers / np.maximum(exposed_share, _TINY), np.inf)
 
 
 def _usable(
@@ -251,8 +272,8 @@ def _most(given: Pipelines, worth: FloatArray) -> FloatArray:
 def _prices(given: Pipelines, worth: FloatArray, has_sizes: bool) -> Iterator[FloatArray]:
     """Yield guesses at prices, as `[type of slot, cluster, setting]`; any gives a bound.
 
-    A slot is taken to be worth its mean over the positions, or its best between the ends. Its price is
-    what that exceeds the worth of the last slot that is needed.
+    A slot is taken to be worth its mean over the positions, or its best between the ends. Its
+    price is what that exceeds the worth of the last slot that is needed.
     """
     at_best = np.maximum(worth.max(axis=3), _UNUSABLE / 2)
     lowest = np.where(worth > _UNUSABLE, worth, 0).min(axis=(0, 1, 2, 3), initial=0)

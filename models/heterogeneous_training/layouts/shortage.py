@@ -11,8 +11,8 @@ from planner.models.heterogeneous_training.frameworks import broken_rules
 from planner.models.heterogeneous_training.layouts.families import Settings, candidates, variants
 from planner.models.heterogeneous_training.layouts.period import fits_memory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.layouts.slots import Known, known_of, pipelines_of
-from planner.models.heterogeneous_training.layouts.table import FINE, Table
+from planner.models.heterogeneous_training.layouts.slots import FINE, Known, known_of, pipelines_of
+from planner.models.heterogeneous_training.layouts.table import Table
 from planner.models.heterogeneous_training.view import View
 
 _MOST_BYTES = 2.0**53

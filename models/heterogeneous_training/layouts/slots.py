@@ -27,6 +27,8 @@ from planner.models.heterogeneous_training.layouts.period import Count, Pipeline
 from planner.models.heterogeneous_training.layouts.prices import block_gpus
 
 _TINY = 1e-30
+COARSE, FINE = 2, 24
+"""How many positions the period bound tells apart between the first and the last stage."""
 
 
 class Known(NamedTuple):
@@ -105,13 +107,20 @@ def _transfers(sides: Sides, slots: FloatArray, at: _Positions) -> FloatArray:
     return np.asarray(near[:, :, None] * (boundaries > 0) + far[:, :, None] * (boundaries > 1))
 
 
-def _weights(work: FloatArray) -> Iterator[tuple[FloatArray, bool]]:
-    """Yield weights as `[kind, setting]`: all layers, the slower ones alone, and all by work."""
+def _weights(
+    work: FloatArray, both: FloatArray, memory: FloatArray, *, is_thorough: bool
+) -> Iterator[tuple[FloatArray, bool]]:
+    """Yield weights as `[kind, setting]`, and whether they are all 0 or 1.
+
+    Those that count all layers come first, and those by work last.
+    """
     yield np.ones_like(work), True
-    if len(work) > 1:
-        for threshold in np.sort(work, axis=0)[1:]:
-            yield (work >= threshold).astype(float), True
-        yield work / work.max(axis=0), False
+    if len(work) == 1:
+        return
+    for threshold in np.sort(work, axis=0)[1 if is_thorough else -1 :]:
+        yield (work >= threshold).astype(float), True
+    for figure in (memory, both, work) if is_thorough else (memory, both):
+        yield figure / figure.max(axis=0), False
 
 
 def pipelines_of(
@@ -153,7 +162,10 @@ def pipelines_of(
     fastest = least_of(costs.work)
     memory = _Memory(free, costs.held[:, :, :, :EMBEDDING], costs.kept[:, :, :, :EMBEDDING], depth)
     counts = []
-    for weights, is_whole in _weights(fastest[:EMBEDDING]):
+    both = batches * work + costs.closing[:, :, :, :EMBEDDING]
+    typical_bytes = least_of(memory.held + depth.mean(axis=0) / chunks * memory.kept)
+    figures = fastest[:EMBEDDING], least_of(both), typical_bytes
+    for weights, is_whole in _weights(*figures, is_thorough=positions > COARSE):
         excess = _per_weight(work - fastest[:EMBEDDING], weights)
         counts.append(
             Count(
@@ -162,6 +174,7 @@ def pipelines_of(
                 least_weight=weights.min(axis=0),
                 work=np.maximum(_per_weight(work, weights), _TINY),
                 closing=np.maximum(_per_weight(costs.closing[:, :, :, :EMBEDDING], weights), _TINY),
+                both=np.maximum(_per_weight(both, weights), _TINY),
                 excess=np.maximum(excess, 0),
                 fitting=memory.holds(weights, chunks, is_whole=is_whole),
             )
@@ -202,6 +215,7 @@ def pipelines_of(
         forward_share=forward_share,
         backward_share=1 - most_of(shares[:, :, :, :OUTPUT]),
         embedding=most_of(costs.work[:, :, :, EMBEDDING, None]),
+        output=fastest[OUTPUT],
         lead_share=np.where(chunks == 1, 1.0, least_of(work / slowest).min(axis=0)),
         lead_deficit=most_of((layers * (slowest - work)).sum(axis=3, keepdims=True)),
         empty_chunk=(chunks > 1) * most_of(slowest),
@@ -225,11 +239,16 @@ class _Memory(NamedTuple):
 
     def holds(self, weights: FloatArray, chunks: IntArray, *, is_whole: bool) -> FloatArray:
         """Return the most weight that fits at each position."""
+        spread = self.held[:, :, :, :, None] + self.depth / chunks * self.kept[:, :, :, :, None]
+        each = _per_weight(spread, weights[:, None])[:, :, :, 0]
+        if_even = self.free / np.maximum(each, _TINY)
+        if not is_whole:
+            return np.asarray(if_even)
         held = np.maximum(_per_weight(self.held, weights), _TINY)
         in_flight = self.depth * _per_weight(self.kept, weights)
-        rounds = self.free / (chunks * held + in_flight)  # of one more layer in every chunk
-        if not is_whole:
-            return np.asarray(chunks * rounds)
-        rounds = np.floor(rounds + 1e-9)
-        rest = self.free - rounds * (chunks * held + in_flight) - in_flight
-        return np.asarray(chunks * rounds + np.clip(rest / held, 0, chunks - 1))
+        one_round = chunks * held + in_flight  # one more layer in every chunk
+        rounds = np.floor(self.free / one_round + 1e-9)
+        rest = self.free - rounds * one_round - in_flight
+        return np.asarray(
+            np.minimum(chunks * rounds + np.clip(rest / held, 0, chunks - 1), if_even)
+        )

@@ -19,15 +19,13 @@ from planner.models.heterogeneous_training.layouts.families import (
 from planner.models.heterogeneous_training.layouts.least import MIXED, NEVER, LeastCosts
 from planner.models.heterogeneous_training.layouts.period import Pipelines, fits_memory, is_open
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.layouts.slots import known_of, pipelines_of
+from planner.models.heterogeneous_training.layouts.slots import COARSE, FINE, known_of, pipelines_of
 from planner.models.heterogeneous_training.view import View
 
 Tick = Callable[[], None]
 _FAMILIES_AT_ONCE = 16_384
 _ENTRIES_AT_ONCE = 50_000
 """Settings times clusters times positions, so that the arrays stay small."""
-COARSE, FINE = 2, 24
-"""How many positions the period bound tells apart between the first and the last stage."""
 _ROUNDING = 1 - 1e-12
 
 

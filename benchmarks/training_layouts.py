@@ -1,0 +1,98 @@
+"""The search for the layout of a model: time to the first plan, verified gap, and CPU time.
+
+Jobs have sequences of 4,096 tokens unless stated, and four sequences and one NDR NIC per GPU. The
+last two rows are made-up sites whose clusters share only Ethernet. Each job is solved with the
+default `search`, and with the 1 to 16 chunks per stage that `planner train` offers. "First plan" is
+the wall time from the call of `solve`; "CPU s" includes the check. No other planner covers these
+jobs with a bound.
+"""
+
+import resource
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import planner as pl
+from benchmarks.driver import Figure, measure, table
+from benchmarks.heterogeneous_training import CLASSES, SIZES, site
+
+JOBS = (
+    ("llama-3-70b", {"H100": 64}, 4096),
+    ("llama-3-70b", {"H100": 64, "A100-80G": 32}, 4096),
+    ("llama-3-8b", {"H100": 64, "A100-80G": 64}, 4096),
+    ("llama-3-70b", {"H100": 128}, 131_072),
+    ("llama-3-70b", {"H200": 32, "H100": 64, "A100-80G": 32}, 32_768),
+    ("mixtral-8x7b", {"H100": 40, "A100-80G": 88}, 4096),
+    ("qwen3-30b-a3b", {"H100": 64, "A100-80G": 64}, 4096),
+    ("gpt-oss-120b", {"H200": 32, "H100": 64, "A100-80G": 32}, 4096),
+    ("gemma-3-27b", {"B200": 24, "H200": 32, "H100": 48, "A100-40G": 24}, 131_072),
+    ("qwen3-235b-a22b", {"H100": 256, "H200": 256}, 4096),
+    ("deepseek-v3", {"H100": 2048}, 4096),
+    ("deepseek-v3", {"H100": 16_384}, 4096),
+)
+TWELVE_NODES = (16, 24, 8, 16, 8, 16, 12, 8, 16, 12, 4, 8)
+
+
+def _job(model: str, gpus: dict[str, int], sequence: int) -> dict[str, Any]:
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    pools = [{"name": gpu, "gpu": gpu, "nodes": n // 8, "nics": nics} for gpu, n in gpus.items()]
+    hardware = " + ".join(f"{count:,} {gpu}" for gpu, count in gpus.items())
+    return {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": f"{model}, {hardware}" + f", {sequence:,} tokens" * (sequence != 4096),
+        "cluster": {"pools": pools},
+        "model": model,
+        "job": {"sequence": sequence, "global_batch": 4 * sum(gpus.values())},
+    }
+
+
+def _twelve_clusters() -> dict[str, Any]:
+    """Return each class of nodes twice, the second time 10 % slower, without trunks."""
+    kinds = len(CLASSES)
+    clusters = [
+        cluster | {"name": f"c{kinds * half + at}", "speed": 1 - 0.1 * half}
+        for half in (0, 1)
+        for at, cluster in enumerate(site(TWELVE_NODES[kinds * half :], "", 0)["clusters"])
+    ]
+    for cluster in clusters:
+        cluster["nics"][0]["fabric"] = cluster["name"]
+    name = "llama-3-70b, 1,184 GPUs in 12 clusters"
+    return site((), "llama-3-70b", 2048) | {"name": name, "clusters": clusters}
+
+
+def _instances(quick: bool) -> Iterator[dict[str, Any]]:
+    yield from (_job(*job) for job in JOBS[: 1 if quick else None])
+    if not quick:
+        yield site(*SIZES[-1]) | {"name": "gpt3-175b, 10,000 GPUs in 6 clusters"}
+        yield _twelve_clusters()
+
+
+def _line(values: dict[str, Any], chunks: int, repeats: int) -> tuple[str, ...]:
+    first_plans = []
+
+    def solve() -> Figure:
+        begun, reported = time.perf_counter(), []
+
+        def listen(progress: Any, answer: Any) -> None:
+            if progress.objective is not None:
+                reported.append(time.perf_counter())
+
+        search = {"interleave": list(range(1, chunks + 1))}
+        result = pl.solve(values | {"search": search}, progress=listen)
+        first_plans.append(min(reported, default=time.perf_counter()) - begun)
+        return Figure.of(result, result.bound_scope or "all")
+
+    timing = measure(solve, repeats)
+    figure = timing.figure
+    seconds = f"{figure.objective:.4g}" if figure.objective else ""
+    times = f"{first_plans[-1]:.2f}", f"{timing.processor:.1f}"
+    return values["name"], f"up to {chunks}", seconds, figure.proof, figure.note, *times
+
+
+def report(*, quick: bool, repeats: int) -> str:
+    """Return two rows per job, and the peak memory of all runs."""
+    columns = "job", "chunks", "step s", "bound", "placements", "first plan s", "CPU s"
+    rows = [_line(values, chunks, repeats) for values in _instances(quick) for chunks in (1, 16)]
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
+    return f"{table(columns, rows)}\n\nPeak memory of the process: {peak:.2f} GiB."
