@@ -59,8 +59,10 @@ class Runs:
         self._closing = fixed[..., SYNC] + fixed[..., UPDATE]
         memory = before[..., HELD] + line.depths[:, None] * before[..., KEPT]
         self._fitting = _farthest(memory, line.room * _ROUNDING - fixed[..., HELD])
-        each_layer = np.diff(self._work, axis=3).max(axis=1).min(axis=0)
-        self._trip = each_layer.min(axis=0).sum() + self._load.max(axis=1).min(axis=0).sum()
+        # A mixed stage takes at least as long as its slowest cluster.
+        slowest, stages = self._work[0, :, :, -1].argmax(axis=0), np.arange(line.stages)
+        each_layer = np.diff(self._work[:, slowest, stages]).min(axis=(0, 1))
+        self._trip = each_layer.sum() + self._load[:, slowest, stages].min(axis=0).sum()
 
     def reach(self, seconds: float) -> IntArray:
         """Return where a stage ends at the latest, as `[stage, first layer]`; see `period`."""
