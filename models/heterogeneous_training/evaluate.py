@@ -161,6 +161,10 @@ def _outside(played: Iteration) -> Iterator[Violation]:
     members = [{part.cluster for part in place.parts} for place in played.places]
     if not view.may_mix and max(map(len, members)) > 1:
         yield _broken("outside-search", "search.mixed_stages", "a stage is in several clusters")
+    for at, place in enumerate(played.places):
+        if view.has_layouts and len(members[at]) < len(place.parts):
+            where = f"stage {at} names a cluster twice; its GPUs there must be one entry of `hosts`"
+            yield _broken("outside-search", "clusters", where)
     if search.every_cluster and set(view.alive).difference(*members):
         yield _broken("outside-search", "search.every_cluster", "a cluster is not used")
 

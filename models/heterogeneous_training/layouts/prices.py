@@ -110,11 +110,18 @@ class Prices:
         if layout.shard_group is None:
             found = [*(across(stride, place.parts) for stride in strides), Ring(), Ring()]
         else:
-            groups = [(Part(part.cluster, 0, layout.shard_group),) for part in place.parts]
+            groups = [(self._slowest_group(layout, part),) for part in place.parts]
             found = [_slowest([across(stride, x) for x in groups]) for stride in strides]
             found += [across(layout.tensor * layout.shard_group, place.parts)] * 2
         reachable = [ring for ring in found if ring is not None]
         return Rings(*reachable) if len(reachable) == len(found) else None
+
+    def _slowest_group(self, layout: Layout, part: Part) -> Part:
+        """Return a shard group of a part: one that lies in two NVLink domains, if there is one."""
+        gpus, domain = layout.tensor * layout.shards, self.view.network.width[part.cluster]
+        starts = range(part.first, part.first + part.replicas * layout.tensor, gpus)
+        first = next((x for x in starts[:domain] if x % domain + gpus > domain), part.first)
+        return Part(part.cluster, first, layout.shards)
 
 
 def _slowest(rings: list[Ring | None]) -> Ring | None:
