@@ -158,6 +158,11 @@ def _outside(played: Iteration) -> Iterator[Violation]:
         yield _broken(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
         )
+    yield from _placed_outside(played)
+
+
+def _placed_outside(played: Iteration) -> Iterator[Violation]:
+    view, search = played.view, played.view.search
     members = [{part.cluster for part in place.parts} for place in played.places]
     if not view.may_mix and max(map(len, members)) > 1:
         yield _broken("outside-search", "search.mixed_stages", "a stage is in several clusters")
