@@ -160,6 +160,11 @@ else:
             inner_bytes: float = ...,
             weight_bytes: float = ...,
             network_efficiency: float | str = ...,
+            small_group_loss: float = ...,
+            hop_time: _input.Quantity = ...,
+            buckets_per_gb: float = ...,
+            gradients_exposed: float | str = ...,
+            optimizer_exposed: float | str = ...,
             fp8_efficiency: float | str | None = ...,
             mxfp8_efficiency: float | str | None = ...,
             nvfp4_efficiency: float | str | None = ...,
@@ -182,6 +187,9 @@ else:
             logit_memory: float | None = ...,
             reserved_share: float | None = ...,
             reserved_size: _input.Quantity | None = ...,
+            dense_error: float | None = ...,
+            fsdp_error: float | None = ...,
+            moe_error: float | None = ...,
         ) -> None: ...
 
     class Link(_Link):
