@@ -16,7 +16,10 @@ ROOMS = ("models", "solvers", "planner")
 CODE = re.compile(r"[a-z]+(-[a-z0-9]+)*")
 MAKERS = {"fault", "refuse", "name_each", "_bad", "_entry"}
 """Functions whose first argument is a code, be it a single word."""
-NOT_CODES = {"re-check", "re-checked"}
+NOT_CODES = {
+    *("re-check", "re-checked", "runners-up", "micro-batch"),
+    *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b"),
+}
 """Words with a hyphen that stand alone in the sources and are no codes."""
 NOT_CODES_OF = {"name", "encoding"}
 """Arguments that hold such words: names of formats and threads, encodings."""

@@ -93,7 +93,7 @@ def test_data_holds_figures_and_written_holds_names():
     assert record.written["model"] == {"architecture": "llama-3-8b", "sequence": 2048}
     assert record.written["clusters"][0]["gpu"] == "H100-80G"
     assert record.data["model"]["feed_forward"] == 14336
-    assert record.data["clusters"][0]["calibration"]["name"] == "h100"
+    assert 0 < record.data["clusters"][0]["calibration"]["matrix_efficiency"] < 1
 
 
 def test_another_name_has_its_effect_on_a_stored_instance(tmp_path):
@@ -101,7 +101,9 @@ def test_another_name_has_its_effect_on_a_stored_instance(tmp_path):
     stored = instance_of(pl.Result.load(tmp_path / "r.json"))
     assert pl.replace(stored, "model.architecture", "llama-3-70b").model.layers == 80
     older = pl.replace(stored, "clusters[0].gpu", "A100-80G").expanded_data()
-    assert older["clusters"][0]["calibration"]["name"] == "a100"
+    fresh = pl.load(TRAINING, overrides=["clusters[0].gpu=A100-80G"]).expanded_data()
+    constants = [x["clusters"][0]["calibration"] for x in (older, fresh, stored.expanded_data())]
+    assert constants[0] == constants[1] != constants[2]
     assert pl.replace(stored, "clusters[0].gpu.memory", "94 GB").clusters[0].gpu.memory == 94e9
 
 

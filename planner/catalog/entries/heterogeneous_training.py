@@ -6,7 +6,7 @@ _ROOM = "planner.models.heterogeneous_training"
 
 PROBLEM = Problem(
     name="heterogeneous_training",
-    title="Training over unlike clusters",
+    title="Training on heterogeneous clusters",
     summary="Choose parallel degrees, layers per stage and nodes where GPUs and networks differ.",
     models=_ROOM,
     solvers="planner.solvers.heterogeneous_training",

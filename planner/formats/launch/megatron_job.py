@@ -73,11 +73,13 @@ class MegatronJob:
         return {name: value for name, value in settings.items() if value}
 
     def environment(self) -> dict[str, str]:
-        """Return the variables that Megatron-LM checks."""
+        """Return the environment: what Megatron-LM checks, and the allocator's setting."""
         # One queue keeps tensor-parallel collectives ahead of the products that hide them. FSDP
         # and the overlap of experts need their streams to run side by side instead.
         needs_queues = self._is_fsdp or self.layout.overlaps_experts
         variables = {"CUDA_DEVICE_MAX_CONNECTIONS": "32" if needs_queues else "1"}
+        # Plans fill the allocated memory, which leaves little for fragmentation.
+        variables["PYTORCH_CUDA_ALLOC_CONF"] = "expandable_segments:True"
         if self.layout.cuda_graphs != "none":
             variables["NCCL_GRAPH_REGISTER"] = "0"
         return variables
