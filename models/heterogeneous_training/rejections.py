@@ -102,9 +102,9 @@ def why_none(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
 def _without_layout(view: View) -> tuple[Reason, ...]:
     if nearest := closest(table_of(view)):
         lacking, degrees = nearest
-        if apart := tuple(_apart(view)):
-            return apart
-        return (_out_of_memory(lacking, degrees) if lacking else _crowded(view),)
+        if lacking:
+            return _out_of_memory(lacking, degrees), *_apart(view)
+        return tuple(_apart(view)) or (_crowded(view),)
     broken = tuple(
         Reason(
             code="no-setting",

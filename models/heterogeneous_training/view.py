@@ -121,6 +121,30 @@ class View:
         """The further degrees of a `model`."""
         return Ranges(self)
 
+    @functools.cached_property
+    def usable(self) -> list[int]:
+        """The GPUs of each cluster that one plan can have: without NICs, one NVLink domain."""
+        return [
+            cluster.gpus if nics else min(cluster.gpus, cluster.gpus_per_domain)
+            for cluster, nics in zip(self.clusters, self.network.nics, strict=True)
+        ]
+
+    @functools.cached_property
+    def islands(self) -> list[set[int]]:
+        """The sets of clusters that fabrics join, directly or not; a plan lies in one of them."""
+        found: list[set[int]] = []
+        for at in self.alive:
+            joined = [x for x in found if any(self.network.hop((at, other)) for other in x)]
+            found = [*(x for x in found if x not in joined), {at}.union(*joined)]
+        return found
+
+    @functools.cached_property
+    def most_gpus(self) -> int:
+        """The most GPUs that one plan can have."""
+        if self.search.every_cluster and len(self.islands) > 1:
+            return 0
+        return max((sum(self.usable[at] for at in island) for island in self.islands), default=0)
+
     def blocks_sends(self, interleave: int) -> bool:
         """Return whether a stage waits for each of its sends and receives to end.
 

@@ -124,7 +124,7 @@ def is_runnable(view: View, layout: Layout) -> BoolArray:
 
 def usable_gpus(view: View) -> int:
     """Return the most GPUs that one stage can have."""
-    return view.gpus if view.may_mix else max(cluster.gpus for cluster in view.clusters)
+    return view.most_gpus if view.may_mix else max(view.usable)
 
 
 def _crossed(columns: dict[str, IntArray], **values: Sequence[int]) -> dict[str, IntArray]:
@@ -179,7 +179,7 @@ def candidates(view: View) -> Iterator[tuple[Style, Families]]:
     for number, style in enumerate(styles(view)):
         columns = hybrid if style.is_hybrid else whole
         found = Families(style=np.full_like(columns["data"], number), **columns)
-        keep = found.stage_gpus * (1 + style.has_pipeline) <= view.gpus
+        keep = found.stage_gpus * (1 + style.has_pipeline) <= view.most_gpus
         if style.sharding in FSDP and not style.is_hybrid:
             keep &= ranges.offers_whole(found.shard_group)
         yield style, found.take(keep)
@@ -192,7 +192,8 @@ def settings_of(view: View, families: Families, which: IntArray, bounds: FloatAr
     has_pipeline = np.array([style.has_pipeline for style in every], bool)[own.style, None]
     is_interleaved = np.array([style.is_interleaved for style in every], bool)[own.style, None]
     stages = np.array([count for count in view.pipelines if count <= view.layers], np.int64)
-    is_possible = (own.stage_gpus[:, None] * stages <= view.gpus) & (has_pipeline == (stages > 1))
+    is_possible = own.stage_gpus[:, None] * stages <= view.most_gpus
+    is_possible &= has_pipeline == (stages > 1)
     is_possible &= ~is_interleaved | (batches[:, None] % stages == 0)
     if view.needs_full_pipeline:
         is_possible &= batches[:, None] >= stages

@@ -86,7 +86,7 @@ class LeastCosts:
             return -speed, -float(view.network.mixed_rate(at, 1))
 
         self.clusters = sorted(view.alive, key=merit)
-        self.gpus = np.array([view.clusters[at].gpus for at in self.clusters])
+        self.gpus = np.array([view.usable[at] for at in self.clusters])
         self.may_mix = view.may_mix and len(self.clusters) > 1
         self._rings = functools.cache(self._pure_rings)
         self._sends = functools.cache(self._best_sends)

@@ -64,7 +64,7 @@ class Table:
         layouts = variants(view, style, families)
         batches = -(-view.training.global_batch // (families.data * families.micro_batch))
         most_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
-        stages = np.minimum(view.gpus // families.stage_gpus, most_stages)
+        stages = np.minimum(view.most_gpus // families.stage_gpus, most_stages)
         counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
         is_possible = costs.is_possible
 
@@ -77,7 +77,8 @@ class Table:
         gpu_seconds = seconds * np.array([x.stage_gpus for x in layouts])[:, None]
         alone = np.where(is_possible, (counts * gpu_seconds).sum(axis=3), np.inf).min(axis=(0, 2))
         price = 1 / alone
-        supply = np.maximum((price * self.least.gpus[:, None]).sum(axis=0), 1 / NEVER)
+        is_in_island = np.array([[at in x for at in self.least.clusters] for x in view.islands])
+        supply = (is_in_island * self.least.gpus @ price).max(axis=0, initial=1 / NEVER)
         by_price = model(gpu_seconds * price[:, None, None]) / supply
         work = model(seconds) * _ROUNDING
         floor = np.maximum(by_price * _ROUNDING, work / stages)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import combinations_with_replacement, groupby, permutations
+from itertools import combinations, combinations_with_replacement, groupby, permutations
 from typing import NamedTuple
 
 import numpy as np
@@ -75,6 +75,9 @@ class Arranger:
         worth = {at: self._worth(tensor, at, seconds) for at in self.clusters}
         by_worth = sorted(self.clusters, key=lambda at: -worth[at][0])
         by_sync = sorted(self.clusters, key=lambda at: worth[at][1])
+        for route in self._routes(by_worth):
+            for may_mix in {False, self.view.may_mix}:
+                yield tuple(self.stock(tensor, route, may_mix)[:stages])
         orders: list[Sequence[int]] = [by_sync, by_worth]
         if len(self.clusters) <= _FEW_CLUSTERS:
             orders += permutations(self.clusters)
@@ -87,6 +90,19 @@ class Arranger:
         if self.view.may_mix:
             yield (self._leftover(tensor, by_worth, self._gpus() // stages),) * stages
 
+    def _routes(self, best_first: Sequence[int]) -> Iterator[list[int]]:
+        """Yield, where some clusters cannot reach each other, orders in which neighbours can."""
+        hop, covered = self.view.network.hop, set[int]()
+        if all(map(hop, combinations(self.clusters, 2))):
+            return
+        for start in best_first:
+            if start not in covered:
+                route = [start]
+                while ahead := [x for x in best_first if x not in route and hop((route[-1], x))]:
+                    route.append(ahead[0])
+                covered.update(route)
+                yield route
+
     def _by_cluster(self) -> Iterator[Arrangement]:
         """Yield arrangements that fill the fastest clusters, each with one tensor degree."""
         choices = combinations_with_replacement(self.degrees.tensors, len(self.clusters))
@@ -94,12 +110,12 @@ class Arranger:
             stock = [
                 self._pure(tensor, at)
                 for at, tensor in zip(self.clusters, tensors, strict=True)
-                for _ in range(self.view.clusters[at].gpus // (tensor * self.replicas))
+                for _ in range(self.view.usable[at] // (tensor * self.replicas))
             ]
             yield tuple(stock[: self.degrees.stages])
 
     def _gpus(self) -> np.ndarray:
-        return np.array([cluster.gpus for cluster in self.view.clusters])
+        return np.array(self.view.usable)
 
     def _pure(self, tensor: int, at: int) -> Mix:
         return Mix(tensor, ((at, self.replicas),))
