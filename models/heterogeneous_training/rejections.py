@@ -10,7 +10,7 @@ from planner.models.base.quantities import SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.heterogeneous_training.floors import memory_shortfalls, work_bounds
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.shortage import closest, obstacles
+from planner.models.heterogeneous_training.layouts.shortage import closest, obstacles, out_of_range
 from planner.models.heterogeneous_training.layouts.table import table_of
 from planner.models.heterogeneous_training.view import Setting, View
 
@@ -105,22 +105,29 @@ def _without_layout(view: View) -> tuple[Reason, ...]:
         if lacking:
             return _out_of_memory(lacking, degrees), *_apart(view)
         return tuple(_apart(view)) or (_crowded(view),)
+    if view.gpus and not view.most_gpus:
+        return tuple(_apart(view))
+    found = [(field, text, "all settings") for field, text in out_of_range(view)]
+    if not found and not len(table_of(view).floors):
+        found = [(field, text, counted(count, "layout")) for field, text, count in obstacles(view)]
     broken = tuple(
         Reason(
             code="no-setting",
             constraint=field,
-            where=counted(count, "layout"),
-            message=f"Here {text}. Change `{field}`, or allow other values in `search`.",
+            where=where,
+            message=f"Here {text}. Change `{field}`"
+            + ("." if field == "search" else ", or allow other values in `search`."),
         )
-        for field, text, count in obstacles(view)
+        for field, text, where in found
     )
     message = (
-        "None has at most the GPUs that there are, a layer for each chunk, and a global batch that "
-        "data degree times micro-batch divides (with interleaving, times the stages too). "
-        "Allow other values in `search`."
+        "No setting has enough GPUs, groups that suit the nodes, a layer for each chunk, and a "
+        "global batch that data degree times micro-batch divides (with interleaving, times the "
+        "stages too). Allow other values in `search`."
     )
     other = Reason(code="no-setting", constraint="search", where="all settings", message=message)
-    return tuple(_apart(view)) or (broken if not len(table_of(view).floors) else ()) or (other,)
+    # A fabric would help only where the GPUs within reach are too few.
+    return *(broken or (other,)), *(_apart(view) if view.most_gpus < view.gpus else ())
 
 
 def _out_of_memory(lacking: float, setting: object) -> Reason:

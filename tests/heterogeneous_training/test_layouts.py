@@ -202,3 +202,25 @@ def test_false_claims_are_refused(shipped, kind, value):
     instance = shipped("ib_roce_7b5", "search.pipeline=2", "search.micro_batch=1")
     claim = kind(value=value and value * pl.solve(instance).value)
     assert [x.code for x in check_certificate(instance, claim).violations] == ["certificate-value"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "field", "words"),
+    [
+        ("search.data=7", "training.global_batch", "divides the global batch"),
+        ("search.context=128", "search", "need 128 GPUs"),
+        ("search.expert=128", "search.expert", "need 128 GPUs"),
+        ("search.interleave=64", "search.interleave", "too few for 128 chunks"),
+        ("search.tensor=7", "search.tensor", "must divide the attention heads"),
+        ("clusters[0].nodes=0 clusters[1].nodes=0", "clusters", "no cluster has a node"),
+        (
+            "search.every_cluster=true search.mixed_stages=false search.pipeline=1",
+            "search.every_cluster",
+            "fewer stages than clusters",
+        ),
+    ],
+)
+def test_the_reason_names_the_field_that_leaves_no_setting(shipped, changes, field, words):
+    reason = pl.solve(shipped("ib_roce_7b5", *changes.split())).why[0]
+    assert reason.constraint == field
+    assert words in reason.message

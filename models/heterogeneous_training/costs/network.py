@@ -98,6 +98,7 @@ class Network:
         self._handling = [fit.send_time / 1e9 for fit in constants]
         self._hops: dict[tuple[int, ...], Hop | None] = {}
         self._cached_send = functools.lru_cache(maxsize=65_536)(self.send)
+        self._cached_over = functools.cache(self._over)
         self.nics = [{x.fabric: x for x in each.nics if x.count} for each in given.clusters]
         self.width = [cluster.gpus_per_domain for cluster in given.clusters]
         """GPUs of an NVLink domain, which counts as one node but for the NICs within reach."""
@@ -143,7 +144,7 @@ class Network:
         best = 0.0 * tensor
         for other in range(len(self.nics)):
             for fabric in self.nics[at] if other != at else ():
-                if hop := self._over((at, other), fabric):
+                if hop := self._cached_over((at, other), fabric):
                     rate = hop.trunk / tensor / stages
                     for member, cards in zip((at, other), hop.cards, strict=True):
                         # A hierarchical reduction uses the NICs of all nodes at once.

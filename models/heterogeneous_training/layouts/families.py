@@ -195,6 +195,9 @@ def settings_of(view: View, families: Families, which: IntArray, bounds: FloatAr
     is_possible = own.stage_gpus[:, None] * stages <= view.most_gpus
     is_possible &= has_pipeline == (stages > 1)
     is_possible &= ~is_interleaved | (batches[:, None] % stages == 0)
+    if view.search.every_cluster:  # Each cluster needs a stage, or a replica of a mixed one.
+        parts = (own.data if view.may_mix else np.ones_like(own.data))[:, None] * stages
+        is_possible &= parts >= len(view.alive)
     if view.needs_full_pipeline:
         is_possible &= batches[:, None] >= stages
     row, column = np.nonzero(is_possible)

@@ -2,7 +2,9 @@
 
 import math
 from collections import Counter
+from collections.abc import Iterator
 from functools import partial
+from itertools import product
 
 import numpy as np
 
@@ -61,11 +63,39 @@ def closest(table: Table) -> tuple[float, Degrees] | None:
 
 
 def obstacles(view: View) -> list[tuple[str, str, int]]:
-    """Return the field and text of the rules that most families break, and how many do."""
-    counts = Counter[tuple[str, str]]()
+    """Return the field and text of the rules that most families break, and how many do.
+
+    Where all break the same rule, the others do not matter.
+    """
+    counts, total = Counter[tuple[str, str]](), 0
     for style, families in candidates(view):
+        total += len(families.data)
         layout = variants(view, style, families)[0]
         for rule in broken_rules(view.transformer, view.prices.sequence, layout):
             is_broken = np.broadcast_to(rule.is_broken, families.data.shape)
             counts[rule.field, rule.text] += int(is_broken.sum())
-    return [(*rule, count) for rule, count in counts.most_common(3) if count]
+    least = total if total and total in counts.values() else 1
+    return [(*rule, count) for rule, count in counts.most_common(3) if count >= least]
+
+
+def out_of_range(view: View) -> Iterator[tuple[str, str]]:
+    """Yield the fields whose every value is too large or indivisible, each with the reason."""
+    ranges, stages, chunks = view.ranges, view.pipelines[0], view.interleaves[0]
+    if not view.gpus:
+        yield "clusters", "no cluster has a node"
+        return
+    gpus = view.tensors[0] * ranges.contexts[0] * view.datas[0] * stages
+    if gpus > view.most_gpus:
+        degrees = "the least tensor, context, data and pipeline degrees"
+        yield "search", f"{degrees} need {gpus:,} GPUs of {view.most_gpus:,}"
+    if (gpus := ranges.experts[0] * ranges.expert_tensors[0]) > max(view.usable):
+        yield "search.expert", f"the experts need {gpus:,} GPUs in one cluster"
+    batches = product(view.datas, view.micro_batches)
+    if all(view.indivisible(data, micro_batch, 1, 1) for data, micro_batch in batches):
+        yield "training.global_batch", "no data degree times micro-batch divides the global batch"
+    stages = max(stages, min(chunks, 2))
+    if stages * chunks - 2 * (chunks > 1) > view.layers:
+        field = "search.interleave" if chunks > 1 else "search.pipeline"
+        yield field, f"{view.layers} layers are too few for {stages * chunks:,} chunks"
+    if view.search.every_cluster and not view.may_mix and view.pipelines[-1] < len(view.alive):
+        yield "search.every_cluster", "there are fewer stages than clusters, and none is mixed"
