@@ -164,3 +164,35 @@ def test_a_stage_has_one_run_of_gpus_in_a_cluster():
     hosts = [[{"cluster": "a", "replicas": 2, "first_gpu": x + y} for x in (0, 4)] for y in (0, 2)]
     found = evaluate(job(), plan([5, 5], hosts, data=4))
     assert {(x.code, x.constraint) for x in found.violations} == {("outside-search", "clusters")}
+
+
+def test_mixed_stages_in_one_node_share_its_nic(links):
+    played(job(), [5, 5], [mixed(2, 2)] * 2, data=4)
+    assert links[0].shard == ring(4, NIC / 2)
+
+
+def test_copies_of_a_shard_are_a_whole_group_apart(links):
+    played(job(), [10], tensor=2, data=8, sharding="parameters", shard_group=2)
+    assert links[0].copies == ring(4, NIC / 4)
+
+
+def test_a_hierarchical_ring_sends_half_across_two_clusters(links):
+    instance = job(16, trunk="1 GB/s")
+    best = pl.load(instance, overrides={"training.collectives": "best"})
+    played(instance, [10], [mixed(8, 8)], data=16)
+    played(best, [10], [mixed(8, 8)], data=16)
+    assert links[0].shard == ring(16, 1e9)
+    assert links[-1].shard == pytest.approx((8 * LATENCY, 7 / 8 / NIC + 1 / 2 / 1e9, True))
+
+
+def test_a_mixed_stage_has_the_smaller_memory():
+    gpu = {"memory": "40 GB", "peak": "100 TFLOP/s", "memory_bandwidth": "1 TB/s"}
+    stage = played(job(other={"gpu": gpu}), [10], [mixed(1, 1)], data=2).stages[0]
+    assert stage.room == pytest.approx(0.92 * 40e9)
+
+
+def test_the_receiver_can_limit_a_send():
+    other = {"gpus_per_node": 8, "calibration": {"send_time": "10 ms"}}
+    boundary = played(job(other=other), [5, 5], "ab", data=4, tensor=2).boundaries[0]
+    # Four tensor groups share the NIC of a node of `b`, and each GPU handles 4 GB.
+    assert (boundary.busy, boundary.delay) == pytest.approx((8e9 / (NIC / 4), LATENCY + 0.04))
