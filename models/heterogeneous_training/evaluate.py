@@ -61,11 +61,12 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
         played = Iteration(instance.view, plan)
         broken = [*_outside(played), *_taken(played), *_overflows(played)]
         if math.isfinite(played.time):
+            is_searched = in_turn(instance.view, played.places) and not _has_empty_chunk(plan)
             return Evaluation(
                 objectives=(Objective(name="iteration_time", value=played.time, unit="s"),),
                 metrics=(metrics := _metrics(played)),
                 violations=tuple(broken),
-                scope=SCOPE if in_turn(instance.view, played.places) else "stages placed freely",
+                scope=SCOPE if is_searched else "stages placed freely",
                 warnings=tuple(warnings_of(played, metrics.get("mfu"))),
             )
         cut = [
@@ -102,13 +103,19 @@ def _malformed(view: View, plan: PipelinePlan) -> Iterator[Violation]:
         yield _broken("stages-malformed", "training", where)
 
 
+def _has_empty_chunk(plan: PipelinePlan) -> bool:
+    """Return whether a chunk holds nothing at all; no search makes such a plan."""
+    return any(stage.layers < plan.interleave for stage in plan.stages[1:-1])
+
+
 def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
     yield view.indivisible(plan.data, plan.micro_batch, plan.interleave, len(plan.stages))
     if (layers := sum(stage.layers for stage in plan.stages)) != view.layers:
         yield f"the stages have {layers} of {view.layers} layers"
-    inner = [stage.layers for stage in plan.stages[1:-1]]
-    ends = min(plan.stages[0].layers, plan.stages[-1].layers)
-    is_short = ends < view.least_layers(plan.interleave) or any(n < plan.interleave for n in inner)
+    is_short = any(stage.layers < view.least_layers(plan.interleave) for stage in plan.stages)
+    # Any even division of 126 layers into 16 x 8 chunks can be written; otherwise none is empty.
+    lacking = len(plan.stages) * plan.interleave - view.layers
+    is_short |= _has_empty_chunk(plan) and lacking not in (1, 2)
     if is_short or (plan.interleave > 1 and not view.model):
         yield "interleaving needs a `model`, and a layer for each chunk"
     if plan.interleave > 1 and plan.stages[0].extra_warmup:

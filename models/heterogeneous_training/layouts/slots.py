@@ -190,6 +190,7 @@ def pipelines_of(
     in_flight = stages + view.search.extra_warmup
     slowest = work.max(axis=3, keepdims=True)
     sizes = np.repeat(view.tensors, work.shape[2] // len(view.tensors)) / view.tensors[0]
+    may_lack_one = at.is_first | at.is_last | (stages * chunks > view.layers)
     return Pipelines(
         stages=stages,
         batches=batches,
@@ -201,7 +202,7 @@ def pipelines_of(
         positions=at.stages,
         fewest_behind=at.fewest_behind,
         most_behind=at.most_behind,
-        fewest_layers=np.maximum(chunks - (at.is_first | at.is_last), 1),
+        fewest_layers=np.maximum(chunks - may_lack_one, 1),
         fixed_load=ends(costs.work) + handoffs + transfers,
         transfers=transfers,
         fixed_closing=ends(costs.closing) + costs.sync_latency[:, :, :, None],
