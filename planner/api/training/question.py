@@ -167,7 +167,14 @@ def _cluster(cluster: ClusterSource) -> str | dict[str, Any]:
         return _fields(cluster)
     if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
         return cast("str", catalog_entry(cluster_fields_of, cluster)["name"])
-    document, _ = read_description(load_document(cluster), Cluster)
+    document = load_document(cluster)
+    given = document.data if isinstance(document.data, Mapping) else {}
+    if given.get("problem") == "heterogeneous_training" and "clusters" in given:
+        # An instance, as `import training-runs` writes it with the fitted constants.
+        values = load_instance(cluster).data()
+        links = {"links": values["links"]} if "links" in values else {}
+        return {"pools": values["clusters"], **links}
+    document, _ = read_description(document, Cluster)
     return dict(document.data)
 
 

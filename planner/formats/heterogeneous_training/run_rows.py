@@ -112,15 +112,26 @@ def read_runs(source: Path, options: Options) -> Runs:
         )
     defaults = _defaults(options, table.columns)
     found = Runs([], [], _notes(table.columns, options, defaults))
+    spellings: dict[str, str] = {}
     for line, cells in table.records():
         try:
             row = defaults | _values(cells, needed=(*_NEEDED, column))
+            row["gpu"] = spellings.setdefault(_catalog_name(row["gpu"]), row["gpu"])
             found.runs.append(_run(row, row[column] * _TIMES[column]))
             found.cells.append(cells)
         except _RowError as error:
             file.fault("import-syntax", *error.args, line=line)
     file.stop_if_faulty()
     return found
+
+
+def _catalog_name(gpu: str) -> str:
+    """Return one name for `h100` and `H100-80G`; an unknown one is refused with its row."""
+    from planner.models.descriptions import names
+    from planner.models.descriptions.hardware import catalog
+
+    found = names.matches(gpu, catalog("gpus"))
+    return found[0] if len(found) == 1 else gpu
 
 
 def _defaults(options: Options, columns: tuple[str, ...]) -> dict[str, Any]:
