@@ -66,7 +66,7 @@ PRIORS = {
     "inner_bytes": Prior(2.5, 0.4, by_framework=0.5),
     "weight_bytes": Prior(2, 0.5),
     "network_efficiency": Prior(0.85, 0.05, by_framework=0.4),
-    "small_group_loss": Prior(0.5, 0.6),
+    "small_group_loss": Prior(0.5, 0.6, by_generation=0.8),
     "hop_time": Prior(3e-6, 0.3, by_generation=1.2),
     "buckets_per_gb": Prior(5, 0.1, by_framework=1.2),
     "gradients_exposed": Prior(0.2, 0.1, by_framework=0.8),
@@ -86,6 +86,7 @@ PRIORS = {
     "routing_bytes": Prior(16, 0.5, by_framework=0.3),
     "alltoall_bytes": Prior(20, 0.6),
     "routing_time": Prior(3e-4, 0.5),
+    "expert_time": Prior(2e-5, 0.5),
     "expert_launch": Prior(1.8e-3, 0.4),
     "exchange_efficiency": Prior(0.9, 0.2),
     "partial_graph_launch": Prior(0.5, 0.3),
@@ -113,6 +114,8 @@ EVEN_SWEEP = "sweep, layers divided evenly"
 EVERY = "common"
 LARGEST_GROUP = 30
 """Runs beyond which a group gains no weight."""
+FEWEST_FSDP_RUNS = 10
+"""Most runs with FSDP are Composer's. A framework with fewer cannot claim their small error."""
 WEIGHTS = {
     "vTrain, several nodes": 5.0,
     "Megatron-LM, H100": 4.0,
@@ -234,12 +237,17 @@ def refit() -> None:
     sections: dict[str, dict[str, Any]] = {"common": common}
     for family, (generation, *gpus) in FAMILIES.items():
         own = [run for run in runs if run.family == family]
-        sections[f"gpus.{family}"] = {"gpus": gpus, "measured": _features(own)}
+        fused = {x.framework for x in own if x.measurement.instance.view.training.flash_attention}
+        entry = {"gpus": gpus, "measured": _features(own), "frameworks": sorted(fused)}
+        sections[f"gpus.{family}"] = entry
         sections[f"gpus.{family}.factors"] = product(generation, family)
     for framework in FRAMEWORKS:
         own = [run for run in runs if run.framework == framework]
         sections[f"frameworks.{framework}"] = {"measured": _features(own)}
-        sections[f"frameworks.{framework}.factors"] = product(framework)
+        factors = product(framework)
+        if sum(run.kind == "fsdp" for run in own) < FEWEST_FSDP_RUNS:
+            factors["fsdp_error"] = max(common["dense_error"] / common["fsdp_error"], 1.0)
+        sections[f"frameworks.{framework}.factors"] = factors
     sizes = [sizes_of(run.measurement.played(regression.samples[0].start)) for run in runs]
     sections["largest"] = {name: max(each[name] for each in sizes) for name in sizes[0]}
     top = {"references": REFERENCES, "unmeasured_error": round(unseen_gpu[is_current].mean(), 3)}
@@ -253,7 +261,8 @@ def refit() -> None:
 _HEADER = """\
 # Written by `python -m benchmarks training_accuracy --refit`.
 # A constant of `Calibration`, in seconds and bytes, is its common value times the factors of the
-# GPU and of the framework. `measured` lists what their runs had.
+# GPU and of the framework. `measured` lists what their runs had, and `frameworks` those that ran
+# on a GPU with FlashAttention.
 """
 
 

@@ -152,7 +152,10 @@ def _routing(setting: Setting, experts: Experts, hidden: int) -> Values:
     sorting = per_element * elements / setting.device.memory_bandwidth
     # Unless the whole step is a graph, the GPU waits while the host reads the token counts.
     wait = fit.routing_time * _share_outside_graphs(setting)
-    return sorting + wait
+    # Only then does Megatron-Core launch the experts, one by one; partial graphs end before them.
+    launches_each = layout.framework == "megatron" and layout.cuda_graphs != "full"
+    launches = launches_each * fit.expert_time * experts.total / layout.expert
+    return sorting + wait + launches
 
 
 def _share_outside_graphs(setting: Setting) -> Values:

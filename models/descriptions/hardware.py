@@ -198,6 +198,8 @@ class Calibration(Record):
     """What the `alltoall` dispatcher adds to that."""
     routing_time: Duration | None = None
     """Time for which the GPU waits for its host in the forward pass of an MoE layer."""
+    expert_time: Duration | None = None
+    """What each routed expert of a GPU adds to that in Megatron-LM, which launches them in turn."""
     expert_launch: Duration | None = None
     """What an MoE layer adds to `launch_time`."""
     exchange_efficiency: Efficiency | None = None

@@ -26,6 +26,12 @@ SHARES = tuple(
 )
 """The constants that cannot exceed 1."""
 
+FASTEST_ATTENTION = 0.73 * 3 / 3.5
+"""Share of the peak that attention reaches at most. FlashAttention-2 reaches 73 % on A100 (Dao
+2023, arXiv 2307.08691), which counts forward and backward as 3.5 forward passes; here it is 3."""
+_SCORE_FLOP = 4 * 128
+"""Products for one score of a head of the usual size."""
+
 
 class DataSheet(Protocol):
     """The figures by which a GPU is recognised; its name is only a label."""
@@ -89,6 +95,10 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
         if name.endswith("error") and not is_measured:
             value = max(value, constants["unmeasured_error"])
         values[name] = float(f"{min(value, 1.0) if name in SHARES else value:.4g}")
+    # A framework's gain from kernels for a newer GPU must not lift an older one past its limit.
+    with_softmax = 1 + values["softmax_flop"] / _SCORE_FLOP
+    fastest = FASTEST_ATTENTION * with_softmax / values["matrix_efficiency"]
+    values["attention_speed"] = min(values["attention_speed"], float(f"{fastest:.4g}"))
     if gpu.link == "measured":
         values["link_efficiency"] = 1.0  # The measurement includes the losses.
     return Calibration(name=SHIPPED).model_copy(update=values)

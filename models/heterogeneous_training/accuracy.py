@@ -34,6 +34,8 @@ KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
+FEWEST_CONTEXT_TOKENS = 4096
+"""Tokens of a sample on a context rank in the measured run with the fewest."""
 
 _NEVER_MEASURED = ("sparse_attention", "linear_attention", "mamba")
 
@@ -69,6 +71,7 @@ def sizes_of(played: Iteration) -> dict[str, int]:
         "context": plan.context,
         "expert": plan.expert,
         "expert_tensor": plan.expert_tensor,
+        "experts_per_gpu": (played.view.transformer.experts or 0) // plan.expert,
         "shard_group": layout.shards if layout.zero_stage >= 2 else 1,
     }
 
@@ -134,7 +137,11 @@ def _unmeasured_constants(played: Iteration, clusters: list[int]) -> Iterator[st
     entries = {f"`framework: {framework}`": table["frameworks"].get(framework)} if clusters else {}
     for at in clusters:
         gpu = view.clusters[at].gpu
-        entries[f"the GPU `{gpu.name}`"] = table["gpus"].get(family_of(gpu, table))
+        entry = entries[f"the GPU `{gpu.name}`"] = table["gpus"].get(family_of(gpu, table))
+        # How fast a framework's kernels are depends on the GPU that they were written for.
+        is_known = entry is not None and framework in table["frameworks"]
+        if is_known and view.training.flash_attention and framework not in entry["frameworks"]:
+            yield f"`framework: {framework}` with FlashAttention on the GPU `{gpu.name}`"
     features = features_of(view, played.plan)
     for name, entry in entries.items():
         if entry is None:
@@ -160,3 +167,5 @@ def _unmeasured_layout(played: Iteration) -> Iterator[str]:
             yield f"`{name}` above {largest[name]:,}"
     if view.prices.sequence * plan.micro_batch < FEWEST_TOKENS * plan.context:
         yield f"passes of fewer than {FEWEST_TOKENS:,} tokens"
+    elif plan.context > 1 and view.prices.sequence < FEWEST_CONTEXT_TOKENS * plan.context:
+        yield f"context ranks with fewer than {FEWEST_CONTEXT_TOKENS:,} tokens of a sample"

@@ -138,6 +138,24 @@ def test_kernels_under_other_settings(model, changes, term, expected):
     assert getattr(found, term) == approx(expected)
 
 
+@pytest.mark.parametrize(
+    ("changes", "experts"),
+    [
+        ({}, 4),
+        ({"expert": 1}, 8),
+        ({"expert_tensor": 2}, 4),
+        ({"cuda_graphs": "partial"}, 4),
+        ({"cuda_graphs": "full"}, 0),
+        ({"framework": "torchtitan"}, 0),
+    ],
+)
+def test_megatron_launches_each_expert_of_a_gpu(changes, experts):
+    slow = DEVICE._replace(fit=FIT.model_copy(update={"expert_time": 0.7}))
+    before = kernels.layer_kernels(setting(**changes), layer(MOE))
+    after = kernels.layer_kernels(setting(device=slow, **changes), layer(MOE))
+    assert after.routing - before.routing == approx(0.7 * experts)
+
+
 def test_a_precision_gains_nothing_without_its_peak():
     assert kernels.precision_gain(setting(device=Device(1000, 100, FIT), precision="fp8")) == 1
 

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.cli.main import main
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT, measurements
 from planner.formats.options import Options
@@ -134,7 +135,21 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
     ("changes", "error", "warnings"),
     [
         ({}, "dense_error", {}),
-        ({"sharding": "parameters"}, "fsdp_error", {}),
+        ({"sharding": "parameters", "framework": "torchtitan"}, "fsdp_error", {}),
+        ({"sharding": "parameters"}, "dense_error", {}),  # Too few runs have Megatron's FSDP.
+        (
+            {"gpu": "A100-80G"},
+            "dense_error",
+            {"outside-validated-range": "`framework: megatron` with FlashAttention on the GPU"},
+        ),
+        ({"gpu": "A100-80G", "flash_attention": 0}, "dense_error", {}),
+        ({"cp": 2, "sequence": 8192}, "dense_error", {}),
+        ({"cp": 2}, "dense_error", {"outside-validated-range": "fewer than 4,096 tokens"}),
+        (
+            EXPERTS | {"num_experts": 128, "ep": 1},
+            "moe_error",
+            {"outside-validated-range": "`experts_per_gpu` above 64", "even-routing-assumed": "%"},
+        ),
         (EXPERTS, "moe_error", {"even-routing-assumed": "8 to 20 %"}),
         ({"gpu": "V100-32G"}, None, {"outside-validated-range": "for the GPU `V100-32G`."}),
         ({"framework": "other"}, None, {"outside-validated-range": "`framework: other`"}),
@@ -151,7 +166,7 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
         ({"cp": 8}, "dense_error", {"outside-validated-range": "fewer than 1,024 tokens"}),
         (
             {"sharding": "parameters", "dp": 16, "shard_group": 8},
-            "fsdp_error",
+            "dense_error",
             {"outside-validated-range": "hybrid sharding"},
         ),
         ({"tp": 2, "pp": 2}, "dense_error", {}),
@@ -166,6 +181,44 @@ def test_expected_error_and_warnings(table, changes, error, warnings):
     found = {warning.code: warning.message for warning in evaluation.warnings}
     assert found.keys() == warnings.keys()
     assert all(words in found[code] for code, words in warnings.items())
+
+
+@pytest.mark.parametrize("gpu", ["V100-32G", "A100-80G", "H100", "GB300", "MI300X"])
+def test_attention_is_no_faster_than_its_best_kernels(table, gpu):
+    """FlashAttention-2 reaches 73 % of the peak with a backward pass of 2.5 forward passes."""
+    tokens = 2**20  # All else is then negligible.
+    run = first_run(table({"gpu": gpu, "sequence": tokens, "dp": 1, "global_batch": 1}))
+    flop = 3.5 * ROW["layers"] * 2 * tokens**2 * ROW["hidden"]
+    assert flop / run.played().time / run.instance.clusters[0].gpu.peak <= 0.73
+
+
+@pytest.mark.parametrize(
+    ("layers", "is_valid"),
+    [([2, 3, 3, 2], True), ([3, 3, 2, 2], True), ([2, 2, 3, 3], True), ([4, 2, 3, 3], False)],
+)
+def test_any_even_division_into_more_chunks_than_layers_is_priced(table, layers, is_valid):
+    run = first_run(table({"layers": sum(layers), "pp": 4, "vpp": 3, "dp": 2}))
+    plan = run.plan.model_dump()
+    for stage, count in zip(plan["stages"], layers, strict=True):
+        stage["layers"] = count
+    evaluation = evaluate(run.instance, type(run.plan).model_validate(plan))
+    assert [each.code for each in evaluation.violations] == ["stages-malformed"] * (not is_valid)
+    if is_valid:
+        assert evaluation.objective.value >= run.played().time
+
+
+def test_fitted_constants_reach_train(table, tmp_path):
+    """Three spellings are one GPU, and its runs take 1.3 times as long as predicted."""
+    slow = 1.3 * first_run(table({})).played().time
+    rows = [{"gpu": gpu, "iteration_time_s": slow} for gpu in ("H100", "h100", "H100-80G")]
+    fitted = tmp_path / "mine.yaml"
+    with pytest.raises(SystemExit, match="0"):
+        main(["import", "training-runs", str(table(*rows)), "-o", str(fitted)])
+    assert len(pl.load(fitted).clusters) == 1
+    job = {"batch": 32, "sequence": 4096, "overrides": ["search.pipeline=1"]}
+    usual = pl.train("llama-3-8b", "H100:8", **job).result.value
+    own = pl.train("llama-3-8b", cluster=fitted, **job).result.value
+    assert own / usual == pytest.approx(1.3, abs=0.1)
 
 
 def test_hybrids_and_several_clusters_are_not_validated(table):
@@ -199,10 +252,10 @@ def test_shipped_constants_against_public_runs(public):
     runs = training_accuracy.public_runs()
     played = [run.measurement.played() for run in runs]
     errors = np.abs(np.expm1(training_accuracy.shipped_errors(runs, played)))
-    # The limits for vTrain are the errors of cost model 1 with its default constants.
+    # With its default constants, cost model 1 misses vTrain by 4.9 % and, in one node, by 14 %.
     limits = {"dense": 0.07, "fsdp": 0.07, "moe": 0.15, "sweep": 0.07}
     limits |= {"sweep, layers divided evenly": 0.07, "vTrain, several nodes": 0.0495}
-    limits |= {"vTrain, one node": 0.14, "allocated memory": 0.02, "reserved memory": 0.13}
+    limits |= {"vTrain, one node": 0.095, "allocated memory": 0.02, "reserved memory": 0.13}
     limits |= {"Megatron-LM, A100": 0.07, "Megatron-LM, H100": 0.07}
     for name, (chosen, figure) in training_accuracy.selections(runs).items():
         assert errors[chosen, figure].mean() <= limits[name], name
