@@ -207,7 +207,7 @@ class Calibration(Record):
     partial_graph_launch: Share | None = None
     """Share of the host's time that `cuda_graphs: partial` leaves."""
     handoff_time: Duration | None = None
-    """Fixed time of each pass of a chunk of a pipeline."""
+    """Fixed time of each pass of a chunk of a pipeline; 0 beside constants that omit it."""
     logit_memory: Constant | None = None
     """Bytes that the loss holds per logit."""
     reserved_share: Constant | None = None

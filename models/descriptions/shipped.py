@@ -112,4 +112,6 @@ def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Cali
     if not missing:
         return given
     source = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
+    # Constants that were fitted to pipelines without this term have it in `send_time` already.
+    source = source | {"handoff_time": 0.0}
     return given.model_copy(update={name: source[name] for name in missing})
