@@ -12,7 +12,7 @@ Gains over 20 %, as the model explains them:
 - Qwen3-30B on H100: with a micro-batch of 1 the GPU waits for its host, and 16 expert ranks span
   two nodes. A micro-batch of 2 just fits. Expect less: with real routing it may not fit.
 - Qwen3-235B on GB200: a micro-batch of 2 alone gains 9 %, and with 2 stages instead of 8 the output
-  layer unbalances the pipeline less. The published layout ran 10 % faster than predicted.
+  layer unbalances the pipeline less. The published layout took 11 % less than predicted.
 
 Our layouts often allocate nearly 92 % of the memory, where vendors leave more room.
 """

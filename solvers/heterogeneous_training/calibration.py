@@ -175,12 +175,14 @@ class Regression:
                 step = -np.linalg.solve(curvature, gradient)
             after = self._linear(logs + step, chosen)
             gain = loss - self._loss(logs + step, after[0], weights)
+            promised = loss - self._loss(logs + step, errors + slopes @ step, weights)
             if gain > 0:
                 logs = logs + step
                 errors, slopes = after
                 loss -= gain
-            damping *= 1 / 3 if gain > 0 else 6
-            if abs(gain) <= 3e-4 * loss:
+            damping *= 1 / 3 if gain > max(promised, 0) / 4 else 6
+            # A step across the valley gains nothing either, but it promised much.
+            if max(abs(gain), promised) <= 3e-4 * loss:
                 break
         return logs
 

@@ -10,6 +10,7 @@ from planner.formats.heterogeneous_training.training_runs import FORMAT, measure
 from planner.formats.options import Options
 from planner.models.descriptions.shipped import shipped_table
 from planner.models.heterogeneous_training import evaluate
+from planner.solvers.heterogeneous_training.calibration import calibrate
 from planner.solvers.heterogeneous_training.slopes import Sketch
 
 ROW = {
@@ -252,6 +253,16 @@ def test_ideal_constants_have_no_expected_error_and_a_warning(table):
     assert evaluation.metrics["expected_error"] is None
     (warning,) = evaluation.warnings
     assert (warning.code, "of the fp8 peak" in warning.message) == ("mfu-implausible", True)
+
+
+@pytest.mark.slow
+def test_the_fit_to_many_runs_does_not_stop_early(public):
+    """`a100_one_node`, which was fitted to these runs under cost model 1, misses by 5.3 %."""
+    path = public / "vtrain/measured_single_calibration.csv"
+    if not path.is_file():
+        pytest.skip("public data vtrain is not in PLANNER_DATA")
+    fit = calibrate(measurements(path, Options(FORMAT)))
+    assert np.abs(fit.errors).mean() <= 0.053
 
 
 @pytest.mark.slow
