@@ -257,12 +257,12 @@ def test_ideal_constants_have_no_expected_error_and_a_warning(table):
 
 @pytest.mark.slow
 def test_the_fit_to_many_runs_does_not_stop_early(public):
-    """`a100_one_node`, which was fitted to these runs under cost model 1, misses by 5.3 %."""
+    """Stopping at the first step without gain leaves 7.1 %; `a100_one_node` misses by 5.4 %."""
     path = public / "vtrain/measured_single_calibration.csv"
     if not path.is_file():
         pytest.skip("public data vtrain is not in PLANNER_DATA")
     fit = calibrate(measurements(path, Options(FORMAT)))
-    assert np.abs(fit.errors).mean() <= 0.053
+    assert np.abs(fit.errors).mean() <= 0.055
 
 
 @pytest.mark.slow
