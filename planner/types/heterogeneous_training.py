@@ -180,6 +180,7 @@ else:
             routing_bytes: float | None = ...,
             alltoall_bytes: float | None = ...,
             routing_time: _input.Quantity | None = ...,
+            expert_time: _input.Quantity | None = ...,
             expert_launch: _input.Quantity | None = ...,
             exchange_efficiency: float | str | None = ...,
             partial_graph_launch: float | str | None = ...,
