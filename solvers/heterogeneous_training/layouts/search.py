@@ -41,6 +41,7 @@ FREE_GAIN = 0.005
 """A plan outside the scope of the exhaustion must gain this share, as it gets a weaker bound."""
 _TIE = 2e-10
 _FIRST_FAMILIES = 400
+_FIRST_STEPS = 60_000
 _FIRST_SETTINGS = 1_200
 _MOST_SETTINGS = 2_000
 """For one cluster; each setting takes longer with more of them."""
@@ -79,6 +80,8 @@ class LayoutSearch:
         self._sketched: set[Degrees] = set()
         self._sketches: list[Sketch] = []
         self._steps = 0
+        self._is_patient = True
+        """Whether `explore` exceeds its effort for as long as no sketch fits."""
 
     @property
     def steps(self) -> int:
@@ -139,16 +142,24 @@ class LayoutSearch:
         self.certificate = PeriodCertificate(value=float(floors[0]) if len(floors) else None)
 
     def first_plan(self) -> None:
-        """Look for a plan among more and more of the settings with the least work."""
+        """Look for a plan among more and more of the settings with the least work.
+
+        Those that need every GPU may all fail alike, so at first each batch gets little effort.
+        """
         families = self.table.below(math.inf)
-        start, size = 0, _FIRST_FAMILIES
+        start, size, batches = 0, _FIRST_FAMILIES, list[Settings]()
+        self._is_patient = False
         while self.plan is None and start < len(families):
             settings = self.table.settings(families[start : start + size])
             for some in growing(settings, _FIRST_SETTINGS // self.clusters):
-                self.explore(self.table.open_at(some, math.inf, self.tick, 4 * _COARSE), 60_000)
+                batches.append(self.table.open_at(some, math.inf, self.tick, 4 * _COARSE))
+                self.explore(batches[-1], _FIRST_STEPS)
                 if self.plan:
                     break
             start, size = start + size, 3 * size
+        self._is_patient = True
+        if self.plan is None:
+            self.explore(Settings.joined(batches), _FIRST_STEPS)
 
     def rank(self, more: int = 1) -> None:
         """List the settings that may have a better plan.
@@ -178,7 +189,8 @@ class LayoutSearch:
         settings = settings.take(np.argsort(turn, kind="stable"))
         begin = self.steps
         for bound, degrees in zip(settings.bound, self.table.degrees(settings), strict=True):
-            if self.steps > begin + effort / 2 and (self._sketches or self.plan):
+            has_enough = self._sketches or self.plan or not self._is_patient
+            if self.steps > begin + effort / 2 and has_enough:
                 break
             if bound < self.target * (1 + margin) and degrees not in self._sketched:
                 self._sketched.add(degrees)
