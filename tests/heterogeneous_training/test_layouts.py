@@ -18,6 +18,7 @@ from planner.models.heterogeneous_training.layouts.exhaustion import fastest
 from planner.models.heterogeneous_training.layouts.line import Lines
 from planner.models.heterogeneous_training.layouts.period import is_open
 from planner.models.heterogeneous_training.layouts.table import table_of
+from planner.models.heterogeneous_training.placements import SCOPE
 from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.view import Setting
 
@@ -176,7 +177,8 @@ def test_the_exhaustion_finds_the_best_plan_of_a_setting(seed):
         plans = plans_of(instance.view, setting, **{name: getattr(x, name) for name in further})
         if len(plans := list(islice(plans, 151))) <= 150:
             found = (evaluate(instance, plan) for plan in plans)
-            best = min((y.objective.value for y in found if not y.violations), default=np.inf)
+            in_scope = (y for y in found if not y.violations and y.scope == SCOPE)
+            best = min((y.objective.value for y in in_scope), default=np.inf)
             exhausted = fastest(lines, x, best * (1 + 1e-11), Effort())
             assert (exhausted.time if exhausted else np.inf) == pytest.approx(best, rel=1e-12)
 
