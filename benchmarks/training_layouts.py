@@ -8,12 +8,11 @@ jobs with a bound.
 """
 
 import resource
-import time
 from collections.abc import Iterator
 from typing import Any
 
-import planner as pl
-from benchmarks.driver import Figure, measure, table
+from benchmarks._first_plan import COLUMNS, timed_solve
+from benchmarks.driver import table
 from benchmarks.heterogeneous_training import CLASSES, SIZES, site
 
 JOBS = (
@@ -69,30 +68,14 @@ def _instances(quick: bool) -> Iterator[dict[str, Any]]:
 
 
 def _line(values: dict[str, Any], chunks: int, repeats: int) -> tuple[str, ...]:
-    first_plans = []
-
-    def solve() -> Figure:
-        begun, reported = time.perf_counter(), []
-
-        def listen(progress: Any, answer: Any) -> None:
-            if progress.objective is not None:
-                reported.append(time.perf_counter())
-
-        search = {"interleave": list(range(1, chunks + 1))}
-        result = pl.solve(values | {"search": search}, progress=listen)
-        first_plans.append(min(reported, default=time.perf_counter()) - begun)
-        return Figure.of(result, result.bound_scope or "all")
-
-    timing = measure(solve, repeats)
-    figure = timing.figure
-    seconds = f"{figure.objective:.4g}" if figure.objective else ""
-    times = f"{first_plans[-1]:.2f}", f"{timing.processor:.1f}"
-    return values["name"], f"up to {chunks}", seconds, figure.proof, figure.note, *times
+    search = {"interleave": list(range(1, chunks + 1))}
+    objective, cells = timed_solve(values | {"search": search}, repeats)
+    return values["name"], f"up to {chunks}", f"{objective:.4g}" if objective else "", *cells
 
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return two rows per job, and the peak memory of all runs."""
-    columns = "job", "chunks", "step s", "bound", "placements", "first plan s", "CPU s"
+    columns = "job", "chunks", "step s", *COLUMNS
     rows = [_line(values, chunks, repeats) for values in _instances(quick) for chunks in (1, 16)]
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
     return f"{table(columns, rows)}\n\nPeak memory of the process: {peak:.2f} GiB."

@@ -8,7 +8,6 @@ that Sailor's authors ran on the same GPUs, priced in Sailor's form.
 """
 
 import json
-import time
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -16,7 +15,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 import planner as pl
-from benchmarks.driver import DATA, Figure, measure, table
+from benchmarks._first_plan import COLUMNS, timed_solve
+from benchmarks.driver import DATA, table
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
 FOLDER = DATA / "heterogeneous_training"
@@ -115,29 +115,14 @@ def _rows(quick: bool) -> Iterator[Row]:
 
 
 def _line(row: Row, repeats: int) -> tuple[str, ...]:
-    first_plans = []
-
-    def solve() -> Figure:
-        begun, reported = time.perf_counter(), []
-
-        def listen(progress: Any, answer: Any) -> None:
-            if progress.objective is not None:
-                reported.append(time.perf_counter())
-
-        result = pl.solve(row.values, progress=listen)
-        first_plans.append(min(reported, default=time.perf_counter()) - begun)
-        return Figure.of(result, result.bound_scope or "all")
-
-    timing = measure(solve, repeats)
-    figure = timing.figure
-    seconds = (f"{x:.6g}" if x else "" for x in (figure.objective, row.reference))
-    times = f"{first_plans[-1]:.2f}", f"{timing.processor:.1f}"
-    return row.name, *seconds, figure.proof, figure.note, *times
+    objective, cells = timed_solve(row.values, repeats)
+    seconds = (f"{x:.6g}" if x else "" for x in (objective, row.reference))
+    return row.name, *seconds, *cells
 
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return one row per instance."""
     if not FOLDER.is_dir():
         return "The public data is missing; set `PLANNER_DATA`."
-    columns = "instance", "value", "reference", "bound", "placements", "first plan s", "CPU s"
+    columns = "instance", "value", "reference", *COLUMNS
     return table(columns, [_line(row, repeats) for row in _rows(quick)])

@@ -22,6 +22,8 @@ Sharding = Literal["none", "optimizer", "gradients", "parameters"]
 """What the replicas divide among them; each includes the ones before (ZeRO stages 0 to 3)."""
 
 ZERO_STAGES: tuple[Sharding, ...] = ("none", "optimizer", "gradients", "parameters")
+FSDP = ZERO_STAGES[2:]
+"""The kinds of sharding under which a GPU gathers parameters to compute with them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,19 +102,9 @@ class Layout:
         return self.expert * self.expert_tensor
 
     @property
-    def expert_replicas(self) -> int:
-        """GPUs that hold the same routed experts."""
-        return self.stage_gpus // self.expert_gpus
-
-    @property
     def shards(self) -> int:
         """Among how many GPUs sharded dense state is divided."""
         return self.replicas if self.shard_group is None else self.shard_group
-
-    @property
-    def expert_shards(self) -> int:
-        """Among how many GPUs the sharded state of a routed expert is divided."""
-        return self.shards * self.tensor // self.expert_gpus
 
     @property
     def recomputes_operations(self) -> bool:

@@ -52,9 +52,8 @@ def training_flop(model: Transformer, sequence: int, *, causal: bool) -> float:
     return 3.0 * (layers + output + (model.prediction_layers or 0) * prediction)
 
 
-def reserved_bytes(allocated: Values, layout: Layout, fit: Calibration) -> Values:
+def reserved_bytes(allocated: Values, fit: Calibration) -> Values:
     """Return the bytes that PyTorch's allocator reserves for a peak of `allocated` bytes."""
-    del layout  # The framework, which matters most, has chosen the constants.
     constants = constants_of(fit)
     return allocated * (1 + constants.reserved_share) + constants.reserved_size
 

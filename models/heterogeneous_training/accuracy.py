@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
+from planner.models.costs.layout import FSDP
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.network import INSIDE
@@ -44,7 +45,7 @@ def kind_of(model: Transformer, plan: PipelinePlan) -> str:
     """Return which of the `KINDS` a plan is."""
     if model.moe_layers:
         return "moe"
-    return "fsdp" if plan.effective_sharding in ("gradients", "parameters") else "dense"
+    return "fsdp" if plan.effective_sharding in FSDP else "dense"
 
 
 def features_of(view: View, plan: PipelinePlan) -> list[str]:

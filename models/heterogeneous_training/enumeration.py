@@ -11,9 +11,9 @@ from itertools import (
 )
 from typing import Any
 
+from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.ranges import FSDP
 from planner.models.heterogeneous_training.placements import SCOPE, Placements
 from planner.models.heterogeneous_training.plan import GridPlan, Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.view import Setting, View

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
-from planner.models.costs.layout import Layout
+from planner.models.costs.layout import FSDP, Layout
 from planner.models.costs.pricing import reserved_bytes, training_flop
 from planner.models.heterogeneous_training.accuracy import expected_error
 from planner.models.heterogeneous_training.costs.layers import model_flops
@@ -22,7 +22,7 @@ from planner.models.heterogeneous_training.layouts.checks import (
     not_offered,
     unsupported,
 )
-from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import SCOPE, in_turn
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.view import View
@@ -266,8 +266,8 @@ def _layout_metrics(played: Iteration, tokens_per_second: float, peak: float) ->
     model, sequence = view.transformer, view.prices.sequence
     gpus = sum(layout.stage_gpus for layout in played.layouts)
     reserved = max(
-        float(reserved_bytes(stage.memory, layout, view.constants[part.cluster]))
-        for stage, layout, place in zip(played.stages, played.layouts, played.places, strict=True)
+        float(reserved_bytes(stage.memory, view.constants[part.cluster]))
+        for stage, place in zip(played.stages, played.places, strict=True)
         for part in place.parts
     )
     executed = tokens_per_second * training_flop(model, sequence, causal=True)

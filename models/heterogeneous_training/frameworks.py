@@ -7,16 +7,14 @@ compares them with those programs. Other frameworks get the general rules only.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from planner.models.costs.layout import Layout, Sharding, Values
+from planner.models.costs.layout import FSDP, Layout, Sharding, Values
 from planner.models.descriptions.job import Framework, Precision
 from planner.models.descriptions.transformer import Transformer
 
-_FSDP: tuple[Sharding, ...] = ("gradients", "parameters")
-
 _SHARDINGS: dict[Framework, tuple[Sharding, ...]] = {
-    "torchtitan": _FSDP,
-    "composer": _FSDP,
-    "automodel": _FSDP,
+    "torchtitan": FSDP,
+    "composer": FSDP,
+    "automodel": FSDP,
     "nanotron": ("optimizer",),
 }
 
@@ -39,7 +37,7 @@ class Rule(NamedTuple):
 
 def offered_shardings(framework: Framework) -> tuple[Sharding, ...]:
     """Return the kinds of sharding that a framework has, without `none`."""
-    return _SHARDINGS.get(framework, ("optimizer", *_FSDP))
+    return _SHARDINGS.get(framework, ("optimizer", *FSDP))
 
 
 def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[Rule]:
@@ -117,7 +115,7 @@ def _sharding_rules(layout: Layout) -> Iterator[Rule]:
     if layout.shard_group is None:
         return
     group = layout.shard_group
-    if layout.sharding not in _FSDP:
+    if layout.sharding not in FSDP:
         text = "a shard group needs `sharding` of `gradients` or `parameters`"
         yield Rule(group != layout.replicas, field, text)
         return
@@ -160,7 +158,7 @@ def _megatron_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     # The device mesh of Megatron-FSDP has no axis for stages. Its experimental second version
     # has, but lacks tensor parallelism and most number formats.
     text = "Megatron-FSDP does not run with several stages"
-    yield Rule(layout.sharding in _FSDP and layout.pipeline > 1, "search.sharding", text)
+    yield Rule(layout.sharding in FSDP and layout.pipeline > 1, "search.sharding", text)
     if layout.cuda_graphs == "partial":
         text = "in Megatron-LM, `partial` CUDA graphs exclude full recomputation"
         yield Rule(layout.recompute == "full", "training.cuda_graphs", text)

@@ -4,8 +4,9 @@ import functools
 import itertools
 import math
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
+from planner.models.base.arrays import IntArray
 from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout
 from planner.models.costs.memory import state_bytes
@@ -20,6 +21,7 @@ from planner.models.heterogeneous_training.machines import (
     Cluster,
 )
 
+Whole = TypeVar("Whole", int, IntArray)
 _USUAL = (1, 2, 4, 8)
 FEW_CLUSTERS = 4
 """In stored results without `search.mixed_stages`, stages mix among at most so many."""
@@ -186,8 +188,8 @@ class View:
         """Yield every combination of the ranges, with the number of stages left open."""
         return itertools.starmap(Setting, itertools.product(*self._ranges()))
 
-    def batches(self, data: int, micro_batch: int) -> int:
-        """Return the micro-batches of one pipeline in an iteration."""
+    def batches(self, data: Whole, micro_batch: Whole) -> Whole:
+        """Return the micro-batches of one pipeline in an iteration, for one layout or many."""
         return -(-self.training.global_batch // (data * micro_batch))
 
     @property

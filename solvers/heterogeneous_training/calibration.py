@@ -63,7 +63,7 @@ class Measurement(NamedTuple):
         """Return log(predicted / measured) of time and memory; NaN if memory was not measured."""
         peak = max(stage.memory for stage in played.stages)
         if self.is_reserved:
-            peak = reserved_bytes(peak, played.layouts[0], played.view.constants[0])
+            peak = reserved_bytes(peak, played.view.constants[0])
         return np.log(played.time / self.seconds), np.log(peak / (self.memory or np.nan))
 
 

@@ -24,13 +24,12 @@ from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort, Spe
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.heterogeneous_training.polish import evaluation_steps, polished, seconds_of
-from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, StoppedError
+from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, TIE, StoppedError
 
 _WIDTHS = (200, 3_000, 30_000)
 """Labels per stage in each round over the families that are still open."""
 _SAMPLED, _FIRST_WIDTH, _FIRST_CEILING = 12, 20, 2.5
 """The first look: its families, its labels per stage, and its ceiling in least floors."""
-_TIE = 2e-10
 
 
 @dataclass
@@ -137,7 +136,7 @@ class PooledSearch:
     def target(self) -> float:
         """The time below which plans are still looked for."""
         gap = self.run.budget.gap
-        return self.time / (1 + (0.999 * gap if gap > 1e-6 else _TIE))
+        return self.time / (1 + (0.999 * gap if gap > 1e-6 else TIE))
 
     @property
     def bound(self) -> float:
@@ -147,7 +146,7 @@ class PooledSearch:
     @property
     def is_closed(self) -> bool:
         """Whether the best plan is proved good enough, or that there is none."""
-        return self.bound >= self.target / (1 + _TIE)
+        return self.bound >= self.target / (1 + TIE)
 
     def bounds(self) -> dict[Setting, float]:
         """Return a time that no plan beats for each opened family, by `group_of`."""
@@ -155,7 +154,7 @@ class PooledSearch:
 
     def offer(self, time: float, plan: PipelinePlan) -> None:
         """Keep a plan if it is the best so far."""
-        if time < self.time * (1 - _TIE / 2):
+        if time < self.time * (1 - TIE / 2):
             self.time, self.plan = time, plan
             self.run.report("search", answer=Answer(plan=plan, objective=time), bound=self.bound)
 
@@ -191,7 +190,7 @@ class PooledSearch:
             family.label_steps = self.effort.steps - before
             is_settled = outcome.is_complete and ceiling == self.target
             family.width = math.inf if is_settled else width
-            family.bound = max(family.bound, outcome.bound / (1 + _TIE / 4))
+            family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))
             for pipeline in outcome.pipelines:
                 if pipeline.seconds < self.target:
                     self._try(family.prefixes.family, pipeline)

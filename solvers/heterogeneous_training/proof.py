@@ -16,6 +16,8 @@ from planner.models.heterogeneous_training.recheck import (
 from planner.models.heterogeneous_training.rejections import why_none
 from planner.solvers.contract import Answer, Part, Run
 
+TIE = 2e-10
+"""Plans whose times differ by less than this share are equally fast."""
 CHECK_STEPS = 10 * STEPS_PER_SECOND
 """For a bound that closes the gap, where there is no time limit; a fifth of it for any other."""
 

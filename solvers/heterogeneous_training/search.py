@@ -19,13 +19,12 @@ from planner.solvers.heterogeneous_training.chains.labels import promising
 from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
 from planner.solvers.heterogeneous_training.polish import polished, seconds_of
 from planner.solvers.heterogeneous_training.pooled import PooledSearch
-from planner.solvers.heterogeneous_training.proof import StoppedError, proved
+from planner.solvers.heterogeneous_training.proof import TIE, StoppedError, proved
 
 Order = tuple[int, ...] | None
 STEPS_PER_SECOND = 2e8
 FIND_STEPS, PROOF_STEPS = 18 * STEPS_PER_SECOND, 8 * STEPS_PER_SECOND
 """Effort without a time limit; counted in steps, so that answers do not depend on the machine."""
-_TIE = 2e-10
 _FEW_GPUS = 64
 
 
@@ -89,7 +88,7 @@ class Search:
             return
         if in_turn(self.view, places_of(self.view, plan)):
             self.offer(time, plan)
-        elif (ceiling := time * (1 + 2 * _TIE)) < self.time:
+        elif (ceiling := time * (1 + 2 * TIE)) < self.time:
             self.time, self.plan, self.free = ceiling, None, (time, plan)
 
     def answer(self) -> Answer:
@@ -105,7 +104,7 @@ class Search:
 
     def offer(self, time: float, plan: PipelinePlan) -> None:
         """Keep a plan if it is the best so far."""
-        if time < self.time * (1 - _TIE / 2):
+        if time < self.time * (1 - TIE / 2):
             self.time, self.plan = time, plan
             bound = self.certificate.value if self.certificate else None
             self.run.report("search", answer=self.answer(), bound=bound)
@@ -114,7 +113,7 @@ class Search:
     def target(self) -> float:
         """The time below which plans are still looked for."""
         gap = self.run.budget.gap
-        return self.time / (1 + (0.999 * gap if gap > 1e-6 else _TIE))
+        return self.time / (1 + (0.999 * gap if gap > 1e-6 else TIE))
 
     def _chain(self, setting: Setting, ceiling: float, order: Order = None) -> Chain:
         try:
@@ -205,7 +204,7 @@ class Search:
         self.steps += found.steps - allowed / 2
         if found.plan is not None:
             self.offer(found.time, found.plan)
-        self.proved[setting] = min(value, found.time / (1 + _TIE / 4))
+        self.proved[setting] = min(value, found.time / (1 + TIE / 4))
 
     def polish(self) -> None:
         """Improve the best plan by free moves."""

@@ -67,7 +67,7 @@ class Sketch:
         seconds = self._schedule(work, handling) + tail + costs.sync_latency
         more_logits = self._counts[:, -1:] * (zero + costs.output.buffers - self._buffers)
         allocated = (self._memory + more_logits).max(axis=0)
-        return Estimate(seconds, allocated, reserved_bytes(allocated, layout, fit))
+        return Estimate(seconds, allocated, reserved_bytes(allocated, fit))
 
     def _schedule(self, work: FloatArray, handling: FloatArray) -> FloatArray:
         """Return the seconds of all passes, from those of each stage per micro-batch."""

@@ -444,4 +444,4 @@ def test_constants_of_a_stage():
     sharded = priced(MOE, sharding="parameters")
     assert (sharded.workspace, sharded.sync_latency) == ((2 * 2 + 4) * 750, 0)
     assert priced(MOE, sharding="gradients").workspace == 4 * 750
-    assert reserved_bytes(100, LAYOUT, FIT) == 150
+    assert reserved_bytes(100, FIT) == 150

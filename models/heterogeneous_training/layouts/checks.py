@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from planner.models.base.evaluation import Violation
-from planner.models.costs.layout import Layout
+from planner.models.costs.layout import FSDP, Layout
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.frameworks import broken_rules
 from planner.models.heterogeneous_training.layouts.prices import block_gpus
-from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.view import View
 
 

@@ -12,9 +12,9 @@ from typing import NamedTuple, Self
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.costs.layout import Layout, Recompute, Sharding
+from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding
 from planner.models.heterogeneous_training.frameworks import broken_rules
-from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.view import View
 
 
@@ -188,7 +188,7 @@ def candidates(view: View) -> Iterator[tuple[Style, Families]]:
 def settings_of(view: View, families: Families, which: IntArray, bounds: FloatArray) -> Settings:
     """Return the settings of some families that batch, layers and GPUs allow."""
     own, every = families.take(which), styles(view)
-    batches = -(-view.training.global_batch // (own.data * own.micro_batch))
+    batches = view.batches(own.data, own.micro_batch)
     has_pipeline = np.array([style.has_pipeline for style in every], bool)[own.style, None]
     is_interleaved = np.array([style.is_interleaved for style in every], bool)[own.style, None]
     stages = np.array([count for count in view.pipelines if count <= view.layers], np.int64)

@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 
 CONTEXT_TOKENS = 1_024
 """Tokens of a sample that a context rank keeps at least, unless `search.context` is given."""
-FSDP: tuple[Sharding, ...] = ("gradients", "parameters")
 
 
 class Degrees(NamedTuple):

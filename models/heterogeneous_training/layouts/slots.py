@@ -129,7 +129,7 @@ def pipelines_of(
     """Return what the period bound needs of settings, with `positions` between the two ends."""
     view, own = least.view, families.take(settings.family)
     stages, chunks = settings.stages, settings.interleave
-    batches = -(-view.training.global_batch // (own.data * own.micro_batch))
+    batches = view.batches(own.data, own.micro_batch)
     has_sizes = "tensor" in view.search.per_stage
     types = [PURE, PURE, MIXED, SHARING][: 1 + (len(least.clusters) > 1) + 2 * least.may_mix]
     slots = _slots(least, known, own.stage_gpus, stages)

@@ -62,7 +62,7 @@ class Table:
         """
         view, costs = self.view, self.least.costs(style, families, last_kind=MIXED)
         layouts = variants(view, style, families)
-        batches = -(-view.training.global_batch // (families.data * families.micro_batch))
+        batches = view.batches(families.data, families.micro_batch)
         most_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
         stages = np.minimum(view.most_gpus // families.stage_gpus, most_stages)
         counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]

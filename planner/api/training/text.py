@@ -215,9 +215,9 @@ def _memory(played: Iteration) -> Iterator[Row]:
     """Yield the fullest GPU of each pool."""
     view = played.view
     fullest: dict[int, tuple[float, float]] = {}
-    for stage, layout, place in zip(played.stages, played.layouts, played.places, strict=True):
+    for stage, place in zip(played.stages, played.places, strict=True):
         for at, _, _ in place.parts:
-            reserved = float(reserved_bytes(stage.memory, layout, view.constants[at]))
+            reserved = float(reserved_bytes(stage.memory, view.constants[at]))
             fullest[at] = max(fullest.get(at, (0.0, 0.0)), (stage.memory, reserved))
     lines = []
     is_tight = False

@@ -5,9 +5,10 @@ Each raises `StoppedError` when its run is over.
 
 from typing import Any, NamedTuple
 
+from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.hints import idle_gpus, idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.layouts.ranges import FSDP, Degrees
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, alternatives

@@ -35,11 +35,10 @@ from planner.solvers.heterogeneous_training.layouts.division import (
     neighbours,
     scores,
 )
-from planner.solvers.heterogeneous_training.proof import StoppedError
+from planner.solvers.heterogeneous_training.proof import TIE, StoppedError
 
 FREE_GAIN = 0.005
 """A plan outside the scope of the exhaustion must gain this share, as it gets a weaker bound."""
-_TIE = 2e-10
 _FIRST_FAMILIES = 400
 _FIRST_STEPS = 60_000
 _FIRST_SETTINGS = 1_200
@@ -92,7 +91,7 @@ class LayoutSearch:
     def target(self) -> float:
         """The time below which plans are still looked for."""
         gap = self.run.budget.gap
-        return self.time / (1 + (0.999 * gap if gap > 1e-6 else _TIE))
+        return self.time / (1 + (0.999 * gap if gap > 1e-6 else TIE))
 
     @property
     def is_closed(self) -> bool:
@@ -130,7 +129,7 @@ class LayoutSearch:
     def offer(self, time: float, plan: PipelinePlan, is_in_turn: bool) -> None:
         """Keep a plan if it is the best so far."""
         handicap = (1 + FREE_GAIN) ** (is_in_turn - self.is_in_turn) if self.plan else 1
-        if time < self.time * handicap * (1 - _TIE / 2):
+        if time < self.time * handicap * (1 - TIE / 2):
             self.time, self.plan, self.is_in_turn = time, plan, is_in_turn
             bound = self.certificate.value if self.certificate else None
             self.run.report("search", answer=self.answer(), bound=bound)
@@ -259,7 +258,7 @@ class LayoutSearch:
                 break
             self.spend(line.steps(len(hopeful)))
             times = line.times(priced.take(hopeful), self.tick)
-            if times.min() >= time * (1 - _TIE):
+            if times.min() >= time * (1 - TIE):
                 break
             time = float(times.min())
             sketch = Sketch(
