@@ -141,6 +141,16 @@ class Result(Record):
         return asked if isinstance(asked, float) else Budget().gap
 
     @property
+    def headline(self) -> str:
+        """The decision, its objective and the gain over the usual baseline, or why no plan exists.
+
+        One or two sentences of plain text, computed on request and not stored.
+        """
+        from planner.results.headline import headline
+
+        return headline(self)
+
+    @property
     def summary(self) -> str:
         """One line: name, status, objective, bound and who found it."""
         parts = [f"{self.instance.name}: {status_words(self.status, self.bound_scope)}"]

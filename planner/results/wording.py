@@ -5,6 +5,15 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from planner.results.records import Status
 
+STOPS = {
+    "time": "the time limit",
+    "gap": "the requested gap",
+    "interrupt": "an interrupt",
+    "memory": "a lack of memory",
+    "crash": "a solver crash",
+}
+"""What ended a run, by `Result.stopped_by`."""
+
 
 def plans_with(scope: str | None) -> str:
     """Return the plans that a claim speaks of: `plans with offered protocols`, or `plans`."""
