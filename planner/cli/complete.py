@@ -16,6 +16,17 @@ def problems(ctx: click.Context, param: click.Parameter, incomplete: str) -> "li
     return _starting_with(incomplete, named)
 
 
+def examples(ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
+    """Complete the name of a problem; after a slash, that of one of its examples."""
+    from planner.api import examples as shipped
+
+    group, slash, _ = incomplete.partition("/")
+    names = shipped.groups()
+    if slash and group in names:
+        names = [each.name for each in shipped.examples(group)]
+    return _starting_with(incomplete, [(name, "") for name in names])
+
+
 def methods(ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
     """Complete the name of a method, of whichever problem; after a comma, the next one."""
     from planner import catalog

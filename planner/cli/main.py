@@ -21,6 +21,7 @@ from planner.cli.options import CONTEXT, say_more
 VERBS = {
     "train": ("train", "Find the fastest way to train a model on your GPUs."),
     "new": ("new", "Write a commented template instance."),
+    "examples": ("examples", "List the example instances and studies, or copy one."),
     "check": ("check", "Check an instance file and count what is in it."),
     "solve": ("solve", "Find a plan and prove how good it is."),
     "explain": ("explain", "Say what binds a plan, or why there is none."),

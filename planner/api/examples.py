@@ -1,0 +1,100 @@
+"""The instances and studies that ship with the package, and the files that each of them needs."""
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from planner.catalog import get, problems
+from planner.loading.words import nearest
+from planner.models.base.errors import refuse
+
+FAULTS = {
+    "example-unknown": (
+        "No example has this name.",
+        "`planner examples rcpsp/bridge`",
+        "`planner examples PROBLEM` lists the names.",
+    ),
+}
+
+STUDIES = "studies"
+"""The group of the shipped studies; every other group is a problem."""
+
+_PACKAGE = Path(__file__).parents[1]
+# A wheel has the instances inside the package, a checkout next to it.
+_ROOT = _PACKAGE if (_PACKAGE / "instances").is_dir() else _PACKAGE.parent
+_COMMENT = re.compile(r"^\s*#.*\n?", re.MULTILINE)
+_HEADER = re.compile(r"(?:#.*\n)*")
+_REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
+
+
+@dataclass(frozen=True)
+class Example:
+    """A shipped instance or study; `group` is the name of its problem, or `studies`."""
+
+    group: str
+    path: Path
+
+    @property
+    def name(self) -> str:
+        """`GROUP/NAME`, as `planner examples` takes it."""
+        return f"{self.group}/{self.path.stem}"
+
+    def summary(self) -> str:
+        """Return the question of a study, or the first sentence that describes an instance."""
+        import yaml
+
+        text = self.path.read_text(encoding="utf-8")
+        header = _HEADER.match(text)
+        comment = " ".join(header.group().replace("#", " ").split()) if header else ""
+
+        def field(key: str) -> str:
+            # Parsing one field rather than the file keeps a listing fast.
+            found = re.search(rf"^{key}:.*\n(?: +.*\n)*", text, re.MULTILINE)
+            return "" if found is None else str(yaml.safe_load(found.group())[key])
+
+        described = "" if self.group == STUDIES else field("description") or comment
+        return re.split(r"(?<=\w\w\.)(?<! al\.) (?=[A-Z])", described or field("name"))[0].strip()
+
+    def files(self) -> dict[str, bytes]:
+        """Return the example, first, and every file that it needs, by name, for one flat folder."""
+        text = self.path.read_text(encoding="utf-8")
+        needed: dict[str, bytes] = {}
+        for reference in _REFERENCE.findall(_COMMENT.sub("", text)):
+            other = self.path.parent / reference
+            if other.is_file():
+                is_instance = other.suffix == ".yaml"
+                needed |= (
+                    Example(other.parent.name, other).files()
+                    if is_instance
+                    else {other.name: other.read_bytes()}
+                )
+                text = text.replace(reference, other.name)
+        return {self.path.name: text.encode(), **needed}
+
+
+def groups() -> list[str]:
+    """Return the problems that have examples, and `studies`."""
+    return [*(problem.name for problem in problems() if problem.instances is not None), STUDIES]
+
+
+def examples(group: str) -> list[Example]:
+    """Return the examples of a problem, or the studies; raises `InputError` (`problem-unknown`)."""
+    folder = f"instances/{STUDIES}" if group == STUDIES else get(group).instances
+    paths = [] if folder is None else sorted((_ROOT / folder).glob("*.yaml"))
+    return [Example(group, path) for path in paths]
+
+
+def example(name: str) -> Example:
+    """Return the example `GROUP/NAME`; raises `InputError` (`example-unknown`).
+
+    The path of the file in a checkout, `instances/GROUP/NAME.yaml`, is accepted too.
+    """
+    name = name.removeprefix("instances/").removesuffix(".yaml")
+    group = name.partition("/")[0]
+    known = {each.name: each for each in examples(group)}
+    if name in known:
+        return known[name]
+    near = nearest(name.partition("/")[2], [each.path.stem for each in known.values()])
+    hint = "" if near is None else f"Did you mean `{group}/{near}`? "
+    fix = f"{hint}`planner examples {group}` lists the names."
+    raise refuse("example-unknown", f"there is no example `{name}`", fix)

@@ -1,0 +1,91 @@
+"""`planner examples`: list the shipped instances and studies, or copy one."""
+
+import os
+from pathlib import Path
+
+import click
+
+from planner.cli import complete, files, show
+from planner.cli.options import verb
+from planner.models.base.errors import refuse
+
+
+@verb("examples", "", "flow_splitting", "flow_splitting/training_pod", "studies/which_link -o wan")
+@click.argument(
+    "name", required=False, metavar="[PROBLEM[/NAME]]", shell_complete=complete.examples
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="FOLDER",
+    help="Folder to copy into, created if needed; by default the current one.",
+)
+@click.option("--force", is_flag=True, help="Overwrite files that differ from the example's.")
+def command(*, name: str | None, output: Path | None, force: bool, as_json: bool) -> None:
+    """List the example instances and studies, or copy one.
+
+    PROBLEM lists the examples of one problem, and `studies` the studies. PROBLEM/NAME copies
+    NAME.yaml and the files that it needs.
+    """
+    group, _, stem = (name or "").partition("/")
+    if name is not None and stem:
+        _copy(name, output or Path(), force=force, as_json=as_json)
+    elif output is not None or force:
+        message = "-o and --force need the example to copy, as PROBLEM/NAME."
+        raise click.UsageError(message, click.get_current_context())
+    else:
+        _list(group, as_json=as_json)
+
+
+def _list(group: str, *, as_json: bool) -> None:
+    from planner.api.examples import examples, groups
+
+    found = {each: examples(each) for each in ([group] if group else groups())}
+    if as_json:
+        every = [each for listed in found.values() for each in listed]
+        show.document([{"name": each.name, "summary": each.summary()} for each in every])
+        return
+    if group:
+        rows = [(each.path.stem, each.summary()) for each in found[group]]
+        show.table(("example", "description"), rows)
+    else:
+        rows = [
+            (key, ", ".join(each.path.stem for each in listed)) for key, listed in found.items()
+        ]
+        show.table(("problem", "examples"), rows)
+    show.line()
+    if not group:
+        show.line(f"describe them: {show.command('examples', 'PROBLEM')}")
+    show.line(f"copy one: {show.command('examples', (group or 'PROBLEM') + '/NAME')}")
+
+
+def _copy(name: str, folder: Path, *, force: bool, as_json: bool) -> None:
+    """Copy an example; if one of its files would overwrite other content, copy nothing."""
+    from planner.api.examples import STUDIES, example
+    from planner.loading.output import write_files
+
+    found = example(name)
+    wanted = {folder / file: content for file, content in found.files().items()}
+    main = next(iter(wanted))
+    try:
+        missing = {
+            path: content
+            for path, content in wanted.items()
+            if not (path.is_file() and path.read_bytes() == content)
+        }
+        for path in missing:
+            if os.path.lexists(path) and not force:
+                message = f"`{path}` already exists and differs from the example's file"
+                fix = "Choose another folder with -o, or pass --force to overwrite it."
+                raise refuse("file-exists", message, fix, path=str(path))
+        folder.mkdir(parents=True, exist_ok=True)
+        write_files(missing)
+    except OSError as error:
+        raise files.unwritable(main, error) from None
+    if as_json:
+        show.document({"name": found.name, "files": [str(path) for path in wanted]})
+        return
+    following = ("study", "run") if found.group == STUDIES else ("solve",)
+    written = ", ".join(map(str, wanted))
+    show.wrapped(f"wrote {written}; next: {show.command(*following, main)}", indent=2)
