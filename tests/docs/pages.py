@@ -2,7 +2,8 @@
 
 - A block whose first line is `# NAME.ext` is written to that file.
 - In a `console` block each `$ planner ...` line is run, and its output follows it.
-- In an `sh` block the `planner` commands are run, and no output is shown.
+- In an `sh` block the `planner` commands are run. A `text` block right after it is their output.
+- Output is cut after 30 lines, or where the page ends it with `...`.
 - A `python` block is executed; the blocks of one page share their variables.
 - A command that should not exit with 0 ends in `# exit N`.
 
@@ -24,7 +25,11 @@ from planner.reference.pages import MADE
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", ROOT / "instances/README.md", *sorted(ROOT.glob("docs/**/*.md"))]
-BLOCK = re.compile(r"^```(?P<language>\w*)\n(?P<body>.*?)^```", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(
+    r"^```(?P<language>\w*)\n(?P<body>.*?)^```"
+    r"(?:\n\n```text\n(?P<text>.*?)^```)?",
+    re.MULTILINE | re.DOTALL,
+)
 FILE_NAME = re.compile(r"# ([\w./-]+\.\w+)\n")
 PROMPT = re.compile(r"^\$ ((?:.*\\\n)*.*)\n", re.MULTILINE)
 MOST_LINES = 30
@@ -53,16 +58,22 @@ def run(arguments, exit_code):
     return done.output.replace(f"{Path.cwd()}/", "")
 
 
+def _output(commands, shown):
+    """Run lines of shell; return their output, cut where the output `shown` so far is cut."""
+    lines = "".join(run(*command) for command in planner_commands(commands)).rstrip().splitlines()
+    most = shown.count("\n") - 1 if shown.endswith("\n...\n") else MOST_LINES
+    if len(lines) > most + 1:
+        lines = [*lines[:most], "..."]
+    return "".join(f"{line.rstrip()}\n" for line in lines)
+
+
 def _session(body):
     """Return a `console` block with today's output."""
+    _, *parts = PROMPT.split(body)
     text = ""
-    for prompt in PROMPT.finditer(body):
-        commands = list(planner_commands(prompt[1]))
-        assert commands, f"only `planner` commands are run in a console block: {prompt[1]}"
-        lines = "".join(run(*command) for command in commands).rstrip().splitlines()
-        if len(lines) > MOST_LINES + 1:
-            lines = [*lines[:MOST_LINES], "..."]
-        text += prompt[0] + "".join(f"{line.rstrip()}\n" for line in lines)
+    for command, shown in zip(parts[::2], parts[1::2], strict=True):
+        assert any(planner_commands(command)), f"not a `planner` command: {command}"
+        text += f"$ {command}\n{_output(command, shown)}"
     return text
 
 
@@ -72,21 +83,21 @@ def with_output(page):
     variables = {"__name__": "example"}
 
     def block(match):
-        language, body = match["language"], match["body"]
+        language, body, text = match["language"], match["body"], match["text"]
         if name := FILE_NAME.match(body):
             path = Path(name[1])
             path.parent.mkdir(parents=True, exist_ok=True)
-            text = body if path.suffix in KEEP_COMMENT else body[name.end() :]
-            path.write_text(text, encoding="utf-8")
+            content = body if path.suffix in KEEP_COMMENT else body[name.end() :]
+            path.write_text(content, encoding="utf-8")
         elif language == "console":
             body = _session(body)
         elif language == "sh":
-            for command in planner_commands(body):
-                run(*command)
+            output = _output(body, text or "")
+            text = None if text is None else output
         elif language == "python":
             with contextlib.redirect_stdout(io.StringIO()):
                 exec(compile(body, str(page), "exec"), variables)
-        return f"```{language}\n{body}```"
+        return f"```{language}\n{body}```" + ("" if text is None else f"\n\n```text\n{text}```")
 
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         return BLOCK.sub(block, written) + marker + generated

@@ -9,6 +9,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from pages import BLOCK, planner_commands
 
 ROOT = Path(__file__).parents[2]
 ROOMS = {"planner": "planner", "models": "planner/models", "solvers": "planner/solvers"}
@@ -81,3 +82,17 @@ def test_what_is_installed_solves(wheel: Path, tmp_path: Path) -> None:
     command = [sys.executable, "-c", code, str(tmp_path), str(INSTANCE)]
     environment = {**os.environ, "PYTHONPATH": str(tmp_path / "site")}
     subprocess.run(command, env=environment, cwd=tmp_path, check=True)
+
+
+def test_the_readme_starts_from_the_wheel(wheel: Path, tmp_path: Path) -> None:
+    """Its first commands work outside the checkout, and so does an example with a data file."""
+    zipfile.ZipFile(wheel).extractall(tmp_path / "site")
+    blocks = BLOCK.finditer((ROOT / "README.md").read_text(encoding="utf-8"))
+    shell = "".join(block["body"] for block in blocks if block["language"] == "sh")
+    (train, _), (export, _), *_ = planner_commands(shell)
+    example = ["examples", "flow_splitting/moe_dispatch"]
+    environment = {**os.environ, "PYTHONPATH": str(tmp_path / "site")}
+    for arguments in (train, export, example, ["check", "moe_dispatch.yaml"]):
+        command = [sys.executable, "-m", "planner", *arguments]
+        subprocess.run(command, env=environment, cwd=tmp_path, check=True, capture_output=True)
+    assert "--tensor-model-parallel-size" in (tmp_path / "launch.sh").read_text(encoding="utf-8")

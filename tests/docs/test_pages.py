@@ -1,0 +1,87 @@
+"""What the README and the manual show works as it is written."""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from pages import BLOCK, PAGES, ROOT, with_output
+from suite import folder_of
+
+import planner as pl
+
+README = (ROOT / "README.md").read_text(encoding="utf-8")
+LINKED = sorted({*PAGES, *ROOT.glob("*.md"), *ROOT.glob("benchmarks/*.md")})
+
+
+def name_of(page):
+    return page.relative_to(ROOT).as_posix()
+
+
+def first_lines(text):
+    """Return the line that each output begins with; later ones hold times, which vary."""
+    return re.findall(r"^(?:\$ .*[^\\\n]|```text)\n(?=(.*))", text, re.MULTILINE)
+
+
+@pytest.mark.parametrize("page", PAGES, ids=name_of)
+def test_examples_run_and_begin_as_shown(page):
+    """`python tests/docs/pages.py` brings the output up to date."""
+    assert first_lines(with_output(page)) == first_lines(page.read_text(encoding="utf-8"))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=name_of)
+def test_no_command_stands_in_a_block_that_is_not_run(page):
+    for block in BLOCK.finditer(page.read_text(encoding="utf-8")):
+        if block["language"] not in ("sh", "console"):
+            assert not re.search(r"^(\$ )?planner \w", block["body"], re.MULTILINE), block["body"]
+
+
+@pytest.mark.parametrize(
+    ("block", "error"),
+    [
+        ("sh\nplanner solve missing.yaml", "planner solve missing.yaml"),
+        ("console\n$ planner problems  # exit 3", "planner problems"),
+        ("python\nassert False, 'was run'", "was run"),
+    ],
+)
+def test_a_wrong_example_fails(tmp_path, block, error):
+    page = tmp_path / "page.md"
+    page.write_text(f"```{block}\n```\n", encoding="utf-8")
+    with pytest.raises(AssertionError, match=error):
+        with_output(page)
+
+
+@pytest.mark.parametrize(
+    "problem", ["heterogeneous_training", "hierarchical_sharding", "operator_sharding"]
+)
+def test_the_training_question_needs_only_another_problem(problem):
+    (text,) = (x["body"] for x in BLOCK.finditer(README) if "# question.yaml" in x["body"])
+    assert pl.load(text, overrides={"problem": problem}).problem == problem
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the anchors of the headings of a page, as they are made on GitHub."""
+    text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
+    titles = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+@pytest.mark.parametrize("page", LINKED, ids=name_of)
+def test_links_between_pages_lead_somewhere(page: Path) -> None:
+    """Every relative link names a file that exists, and a heading of it."""
+    text = page.read_text(encoding="utf-8")
+    for link in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"\$[^$]*\$|`[^`]*`", "", text)):
+        if "://" in link:
+            continue
+        file, _, anchor = link.partition("#")
+        target = (page.parent / file).resolve() if file else page
+        assert target.exists(), link
+        assert not anchor or anchor in anchors(target), link
+
+
+def test_outside_packages_name_their_instances_absolutely(tmp_path: Path) -> None:
+    """The conformance suite takes an absolute folder as it is, others from the checkout."""
+    (flow_splitting,) = (found for found in pl.problems() if found.name == "flow_splitting")
+    outside = replace(flow_splitting, instances=str(tmp_path))
+    assert folder_of(outside) == tmp_path
+    assert folder_of(flow_splitting) == ROOT / "instances" / "flow_splitting"
