@@ -24,8 +24,8 @@ PARAMETERS = 3 * 2**34
 def cases(*, quick: bool) -> Iterator[Case]:
     """Yield every case, the smaller sizes first."""
     for devices in [64, 4096] if quick else [64, 512, 4096]:
-        yield _case("half as many again", devices, 1, devices * 3 // 2)
-        yield _case("a quarter leaves", devices, 1, devices * 3 // 4)
+        yield _case("50 % more devices", devices, 1, devices * 3 // 2)
+        yield _case("25 % fewer devices", devices, 1, devices * 3 // 4)
         yield _case("hybrid to full sharding", devices // 8, 8, devices)
 
 
@@ -45,7 +45,7 @@ def _case(name: str, shards: int, replicas: int, new: int) -> Case:
         "topoplan": partial(_solve, data, "auto"),
         "SciPy, dense": partial(_dense, shards, replicas, new),
         "SciPy, sparse": partial(_sparse, shards, replicas, new),
-        "numbered again": partial(_solve, data, "in_place"),
+        "ranks in device order": partial(_solve, data, "in_place"),
     }
     return Case(name, f"{shards * replicas} to {new} devices", contenders)
 

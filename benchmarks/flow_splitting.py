@@ -44,7 +44,8 @@ def cases(*, quick: bool) -> Iterator[Case]:
 def solve(data: dict[str, Any] | Path, method: str = "auto") -> Figure:
     """Return what one of our methods reaches."""
     result = pl.solve(data, method)
-    note = f"{result.method}, {result.metrics['parts']} parts" if result.metrics else result.method
+    subflows = result.metrics.get("parts")
+    note = result.method if subflows is None else f"{result.method}, {subflows} subflows"
     return Figure.of(result, note)
 
 
@@ -171,7 +172,7 @@ def _all_paths(view: Any) -> Figure:
         )
         if not found.success:
             return Figure(None, note="no plan")
-        return Figure(found.fun, note=f"{(found.x[:-1] > 1e-9).sum()} parts", word=found.fun)
+        return Figure(found.fun, note=f"{(found.x[:-1] > 1e-9).sum()} subflows", word=found.fun)
     model, solver = cp_model.CpModel(), cp_model.CpSolver()
     taken, most = [model.new_bool_var("") for _ in path], model.new_int_var(1, len(path), "")
     for row in serve.tolil().rows:

@@ -1,8 +1,8 @@
 """Gossip rates: the objective that each case names, on SNDlib and synthetic graphs.
 
 On Markov chains mixingmatrix 0.2.0 solves the same problem. On Delaunay graphs its weights are
-converted to rates and scored by an objective that it does not optimise. `--quick` limits both tools
-to 4 s. The CVXPY model is our own formulation, and `matcha` our reimplementation.
+converted to rates and scored by an objective that it does not optimise. Both tools get 20 s (4 s with
+`--quick`). The CVXPY model is our own formulation, and `matcha` our reimplementation.
 """
 
 import json
@@ -25,8 +25,10 @@ from planner.solvers.gossip_rates.limits import to_limits
 INSTANCES = Path(__file__).parents[1] / "instances" / "gossip_rates"
 HEAD = {"problem": "gossip_rates", "schema_version": 1}
 LARGEST_DENSE = 60
-"""Workers up to which the plain programmes of CVXPY are tried."""
-LIMIT, LARGE_LIMIT, TREE_LIMIT = 600.0, 60.0, 5.0
+"""Workers up to which the plain programs of CVXPY are tried."""
+LIMIT = 20.0
+"""Seconds for each contender."""
+TREE_LIMIT = 5.0
 SHORT = 4.0
 """Seconds for Markov chains and large networks in a quick run."""
 
@@ -48,7 +50,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
     with tempfile.TemporaryDirectory() as folder:
         for nodes in [1_000] if quick else [1_000, 10_000, 100_000]:
             for objective in ("fastest_mixing", "total_resistance", "fewest_messages"):
-                yield _delaunay(Path(folder), nodes, objective, SHORT if quick else LARGE_LIMIT)
+                yield _delaunay(Path(folder), nodes, objective, SHORT if quick else LIMIT)
         for nodes in [200] if quick else [25, 200, 1_000]:
             yield _tree(Path(folder), nodes)
     for sides in [[40, 65]] if quick else [[40, 65], [250, 400]]:

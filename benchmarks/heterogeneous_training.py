@@ -83,7 +83,7 @@ def site(nodes: tuple[int, ...], model: str, batch: int) -> dict[str, Any]:
 def cases(*, quick: bool) -> Iterator[Case]:
     contenders = {
         "topoplan": partial(_ours, 1),
-        "topoplan, many divisions of the layers at once": partial(_ours, 8192),
+        "topoplan, layer partitions in batches": partial(_ours, 8192),
         "Calculon": _calculon,
     }
     yield Case("evaluation speed", "175B, 8 stages, 64 micro-batches", contenders)

@@ -26,7 +26,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         yield _optimum(name, fanouts, rates)
     if not quick:
         five = INSTANCES / "five_levels.yaml"
-        yield Case("optimum and front", "five levels", {"topoplan": partial(_solve, five, "auto")})
+        yield Case("Pareto front", "five levels", {"topoplan": partial(_solve, five, "auto")})
     for layers in [10, 100] if quick else [10, 100, 1000]:
         yield _mixed(layers)
     count = 20 if quick else 1000
@@ -56,7 +56,7 @@ def _optimum(name: str, fanouts: tuple[int, ...], rates: tuple[float, ...]) -> C
         "topoplan": partial(_solve, data, "exhaustive"),
         "plain Python": partial(_loops, fanouts, rates),
     }
-    return Case("optimum and front", name, contenders)
+    return Case("Pareto front", name, contenders)
 
 
 def _solve(source: Path | dict[str, Any], method: str) -> Figure:

@@ -24,7 +24,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
     target = {"objective": "executors", "executors": 200, "limits": {"mean_completion": "60 s"}}
     for name, data in {
         "stream": draw(jobs, 25),
-        "stream, moves of 2 s": draw(jobs, 25) | {"move_delay": "2 s"},
+        "stream, 2 s to move an executor": draw(jobs, 25) | {"move_delay": "2 s"},
         "batch": draw(8, 0),
         "executors for 60 s": draw(20, 25) | target,
     }.items():

@@ -36,7 +36,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         contenders = {"topoplan": partial(_solve, data)}
         if layers <= 4:
             contenders |= {f"PuLP + {x}": partial(_peer, data, x.lower()) for x in ("HiGHS", "CBC")}
-        yield Case("growing in layers", str(layers), contenders)
+        yield Case("layers", str(layers), contenders)
     for model, sizes, memory in WHOLE[2:3] if quick else WHOLE:
         data, size = _llama(model, sizes), f"{model} on {' x '.join(map(str, sizes))}"
         yield Case("whole model", size, {"topoplan": partial(_solve, data)})

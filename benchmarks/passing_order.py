@@ -20,7 +20,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         data = _late(warehouse(robots, side))
         methods = {"topoplan": "rebook", "first come": "first_come", "planned order": "planned"}
         contenders = {name: partial(_solve, data, method) for name, method in methods.items()}
-        yield Case("every tenth is 20 s late", f"{robots} robots", contenders)
+        yield Case("every tenth robot 20 s late", f"{robots} robots", contenders)
 
 
 def _late(data: dict[str, Any]) -> dict[str, Any]:

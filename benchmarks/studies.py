@@ -29,7 +29,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         contenders["fresh workers"] = _loop(few, cold=True)
     yield Case("16 x 16, three failures", "21", contenders)
     second = pl.study(fabric, axes={"failure": {"scenario": "single_link_failures"}})
-    contenders = {"topoplan": _study(second), "topoplan, no offers": _study(second, offers=False)}
+    contenders = {"topoplan": _study(second), "topoplan, no reuse": _study(second, offers=False)}
     yield Case("16 x 16, two failures", "256", {**contenders, "loop": _loop(second)})
     for count in (100,) if quick else (100, 1_000, 10_000):
         tiny = pl.study(

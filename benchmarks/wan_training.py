@@ -100,7 +100,7 @@ def _plain(path: Path, method: str) -> Figure:
     steps, sends = timing_of(instance, plan).steps, _layers_sent(plan)
     curve = [_play(instance, plan, sends, steps, float(each)) for each in transfers]
     below = np.flatnonzero(np.maximum.accumulate(curve) < instance.target_utilisation)
-    return Figure(float(points[below[-1]]), None, "one float at a time")
+    return Figure(float(points[below[-1]]), None, "scalar code")
 
 
 def _layers_sent(plan: Any) -> dict[int, set[int]]:
