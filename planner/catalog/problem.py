@@ -8,7 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from importlib import resources
 from types import ModuleType
-from typing import Any
+from typing import Any, Literal
+
+Task = Literal["training", "serving", "networks", "scheduling", "other"]
+"""The groups in which problems are listed, in this order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,6 +28,8 @@ class Problem:
     summary: str
     models: str
     solvers: str
+    task: Task = "other"
+    """The group in which it is listed."""
     schema_version: int = 1
     combinatorial: bool = True
     """Whether claimed and evaluated objective must agree to 1e-9 (else 1e-6)."""

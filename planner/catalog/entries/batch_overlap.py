@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="batch_overlap",
-    title="Batch overlap",
-    summary="Split a batch so that one part computes while another communicates.",
+    title="Dual-batch overlap",
+    summary="Split a batch so that one micro-batch computes while another communicates.",
+    task="serving",
     models="planner.models.batch_overlap",
     solvers="planner.solvers.batch_overlap",
     expand="planner.models.batch_overlap.expand:expand",

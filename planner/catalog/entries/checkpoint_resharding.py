@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="checkpoint_resharding",
-    title="Re-sharding of checkpoints and live training state",
-    summary="Bring sharded training state to another layout with the fewest bytes moved.",
+    title="Checkpoint resharding",
+    summary="Move sharded training state to another parallel layout with the least traffic.",
+    task="training",
     models="planner.models.checkpoint_resharding",
     solvers="planner.solvers.checkpoint_resharding",
     expand="planner.models.checkpoint_resharding.expand:expand",

@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="entanglement_scheduling",
-    title="Entanglement delivery scheduling",
-    summary="Admit demands for entangled pairs and schedule repeater protocols, slot by slot.",
+    title="Entanglement scheduling",
+    summary="Admit demands in a quantum network and schedule their repeater protocols.",
+    task="networks",
     models="planner.models.entanglement_scheduling",
     solvers="planner.solvers.entanglement_scheduling",
     samples="planner.models.entanglement_scheduling.samples:draw",

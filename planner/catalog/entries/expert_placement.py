@@ -6,8 +6,9 @@ _SCENARIOS = ("gpu_losses", "node_losses", "expert_losses", "redundancy")
 
 PROBLEM = Problem(
     name="expert_placement",
-    title="Expert placement for mixture-of-experts models",
-    summary="Put experts and their copies on GPUs for an even load or little traffic.",
+    title="MoE expert placement",
+    summary="Place experts and their replicas on GPUs to balance load or reduce traffic.",
+    task="serving",
     models="planner.models.expert_placement",
     solvers="planner.solvers.expert_placement",
     expand="planner.models.expert_placement.expand:expand",

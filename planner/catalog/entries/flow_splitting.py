@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="flow_splitting",
-    title="Flow splitting and path pinning",
-    summary="Split and pin the flows of a collective so that the busiest link finishes earliest.",
+    title="Flow splitting and traffic engineering",
+    summary="Route collectives or WAN demands to minimise the load of the busiest link.",
+    task="networks",
     models="planner.models.flow_splitting",
     solvers="planner.solvers.flow_splitting",
     expand="planner.models.flow_splitting.expand:expand",

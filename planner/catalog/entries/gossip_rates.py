@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="gossip_rates",
-    title="Gossip rates on graphs",
-    summary="How often each link should average, for the fewest messages or the least time.",
+    title="Gossip rates for decentralised training",
+    summary="Choose how often each link averages, for the fewest messages or the least time.",
+    task="networks",
     models="planner.models.gossip_rates",
     solvers="planner.solvers.gossip_rates",
     expand="planner.models.gossip_rates.expand:expand",

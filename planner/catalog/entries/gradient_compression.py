@@ -5,7 +5,8 @@ from planner.catalog.problem import Problem
 PROBLEM = Problem(
     name="gradient_compression",
     title="Gradient compression per layer",
-    summary="Choose each layer's rank, bits or density within an error budget.",
+    summary="Choose each layer's rank, bit width or sparsity within an error budget.",
+    task="training",
     models="planner.models.gradient_compression",
     solvers="planner.solvers.gradient_compression",
     expand="planner.models.gradient_compression.expand:expand",

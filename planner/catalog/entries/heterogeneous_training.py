@@ -6,8 +6,9 @@ _ROOM = "planner.models.heterogeneous_training"
 
 PROBLEM = Problem(
     name="heterogeneous_training",
-    title="Training on heterogeneous clusters",
-    summary="Choose parallel degrees, layers per stage and nodes where GPUs and networks differ.",
+    title="LLM training on heterogeneous clusters",
+    summary="Choose TP, PP, DP, FSDP and layers per stage for one or several kinds of GPU.",
+    task="training",
     models=_ROOM,
     solvers="planner.solvers.heterogeneous_training",
     expand="planner.models.heterogeneous_training.expand:expand",

@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="hierarchical_sharding",
-    title="Hierarchical sharding of training state",
-    summary="Split parameters, gradients and optimizer state over the levels of a machine.",
+    title="ZeRO and FSDP sharding",
+    summary="Choose how far to shard parameters, gradients and optimizer state across GPUs.",
+    task="training",
     models="planner.models.hierarchical_sharding",
     solvers="planner.solvers.hierarchical_sharding",
     expand="planner.models.hierarchical_sharding.expand:expand",

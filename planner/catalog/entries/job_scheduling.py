@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="job_scheduling",
-    title="Job scheduling on executors",
-    summary="Order DAG jobs so that they end soonest, or find the fewest executors for a target.",
+    title="DAG job scheduling",
+    summary="Minimise the completion time of Spark-style jobs, or the executors for a target.",
+    task="scheduling",
     models="planner.models.job_scheduling",
     solvers="planner.solvers.job_scheduling",
     samples="planner.models.job_scheduling.samples:draw",

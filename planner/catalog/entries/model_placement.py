@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="model_placement",
-    title="Model placement",
-    summary="Keep models or adapters in GPU memory so that requests wait least for loading.",
+    title="Model and LoRA adapter placement",
+    summary="Choose which models or adapters stay in GPU memory to cut cold-start latency.",
+    task="serving",
     models="planner.models.model_placement",
     solvers="planner.solvers.model_placement",
     expand="planner.models.model_placement.expand:expand",

@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="network_split",
-    title="A neural network on device and cloud",
-    summary="Choose which layers run on the device and which in the cloud.",
+    title="Split inference on device and cloud",
+    summary="Choose which layers of a neural network run on the device and which in the cloud.",
+    task="serving",
     models="planner.models.network_split",
     solvers="planner.solvers.network_split",
     samples="planner.models.network_split.samples:draw",

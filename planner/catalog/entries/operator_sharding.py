@@ -5,7 +5,8 @@ from planner.catalog.problem import Problem
 PROBLEM = Problem(
     name="operator_sharding",
     title="Operator sharding on a device mesh",
-    summary="Split every operator and tensor of a model over a mesh so that a step is fastest.",
+    summary="Shard every operator and tensor of a model to minimise the step time (SPMD).",
+    task="training",
     models="planner.models.operator_sharding",
     solvers="planner.solvers.operator_sharding",
     expand="planner.models.operator_sharding.expand:expand",

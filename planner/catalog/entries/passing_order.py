@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="passing_order",
-    title="Passing orders of robots",
-    summary="Order robots where their fixed paths meet, so that none locks and all arrive early.",
+    title="Passing order of robots (MAPF)",
+    summary="Order robots where their fixed paths cross, without deadlock and with least delay.",
+    task="scheduling",
     models="planner.models.passing_order",
     solvers="planner.solvers.passing_order",
     samples="planner.models.passing_order.samples:draw",

@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="rcpsp",
-    title="Resource-constrained project scheduling",
-    summary="Start activities that share resources so that the last one ends earliest.",
+    title="Project scheduling (RCPSP)",
+    summary="Schedule activities with precedences and limited resources for the least makespan.",
+    task="scheduling",
     models="planner.models.rcpsp",
     solvers="planner.solvers.rcpsp",
     samples="planner.models.rcpsp.samples:draw_any",

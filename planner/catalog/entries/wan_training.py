@@ -4,8 +4,9 @@ from planner.catalog.problem import Problem
 
 PROBLEM = Problem(
     name="wan_training",
-    title="Training over wide-area links",
-    summary="Choose when, in which pieces and with how many bits distant sites synchronise.",
+    title="Training across data centres",
+    summary="Choose sync interval, fragments and quantisation for DiLoCo-style training.",
+    task="training",
     models="planner.models.wan_training",
     solvers="planner.solvers.wan_training",
     expand="planner.models.wan_training.expand:expand",
