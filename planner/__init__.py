@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from planner.api.compare import Comparison, compare
     from planner.api.descriptions import Cluster, Job, Transformer, instance
     from planner.api.evaluate import evaluate
-    from planner.api.exchange import convert, export, import_
+    from planner.api.exchange import applicable_exports, convert, export, import_
     from planner.api.explain import Explanation, explain
     from planner.api.load import load, replace
     from planner.api.recertify import Recertification, recertify
@@ -78,6 +78,7 @@ __all__ = [
     "Verification",
     "Violation",
     "__version__",
+    "applicable_exports",
     "check",
     "compare",
     "convert",
@@ -110,7 +111,7 @@ _WHERE = {
     "planner.api.compare": ("Comparison", "compare"),
     "planner.api.descriptions": ("Cluster", "Job", "Transformer", "instance"),
     "planner.api.evaluate": ("evaluate",),
-    "planner.api.exchange": ("convert", "export", "import_"),
+    "planner.api.exchange": ("applicable_exports", "convert", "export", "import_"),
     "planner.api.explain": ("Explanation", "explain"),
     "planner.api.load": ("load", "replace"),
     "planner.api.recertify": ("Recertification", "recertify"),

@@ -1,15 +1,18 @@
-"""`import_`, `convert` and `export`: files of other tools."""
+"""`import_`, `convert`, `export` and `applicable_exports`: files of other tools."""
 
 import logging
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from planner.api.sources import ResultSource, result_of
 from planner.models.base.errors import refuse
 from planner.results.result import Result
 from planner.results.verify import reload_instance
 from planner.results.warnings import warnings_of
+
+if TYPE_CHECKING:
+    from planner.formats import Format
 
 FAULTS = {
     "file-is-input": (
@@ -21,45 +24,57 @@ FAULTS = {
 
 
 def import_(
-    format: str, source: str | Path, options: Mapping[str, Any] | None = None
+    format: str | Path, source: str | Path | None = None, options: Mapping[str, Any] | None = None
 ) -> dict[str, Any]:
-    """Return the data of an instance read from a file of another tool.
+    """Read a file of another tool and return the data of an instance.
+
+    `import_("j301_1.sm")` recognises the format from the content of the file, and
+    `import_("psplib", "j301_1.sm")` names it.
 
     Parameters
     ----------
     format
-        Name of the format, for example `astra-sim`.
+        Name of the format, for example `astra-sim`; without `source`, the file to read.
     source
-        The file to read, or what the format takes for one.
+        The file to read. Some formats also take a folder or a name.
     options
         Options of the format.
 
     Returns
     -------
     dict
-        Ready for `load`, once whatever the format does not hold has been added.
+        Instance data for `load`. Fields that the file cannot provide have default values.
 
     Raises
     ------
     InputError
-        For an unknown format or option, and for every fault of the file.
+        For an unknown format or option, for errors in the file, and for a file that matches no
+        format or several; the message then lists the candidates.
 
     """
     from planner.formats import import_file
 
-    return import_file(format, source, options)
+    if source is None:
+        return import_file(_recognised(format), format, options)
+    return import_file(str(format), source, options)
 
 
 def convert(
-    format: str, source: str | Path, target: str | Path, options: Mapping[str, Any] | None = None
+    format: str | Path,
+    source: str | Path,
+    target: str | Path | None = None,
+    options: Mapping[str, Any] | None = None,
 ) -> Path:
-    """Turn a file of another tool into an instance file; return the file written.
+    """Convert a file of another tool into an instance file; return the file written.
 
+    `convert(source, target)` recognises the format, and `convert(format, source, target)` names it.
     Parameters and errors are those of `import_`; `target` is the YAML file to write, which cannot
     be the source (`file-is-input`).
     """
     from planner.formats.yaml_writer import arrays_file, write_instance
 
+    if target is None:
+        return convert(_recognised(format), format, target=source, options=options)
     path = Path(target)
     for written in (path, arrays_file(path)):
         keep_inputs(written, [Path(source)])
@@ -75,7 +90,7 @@ def export(
     data_dir: str | Path | None = None,
     options: Mapping[str, Any] | None = None,
 ) -> list[Path]:
-    """Write a result in the form another system loads; return the files written.
+    """Write a result in the format of another program; return the files written.
 
     Parameters
     ----------
@@ -86,19 +101,19 @@ def export(
     path
         The file to write.
     data_dir
-        Folder of the side-cars of the instance; beside the result if not given.
+        Folder of the instance's data files; by default the folder of the result.
     options
         Options of the format.
 
     Raises
     ------
     InputError
-        For an unknown format or option, a malformed result, missing side-cars, or a `path` that
+        For an unknown format or option, a malformed result, missing data files, or a `path` that
         is one of the files read.
     AuditError
         For a result file that was edited.
     CapabilityError
-        When the format cannot hold this plan.
+        When the format cannot represent this plan.
 
     """
     from planner.formats import export_file
@@ -117,6 +132,37 @@ def export(
         for warning in warnings_of(found):
             logging.getLogger(__name__).warning("warning: %s", warning)
     return export_file(format, found, instance, path, options)
+
+
+def applicable_exports(
+    result: ResultSource, *, data_dir: str | Path | None = None
+) -> "list[Format]":
+    """Return the formats to which this result can be exported.
+
+    A format that only needs an option, such as the node to write a file for, is included. No file
+    is written. The parameters are those of `export`.
+
+    Raises
+    ------
+    InputError
+        For a malformed result or missing data files.
+    AuditError
+        For a result file that was edited.
+
+    """
+    from planner.formats.applicable import applicable
+
+    found = result_of(result)
+    return applicable(found, reload_instance(found, data_dir))
+
+
+def _recognised(source: str | Path) -> str:
+    """Return the name of the format of a file; raises `InputError` unless exactly one fits."""
+    from planner.formats.recognition import format_of
+
+    name = format_of(source).name
+    logging.getLogger(__name__).info("reading `%s` as `%s`", source, name)
+    return name
 
 
 def keep_inputs(target: Path, inputs: Iterable[Path], *, with_npz: bool = False) -> None:

@@ -1,11 +1,14 @@
 """What `planner import` and `planner export` print where arguments are missing."""
 
-from collections.abc import Mapping
-from typing import Literal
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
 
 import click
 
 from planner.cli import show
+
+if TYPE_CHECKING:
+    from planner.formats import Format
 
 
 def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
@@ -13,6 +16,19 @@ def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
     from planner.formats import formats
 
     found = [each for each in formats() if getattr(each, which)]
+    show_formats(found, as_json=as_json)
+    if as_json:
+        return
+    if which == "reads":
+        show.line("Recognise the format of a file: planner import FILE")
+        show.line("Options of a format: planner import FORMAT")
+    else:
+        show.line("Formats that apply to a result: planner export RESULT")
+        show.line("Options of a format: planner export FORMAT")
+
+
+def show_formats(found: "Sequence[Format]", *, as_json: bool) -> None:
+    """Write formats with their summaries to stdout, grouped by problem."""
     if as_json:
         show.document(
             [
@@ -22,6 +38,7 @@ def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
                     "problems": list(each.problems),
                     "suffixes": list(each.suffixes),
                     "options": dict(each.options),
+                    "required": list(each.required),
                 }
                 for each in found
             ]
@@ -32,19 +49,17 @@ def list_formats(which: Literal["reads", "writes"], *, as_json: bool) -> None:
         listed = [(f"  {each.name}", each.summary) for each in found if each.problems == problems]
         show.facts(listed)
         show.line()
-    verb = "import" if which == "reads" else "export"
-    show.line(f"Options of a format: planner {verb} FORMAT")
 
 
 def missing(argument: str, format: str) -> click.UsageError:
     """Return the error for a missing argument; it says which options the format has."""
     from planner.formats.registry import get_format
 
-    return click.UsageError(f"Missing {argument}.{_options(get_format(format).options)}")
+    return click.UsageError(f"Missing {argument}.{_options(get_format(format))}")
 
 
-def _options(options: Mapping[str, str]) -> str:
-    if not options:
+def _options(kind: "Format") -> str:
+    if not kind.options:
         return " This format has no options."
-    lines = "".join(f"\n  {name}: {meaning}" for name, meaning in options.items())
+    lines = "".join(f"\n  {name}: {meaning}" for name, meaning in kind.options.items())
     return f" Options of this format, each given as `--option NAME=VALUE`:{lines}"

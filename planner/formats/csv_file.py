@@ -2,6 +2,7 @@
 
 import codecs
 import csv
+import itertools
 from collections.abc import Iterable
 from pathlib import Path
 from typing import IO, Any
@@ -16,11 +17,14 @@ def write_csv(path: Path, head: Iterable[str], rows: Iterable[Iterable[Any]]) ->
     Numbers are exact, truths `true` or `false`, and `None` is an empty cell. Texts that a
     spreadsheet would run as formulas are guarded, see `as_text_cell`.
     """
+    # A generator refuses a plan only once it is started, and a dry run has to see that too.
+    remaining = iter(rows)
+    first = list(itertools.islice(remaining, 1))
 
     def fill(file: IO[bytes]) -> None:
         table = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
         table.writerow(map(_cell, head))
-        table.writerows(map(_cell, row) for row in rows)
+        table.writerows(map(_cell, row) for row in itertools.chain(first, remaining))
 
     return write_file(path, fill)
 

@@ -1,4 +1,4 @@
-"""One file format: what it is called, what it holds, and where its code is."""
+"""The declaration of a file format: its name, its contents and where its code is."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -6,23 +6,31 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Format:
-    """A file format that instances are read from or results are written to.
+    """A file format that instances are imported from, results are exported to, or both.
 
-    `read` names `module:function` with the signature `(source: Path, options: Options) ->
-    InstanceData`; `write` one with `(result, instance, path: Path, options: Options) ->
-    list[Path]`. A format may have both.
+    Code is named as `module:function`, so that it is loaded only when it is used.
     """
 
     name: str
     summary: str
     problems: tuple[str, ...] = ()
-    """Problems the format serves; every problem if empty."""
+    """The problems that the format supports; all of them if empty."""
     suffixes: tuple[str, ...] = ()
-    """Usual endings of the file name, the dot included."""
+    """Usual file name extensions, with the dot."""
     read: str | None = None
+    """The importer: `(source: Path, options: Options) -> InstanceData`."""
     write: str | None = None
+    """The exporter: `(result, instance, path: Path, options: Options) -> list[Path]`."""
     options: Mapping[str, str] = field(default_factory=dict)
-    """What may be asked for beside the file: name and meaning, with the default in words."""
+    """The name and description of each option, including its default."""
+    required: tuple[str, ...] = ()
+    """The import options that have no default."""
+    signature: str | None = None
+    """Recognises files to import: `(sample: Sample) -> Match`. Without it, a file with one of the
+    `suffixes` is a possible match."""
+    check: str | None = None
+    """For a slow exporter, the checks with which it refuses a result: `(result, instance)`,
+    raising `CapabilityError`. Without it, `applicable_exports` does a trial run of the exporter."""
 
     @property
     def reads(self) -> bool:
@@ -35,5 +43,5 @@ class Format:
         return self.write is not None
 
     def serves(self, problem: str) -> bool:
-        """Return whether the format is for this problem."""
+        """Return whether the format supports this problem."""
         return not self.problems or problem in self.problems

@@ -21,6 +21,7 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".svg",),
     write="planner.formats.gantt_svg:write",
+    check="planner.formats.timelines:timeline_of",
     options={"title": "text above the picture (default: the name of the instance)"},
 )
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.graphs.graph_instance import OPTIONS, PROBLEMS
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -30,9 +31,17 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".gml",),
     read="planner.formats.gml:read",
+    signature="planner.formats.gml:signature",
     options=OPTIONS,
 )
 _FORM = "Every `node` needs an `id` of its own, every `edge` the `source` and `target` of nodes."
+
+
+def signature(sample: Sample) -> Match:
+    """Match a `graph [` with a `node [` or an `edge [`."""
+    return Match.of(
+        sample.has(r"(?i)\bgraph\s*\[") and sample.has(r"(?i)\b(node|edge)\s*\[\s*\w+\s")
+    )
 
 
 def read(source: Path, options: Options) -> InstanceData:

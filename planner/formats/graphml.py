@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.graphs.graph_instance import OPTIONS, PROBLEMS
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import quote
@@ -28,10 +29,16 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".graphml", ".xml"),
     read="planner.formats.graphml:read",
+    signature="planner.formats.graphml:signature",
     options=OPTIONS,
 )
 log = logging.getLogger(__name__)
 _FORM = "Write GraphML: `graph` with `node id` and `edge source target`, without entities."
+
+
+def signature(sample: Sample) -> Match:
+    """Match the root element `graphml`."""
+    return Match.of(sample.has(r"<(\w+:)?graphml[\s>]"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -6,7 +6,7 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.formats.format import Format
-from planner.models.base.errors import InputError, refuse
+from planner.models.base.errors import CapabilityError, InputError, refuse
 from planner.models.base.faults import fix_of
 from planner.models.base.numbers import number_text
 from planner.models.base.quantities import Dimension, parse
@@ -18,6 +18,10 @@ FAULTS = {
         "Give a value of the kind that is named.",
     ),
 }
+
+
+class MissingOptionError(CapabilityError):
+    """The format can represent the plan, but only with an option that was not given."""
 
 
 class Options:

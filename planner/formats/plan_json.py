@@ -25,17 +25,23 @@ FORMAT = Format(
     summary="The plan, with groups and tables for some problems; `planner evaluate` reads it back.",
     suffixes=(".json",),
     write="planner.formats.plan_json:write",
+    check="planner.formats.plan_json:plan_of",
 )
+
+
+def plan_of(result: "Result", instance: "Instance") -> Any:
+    """Return the plan of a result; raises `CapabilityError` if it has none."""
+    if result.plan is None:
+        raise CapabilityError("the result holds no plan, so there is nothing to export")
+    return result.plan
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write the plan, exact to the last digit; long arrays go to an `.npz` beside it."""
     from planner.results import columns
 
-    if result.plan is None:
-        raise CapabilityError("the result holds no plan, so there is nothing to export")
     arrays: dict[str, NDArray[Any]] = {}
-    plan = result.plan.model_dump(mode="python", by_alias=True)
+    plan = plan_of(result, instance).model_dump(mode="python", by_alias=True)
     values = columns.take_out(plan, "plan", arrays)
     rows = [f"{json.dumps(key)}: {json.dumps(value)}" for key, value in values.items()]
     report = columns.take_out(_report(result, instance), "report", arrays)

@@ -22,23 +22,22 @@ FAULTS = {
     "file-format-unknown": (
         "There is no such format.",
         "`planner import astrasim`",
-        "Take a name from the message.",
+        "Use one of the names in the message.",
     ),
     "file-format-import": (
-        "The format can only be written.",
+        "The format is for export only.",
         "`planner import plan-csv`",
-        "Choose a format that can be read.",
+        "Choose an import format.",
     ),
     "file-format-export": (
-        "The format cannot be written, or not for this problem.",
+        "The format is for import only, or does not support this problem.",
         "`planner export topohub`",
-        "Choose a format that can be written.",
+        "Choose one of the export formats in the message.",
     ),
     "file-format-entry": (
-        "The format comes from an installed package and cannot be loaded, or takes the "
-        "name of another one.",
-        "a package that lacks one of its own",
-        "Mend or uninstall the package; other formats are not affected.",
+        "A format from an installed plug-in cannot be loaded, or has the name of another format.",
+        "a plug-in with a missing dependency",
+        "Fix or uninstall the package; other formats are not affected.",
     ),
 }
 
@@ -71,7 +70,7 @@ def get_format(name: str) -> Format:
             return kind
     faults = _registered()[1]
     if name in faults:
-        raise refuse("file-format-entry", faults[name], "Mend or uninstall the package.", "format")
+        raise refuse("file-format-entry", faults[name], "Fix or uninstall the package.", "format")
     known = ", ".join(kind.name for kind in formats())
     raise refuse(
         "file-format-unknown", f"there is no format `{name}`", f"Known formats: {known}.", "format"
@@ -103,7 +102,7 @@ def export_file(
     path: str | Path,
     options: Mapping[str, Any] | None = None,
 ) -> list[Path]:
-    """Write the plan or proof of `result` for other programmes; return the files written.
+    """Write the plan or proof of `result` for other programs; return the files written.
 
     `result` is a `planner.results.Result`, `instance` the validated instance it belongs to.
     Raises `InputError` for an unusable format (`file-format-unknown`, `file-format-export`) or
@@ -111,8 +110,7 @@ def export_file(
     """
     kind = get_format(format)
     if kind.write is None or not kind.serves(instance.problem):
-        known = [other.name for other in formats() if other.writes]
-        served = [name for name in known if get_format(name).serves(instance.problem)]
+        served = [each.name for each in formats() if each.writes and each.serves(instance.problem)]
         message = f"results of `{instance.problem}` cannot be exported as `{format}`"
         fix = f"Formats to export: {', '.join(served)}."
         raise refuse("file-format-export", message, fix, "format")

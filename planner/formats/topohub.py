@@ -17,6 +17,7 @@ from planner.formats.gossip_rates.gossip.links import OPTIONS as NETWORK_OPTIONS
 from planner.formats.graphs.demand_network import OPTIONS as DEMAND_OPTIONS
 from planner.formats.graphs.demand_network import DemandNetwork, demand_instance
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import refuse
@@ -28,6 +29,7 @@ FORMAT = Format(
     problems=PROBLEMS,
     suffixes=(".json",),
     read="planner.formats.topohub:read",
+    signature="planner.formats.topohub:signature",
     options={
         "problem": "flow_splitting, or gossip_rates for a network of workers (default the first)",
         **DEMAND_OPTIONS,
@@ -36,6 +38,14 @@ FORMAT = Format(
 )
 
 _FORM = "Write node-link JSON: `nodes` with `id`, `edges` with `source` and `target`."
+
+
+def signature(sample: Sample) -> Match:
+    """Match the keys of node-link JSON."""
+    has_edges = sample.has_keys("nodes", "id", "edges|links", "source", "target")
+    # In a large file, the demands or the nodes can fill the sample.
+    has_header = not sample.is_whole and sample.has_keys("directed", "graph")
+    return Match.of(has_edges or has_header)
 
 
 def read(source: Path, options: Options) -> InstanceData:

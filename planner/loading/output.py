@@ -6,6 +6,7 @@ import secrets
 import stat
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import IO
 
@@ -17,6 +18,17 @@ Content = str | bytes | Callable[[IO[bytes]], object]
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 _DESCRIPTORS = ("/dev/stdout", "/dev/stderr", "/dev/fd/*", "/proc/*/fd/*")
+_IS_DRY_RUN = ContextVar("is_dry_run", default=False)
+
+
+@contextmanager
+def dry_run() -> Iterator[None]:
+    """Make `write_files` do nothing in this thread: content functions are not called either."""
+    token = _IS_DRY_RUN.set(True)
+    try:
+        yield
+    finally:
+        _IS_DRY_RUN.reset(token)
 
 
 def write_files(files: Mapping[Path, Content]) -> list[Path]:
@@ -26,6 +38,8 @@ def write_files(files: Mapping[Path, Content]) -> list[Path]:
     its permissions, a symbolic link keeps pointing at it, and devices and pipes are written to
     directly. Raises `OSError`, whose `filename` is the path that failed.
     """
+    if _IS_DRY_RUN.get():
+        return list(files)
     streams = [path for path in files if is_stream(path)]
     targets = {path: Path(os.path.realpath(path)) for path in files if path not in streams}
     # The target's name is not part of the draft's: it may already have the maximum length.

@@ -1,5 +1,6 @@
-"""`planner export`: a result becomes files that other systems load."""
+"""`planner export`: write a result in the format of another program."""
 
+import os
 import tempfile
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from planner.cli.options import FILE, data_option, output_option, own_options, v
 from planner.cli.values import named_values
 
 
-@verb("export", "", "plan-csv fabric.result.json -o paths.csv")
+@verb("export", "", "fabric.result.json", "plan-csv fabric.result.json -o paths.csv")
 @click.argument("format", required=False, shell_complete=complete.formats_to_write)
 @click.argument("result", type=FILE, required=False)
 @output_option("The file to write.")
@@ -26,14 +27,18 @@ def command(
     options: tuple[str, ...],
     as_json: bool,
 ) -> None:
-    """Turn a result into files that other systems load.
+    """Write a result in the format of another program.
 
-    Without arguments the formats are listed.
+    Give only the RESULT to list the formats that apply to it. Without arguments, all formats are
+    listed.
     """
     if format is None:
         from planner.cli.format_list import list_formats
 
         list_formats("writes", as_json=as_json)
+        return
+    if result is None and _is_result_file(format):
+        _list_applicable(Path(format), data, as_json=as_json)
         return
     if result is None or output is None:
         from planner.cli.format_list import missing
@@ -52,7 +57,7 @@ def command(
             place = Path(folder, "export")
             written = pl.export(result, format, place, data_dir=data, options=asked)
             if len(written) > 1:
-                raise click.UsageError("This is more than one file; give `-o` a name.")
+                raise click.UsageError("This format writes several files; give `-o` a file name.")
             click.echo(written[0].read_bytes(), nl=False)
         return
     try:
@@ -65,3 +70,26 @@ def command(
     else:
         for path in written:
             show.line(f"wrote {path}")
+
+
+def _is_result_file(argument: str) -> bool:
+    """Return whether the only argument is a file; the name of a format remains the format."""
+    from planner.formats import formats
+
+    is_format = any(kind.name == argument for kind in formats())
+    return not is_format and (os.path.lexists(argument) or argument.endswith(".json"))
+
+
+def _list_applicable(result: Path, data: Path | None, *, as_json: bool) -> None:
+    import planner as pl
+    from planner.cli.format_list import show_formats
+
+    with noticed(results=[result], with_data=True):
+        found = pl.applicable_exports(result, data_dir=data)
+    if as_json:
+        show_formats(found, as_json=True)
+    elif found:
+        show.facts((kind.name, kind.summary) for kind in found)
+        show.line(f"\nnext: {show.command('export', 'FORMAT', result, '-o', 'FILE')}")
+    else:
+        show.line("No format applies: the result has neither a plan nor a certificate.")

@@ -1,12 +1,13 @@
 """`planner import`: a file of another tool becomes an instance."""
 
 import json
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from planner.cli import complete, files
+from planner.cli import complete, files, show
 from planner.cli.options import force_option, output_option, own_options, set_option, verb
 from planner.cli.values import named_values
 
@@ -17,12 +18,13 @@ if TYPE_CHECKING:
 @verb(
     "import",
     "",
+    "config.json -o model.yaml",
     "astra-sim fabric.txt -o fabric.yaml",
     "topohub sndlib/polska -o polska.yaml --set name=polska",
 )
 @click.argument("format", required=False, shell_complete=complete.formats_to_read)
 @click.argument("source", required=False)
-@output_option("Where the instance goes; by default to stdout.")
+@output_option("The instance file to write (default: stdout).")
 @own_options("format")
 @set_option
 @force_option
@@ -36,11 +38,11 @@ def command(
     force: bool,
     as_json: bool,
 ) -> None:
-    """Turn a file of another tool into an instance.
+    """Convert a file of another tool into an instance.
 
-    Without arguments the formats are listed. SOURCE is a file, or a name where the format knows
-    some. What the file cannot say, such as a workload, is filled in with a default and marked by a
-    comment.
+    Give only the file, and its format is recognised from the content; or name the FORMAT first.
+    Without arguments, the formats are listed. SOURCE is a file; some formats also take a folder or
+    a name. Fields that the file cannot provide, such as a workload, get a default and a comment.
     """
     if format is None:
         from planner.cli.format_list import list_formats
@@ -48,9 +50,8 @@ def command(
         list_formats("reads", as_json=as_json)
         return
     if source is None:
-        from planner.cli.format_list import missing
-
-        raise missing("argument 'SOURCE'", format)
+        source = format
+        format = _recognised(source)
     if files.is_stdout(output):
         output = None
     if output is not None:
@@ -64,6 +65,21 @@ def command(
     file = None if output is None else str(output)
     document = {"format": format, "file": file, "data": data} if as_json else None
     files.hand_over(text, output, document, following="check", beside=beside)
+
+
+def _recognised(argument: str) -> str:
+    """Return the format of the file that is the only argument, and say which it is."""
+    from planner.cli.format_list import missing
+    from planner.formats import formats
+    from planner.formats.recognition import format_of
+
+    is_format = any(kind.name == argument for kind in formats())
+    # A bare word that names no file is more likely a mistyped format.
+    if is_format or not (os.path.lexists(argument) or "." in argument or os.sep in argument):
+        raise missing("argument 'SOURCE'", argument)
+    kind = format_of(argument)
+    show.note(f"recognised the format {kind.name}: {kind.summary}")
+    return kind.name
 
 
 def _read(
@@ -92,7 +108,9 @@ def _arrays_output(
     from planner.formats.yaml_writer import arrays_file, arrays_output
 
     if output is None or (output.exists() and not output.is_file()):
-        raise click.UsageError("The arrays of this source go beside the instance: give `-o FILE`.")
+        raise click.UsageError(
+            "This source needs a data file next to the instance: give `-o FILE`."
+        )
     path = arrays_file(output)
     files.check_output(path, [source])
     if not force:

@@ -13,6 +13,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole_cell
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import quote
@@ -25,6 +26,7 @@ FORMAT = Format(
     problems=("batch_overlap",),
     suffixes=(".csv", ".tsv"),
     read="planner.formats.batch_overlap.operation_times:read",
+    signature="planner.formats.batch_overlap.operation_times:signature",
     options={"repeats": "`median` of the rows of one operation and size; by default `refuse`."},
 )
 _KEYS = {
@@ -39,6 +41,11 @@ _FORM = "Write `operation,resource,tokens,time_us`, then rows such as `attention
 _Seconds = dict[int, dict[str, list[float]]]
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match a table with operations, resources and token counts."""
+    return Match.of(sample.has_columns(_KEYS))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -21,6 +21,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -30,6 +31,7 @@ FORMAT = Format(
     problems=("entanglement_scheduling",),
     suffixes=(".json",),
     read="planner.formats.entanglement_scheduling.rigid_tasks:read",
+    signature="planner.formats.entanglement_scheduling.rigid_tasks:signature",
 )
 _FORM = "Write the file as `docs/formats.md` shows under `rigid-tasks`."
 _WORDING = {
@@ -82,6 +84,11 @@ class _Set(_Part):
     nodes: Mapping[str, _Node]
     edges: tuple[_Edge, ...] = ()
     tasks: tuple[_Task, ...]
+
+
+def signature(sample: Sample) -> Match:
+    """Match tasks with periods and busy qubits."""
+    return Match.of(sample.has_keys("tasks", "period_slots", "busy"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.loading.output import write_file
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ FORMAT = Format(
     problems=("entanglement_scheduling",),
     suffixes=(".json",),
     read="planner.formats.entanglement_scheduling.quantum.sequence_import:read",
+    signature="planner.formats.entanglement_scheduling.sequence:signature",
     write="planner.formats.entanglement_scheduling.sequence:write",
     options={
         "reserve": (
@@ -53,6 +55,11 @@ FORMAT = Format(
         "memories": "import: memories of routers without `memo_size` (default 2)",
     },
 )
+
+
+def signature(sample: Sample) -> Match:
+    """Match quantum routers or quantum channels."""
+    return Match.of(sample.has('"QuantumRouter"') or sample.has_keys("qconnections|qchannels"))
 
 
 def write(

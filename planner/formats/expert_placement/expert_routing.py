@@ -27,6 +27,7 @@ from planner.formats.expert_placement.recorded import (
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.columns import Columns
 from planner.loading.data_files.decimal_signs import ambiguous_points, write_points
@@ -45,6 +46,7 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".npy", ".npz", ".csv", ".json", ".pt"),
     read=f"{__name__}:read",
+    signature="planner.formats.expert_placement.expert_routing:signature",
     options={
         **OPTIONS,
         "kind": "`trace`, `loads` or `transitions`, unless the names in the file tell it.",
@@ -54,9 +56,36 @@ FORMAT = Format(
 )
 
 _KINDS = ("trace", "loads", "transitions")
+_EXPERT_COLUMNS = ("expert_id", "e0", "expert0", "token", "token_id")
+"""A table of routing data has one of these columns next to the layer."""
 _NUMBER = re.compile(r"[-+.\d][-+.,\deE\s'\u2019]*")
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match arrays and tables that name their contents; bare numbers are a possible match."""
+    arrays = {name.removesuffix(".npy") for name in sample.members if name.endswith(".npy")}
+    is_pickle = any(name.endswith("/data.pkl") for name in sample.members)
+    names = "|".join(_KINDS)
+    is_named = (
+        arrays & set(_KINDS)
+        or sample.has_keys("load_history")
+        or sample.has(rf'"({names})"\s*:\s*\[\s*\[')
+        or sample.has_columns({"layer": ("layer_id",), "expert": _EXPERT_COLUMNS})
+    )
+    is_array = arrays or is_pickle or sample.head.startswith(b"\x93NUMPY")
+    is_nested_list = sample.has(r"\A\s*\[\s*\[[\s\[]*\d")
+    return Match.of(is_named, possible=is_array or is_nested_list or _is_count_table(sample))
+
+
+def _is_count_table(sample: Sample) -> bool:
+    """Return whether the text is a rectangle of integers, with at most a header and row labels."""
+    rows = [re.findall(r'[^\s,;"]+', " ".join(words)) for words in sample.words[1:]]
+    is_rectangle = len({len(row) for row in rows}) == 1 and len(rows[0]) > 1
+    return is_rectangle and all(
+        re.fullmatch(r"\d+(\.0)?", cell) for row in rows for cell in row[1:]
+    )
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from planner.formats.expert_placement.files import read_bytes, read_values, reading
-from planner.formats.options import Options
+from planner.formats.options import MissingOptionError, Options
 from planner.loading.data_files.npz import read_npy
 from planner.loading.documents.text import decode
 from planner.loading.output import write_file
@@ -73,7 +73,7 @@ def decoder_rows(view: View, options: Options) -> tuple[IntArray, int]:
             raise options.refuse("dense_layers", f"the model has {dense}", "Leave the option out.")
         return view.decoder_layers, view.layers + dense
     if "dense_layers" not in options:
-        raise CapabilityError(
+        raise MissingOptionError(
             "this format counts dense layers too, and the model does not say which it has; give "
             "`--option dense_layers=N` (0 for none), `model.dense_layers` or `model.name`"
         )

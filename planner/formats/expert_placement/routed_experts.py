@@ -28,6 +28,7 @@ from planner.formats.expert_placement.recorded import (
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import pasted_text
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.npz import read_npy
 from planner.models.expert_placement.fields import MOST, Split
@@ -38,6 +39,7 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".json", ".jsonl"),
     read=f"{__name__}:read",
+    signature="planner.formats.expert_placement.routed_experts:signature",
     options={
         **OPTIONS,
         "decoder_layers": "For SGLang without `model`: all layers, dense ones too.",
@@ -49,6 +51,13 @@ _EXPECTED = "responses of a server that runs with --enable-return-routed-experts
 _NPY_IN_BASE64 = base64.b64encode(b"\x93NUMPY").decode()
 _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")
 """What stands between responses, in a stream of server-sent events too."""
+
+
+def signature(sample: Sample) -> Match:
+    """Match responses with the key `routed_experts`."""
+    responses = sample.inside("*.json", "*.jsonl")
+    # The value tells it from `n_routed_experts`, a count in model configurations.
+    return Match.of(responses.has(r'routed_experts"\s*:\s*["\[]'))
 
 
 def read(source: Path, options: Options) -> InstanceData:

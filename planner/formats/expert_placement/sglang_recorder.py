@@ -28,6 +28,7 @@ from planner.formats.expert_placement.recorded import (
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.fields import MOST
@@ -39,6 +40,7 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".pt", ".json"),
     read=f"{__name__}:read",
+    signature="planner.formats.expert_placement.sglang_recorder:signature",
     options={**OPTIONS, "phase": "`prefill` or `decode` passes of a `per_token` dump, or `all`."},
 )
 
@@ -48,6 +50,14 @@ _MODES = {"prefill": (1,), "decode": (2, 5)}
 _MIXED = 3
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match the recorder's keys, in JSON or in the raw bytes of a PyTorch file."""
+    dump = sample.inside("*.pt")
+    keys = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
+    in_archive = dump.members and any(key.encode() in dump.head for key in keys)
+    return Match.of(in_archive or dump.has_keys("|".join(keys)))
 
 
 def read(source: Path, options: Options) -> InstanceData:

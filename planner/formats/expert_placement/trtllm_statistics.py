@@ -30,6 +30,7 @@ from planner.formats.expert_placement.recorded import (
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
@@ -42,6 +43,7 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".safetensors",),
     read=f"{__name__}:read",
+    signature="planner.formats.expert_placement.trtllm_statistics:signature",
     options={
         **OPTIONS,
         "counts": "`slots` (default with `placement`), or `experts` if no load balancer was on.",
@@ -53,6 +55,12 @@ _TYPES = {"I32": "<i4", "I64": "<i8", "F32": "<f4", "F64": "<f8"}
 _GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option placement=FILE`."
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match a safetensors header whose tensors are named `iteration_layer`."""
+    header = sample.inside("*.safetensors").head[8:]  # after the header's length
+    return Match.of(header.startswith(b"{") and re.search(rb'"\d+_\d+"\s*:\s*\{\s*"', header))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -14,6 +14,7 @@ from planner.formats.flow_splitting.fabrics.units import read_rate, read_time
 from planner.formats.flow_splitting.fabrics.wiring import Cable, Shape, Wiring
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, share, whole
 from planner.formats.yaml_writer import InstanceData
 
@@ -23,10 +24,19 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".txt",),
     read="planner.formats.flow_splitting.astra_sim:read",
+    signature="planner.formats.flow_splitting.astra_sim:signature",
     options=OPTIONS,
 )
 
 _LINE = "Write `source target rate latency error-rate`, for example `0 256 400Gbps 0.0005ms 0`."
+
+
+def signature(sample: Sample) -> Match:
+    """Match a line of counts that is followed by links with a rate and a latency."""
+    counts = sample.words[0] if sample.words else []
+    has_counts = len(counts) >= 3 and all(word.isdecimal() for word in counts[:3])
+    link = r"^[ \t]*\d+[ \t]+\d+[ \t]+[\d.]+[A-Za-z/]+[ \t]+[\d.]"
+    return Match.of(has_counts and sample.has(link))
 
 
 def read(source: Path, options: Options) -> InstanceData:

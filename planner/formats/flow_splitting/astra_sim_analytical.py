@@ -15,6 +15,7 @@ from planner.formats.flow_splitting.fabrics.general import as_graph
 from planner.formats.flow_splitting.fabrics.wiring import Cable, Wiring
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -24,6 +25,7 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".yml", ".yaml"),
     read="planner.formats.flow_splitting.astra_sim_analytical:read",
+    signature="planner.formats.flow_splitting.astra_sim_analytical:signature",
     options=OPTIONS,
 )
 
@@ -33,6 +35,11 @@ MOST_FULLY_CONNECTED = 512
 """NPUs of a fully connected network; more would list over 130,000 links."""
 
 _FORM = "Write one entry for each key, for example `npus_count: [ 8 ]` and `bandwidth: [ 50.0 ]`."
+
+
+def signature(sample: Sample) -> Match:
+    """Match the key `npus_count`."""
+    return Match.of(sample.has(r'\bnpus_count"?[ \t]*:'))
 
 
 def read(source: Path, options: Options) -> InstanceData:

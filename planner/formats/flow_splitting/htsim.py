@@ -14,6 +14,7 @@ from planner.formats.flow_splitting.fabrics.leaf_spine import NotLeafSpine, reco
 from planner.formats.flow_splitting.fabrics.units import size_text
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -23,12 +24,19 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".topo",),
     read="planner.formats.flow_splitting.htsim:read",
+    signature="planner.formats.flow_splitting.htsim:signature",
     options={
         "connections": "the .cm file with the flows (default: a workload of our own)",
         "round": "which round of triggered connections: a number from 0, or `all` at once",
         **OPTIONS,
     },
 )
+
+
+def signature(sample: Sample) -> Match:
+    """Match the keys of a `.topo` file."""
+    keys = {words[0].lower() for words in sample.words}
+    return Match.of({"nodes", "tiers"} <= keys)
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
-from planner.formats.options import Options
+from planner.formats.options import MissingOptionError, Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
@@ -49,7 +49,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
         rounds += [sent] * (step.repeat if only < 0 else number == only)
     if (count := sum(map(len, rounds))) > MOST_CONNECTIONS:
         message = f"{count:,} connections are more than {MOST_CONNECTIONS:,}"
-        raise CapabilityError(f"{message}; choose one step (option `step`), or fewer ranks")
+        raise MissingOptionError(f"{message}; choose one step (option `step`), or fewer ranks")
     lines: list[str] = []
     for turn, sent in enumerate(rounds):
         start = f"trigger {turn}" if turn else "start 0"

@@ -17,6 +17,7 @@ from planner.formats.graphs.demand_network import (
     other_file,
 )
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.yaml_writer import InstanceData
 
@@ -26,6 +27,7 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".graph",),
     read="planner.formats.flow_splitting.repetita:read",
+    signature="planner.formats.flow_splitting.repetita:signature",
     options={
         **OPTIONS,
         "demands": "the .demands file (default: the first that is named after the graph)",
@@ -33,6 +35,11 @@ FORMAT = Format(
 )
 _GRAPH = "Give a `.graph` of REPETITA: `NODES`, `EDGES`, below each a line of column names."
 _DEMANDS = "Give a `.demands` of REPETITA: `DEMANDS` and `label src dest bw`, then the demands."
+
+
+def signature(sample: Sample) -> Match:
+    """Match the heading `NODES` with its count and column names."""
+    return Match.of(sample.has(r"^[ \t]*NODES[ \t]+\d+\s+label\b"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -24,6 +24,7 @@ from planner.formats.graphs.demand_network import (
     other_file,
 )
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -36,6 +37,7 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".xml", ".txt"),
     read="planner.formats.flow_splitting.sndlib:read",
+    signature="planner.formats.flow_splitting.sndlib:signature",
     options={
         **OPTIONS,
         "capacity": (
@@ -67,6 +69,12 @@ class _Parts:
     """Id, both ends, value, routing unit."""
     is_restricted: bool = False
     """Whether some demand may not use every path."""
+
+
+def signature(sample: Sample) -> Match:
+    """Match the network structure in XML or in the native format."""
+    is_xml = sample.has(r"<(\w+:)?networkStructure\b")
+    return Match.of(is_xml or sample.has(r"^[ \t]*NODES[ \t]*\("))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -9,17 +9,19 @@ al., USENIX ATC 2021).
 import binascii
 import re
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
-from planner.formats.options import Options
+from planner.formats.options import MissingOptionError, Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
+    from planner.formats.flow_splitting.plans.rows import PartRow
+    from planner.models.flow_splitting.fabric import Fabric
     from planner.models.flow_splitting.instance import FlowSplitting
     from planner.results.result import Result
 
@@ -29,6 +31,7 @@ FORMAT = Format(
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.source_ports:write",
+    check="planner.formats.flow_splitting.source_ports:host_queue_pairs",
     options={
         "hash": "`crc32` (IEEE 802.3, the default) or `crc16` (CCITT, polynomial 0x1021)",
         "seed": "start value of the CRC (default: 0)",
@@ -39,19 +42,30 @@ FORMAT = Format(
 )
 
 
+def host_queue_pairs(
+    result: "Result", instance: "FlowSplitting"
+) -> "tuple[Fabric, Iterable[PartRow]]":
+    """Return the fabric and the queue pairs; raises `CapabilityError` unless all join hosts."""
+    from planner.formats.flow_splitting.plans.rows import queue_pairs
+
+    view = instance.view
+    rows = queue_pairs(instance, result.plan)
+    if view.fabric is None or any(
+        min(s.flows.source_host.min(), s.flows.target_host.min()) < 0 for s in view.steps
+    ):
+        raise CapabilityError("source ports apply only to flows between the hosts of a fabric")
+    return view.fabric, rows
+
+
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
     """Write the table; raises `CapabilityError` where no port from 49152 on leads along a path."""
     import numpy as np
 
-    from planner.formats.flow_splitting.plans.rows import queue_pairs, size_column
+    from planner.formats.flow_splitting.plans.rows import size_column
     from planner.models.flow_splitting.routes import Routes
 
-    view, fabric = instance.view, instance.view.fabric
-    rows = queue_pairs(instance, result.plan)
-    if fabric is None or any(
-        min(s.flows.source_host.min(), s.flows.target_host.min()) < 0 for s in view.steps
-    ):
-        raise CapabilityError("ports are for flows between the hosts of a fabric")
+    view = instance.view
+    fabric, rows = host_queue_pairs(result, instance)
     bits = int(options.choice("hash", ("crc32", "crc16"), "crc32")[3:])
     crc = binascii.crc32 if bits == 32 else binascii.crc_hqx
     seed = options.whole("seed", 0, least=0, most=2**bits - 1)
@@ -87,7 +101,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
                 break
         else:
             message = f"under this hash no port leads from {row.source} along {'>'.join(row.path)}"
-            raise CapabilityError(f"{message}; let tiers look at other bits (option `rotate`)")
+            raise MissingOptionError(f"{message}; use the option `rotate` to hash other bits")
         lines.append((*row[:7], *ends, ports[int(suits.argmax())], ">".join(row.path)))
     head = ("step", "flow", "name", "qp", size_column(instance), "source", "target")
     return write_csv(path, (*head, "source_ip", "target_ip", "udp_source_port", "path"), lines)

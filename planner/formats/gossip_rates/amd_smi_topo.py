@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
+from planner.formats.gossip_rates.gpus.tools import format_of_output
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -31,6 +33,7 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".txt", ".json", ".csv"),
     read="planner.formats.gossip_rates.amd_smi_topo:read",
+    signature="planner.formats.gossip_rates.amd_smi_topo:signature",
     options={
         **OPTIONS,
         "xgmi": (
@@ -44,6 +47,11 @@ FORMAT = Format(
 _Pairs = set[tuple[str, str]]
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match the link types that `amd-smi topology` prints."""
+    return Match.of(format_of_output(sample) == FORMAT.name)
 
 
 def read(source: Path, options: Options) -> InstanceData:

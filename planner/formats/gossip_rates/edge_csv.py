@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.lookalikes import lookalike_notes
@@ -36,6 +37,7 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".csv", ".tsv"),
     read="planner.formats.gossip_rates.edge_csv:read",
+    signature="planner.formats.gossip_rates.edge_csv:signature",
     options=OPTIONS,
 )
 SILENT = ("Type", "Id", "Label", "timeset")
@@ -43,6 +45,13 @@ SILENT = ("Type", "Id", "Label", "timeset")
 _FORM = "Write a header such as `a,b,bandwidth,latency` and one edge per line."
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match a table with a column for each end of an edge."""
+    from planner.loading.data_files.tables import FIRST_END, SECOND_END
+
+    return Match.of(sample.has_columns({"a": FIRST_END, "b": SECOND_END}))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -15,6 +15,7 @@ from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.gossip_rates.gpus.matrices import find_matrices
 from planner.formats.gossip_rates.gpus.tools import refuse_known
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
@@ -26,6 +27,7 @@ FORMAT = Format(
     problems=("gossip_rates", "wan_training"),
     suffixes=(".csv", ".txt"),
     read="planner.formats.gossip_rates.link_matrix:read",
+    signature="planner.formats.gossip_rates.link_matrix:signature",
     options={
         **OPTIONS,
         "problem": "gossip_rates, or wan_training, which takes only `unit` (default gossip_rates)",
@@ -35,6 +37,21 @@ FORMAT = Format(
 )
 _NONE = re.compile(r"|-|x|none|null|nan|n/a|0*\.?0*|0[.0]*e[+-]?[0-9]+", re.IGNORECASE)
 _FORM = "Write the names in the first line, then one line per worker: its name and a number each."
+
+
+def signature(sample: Sample) -> Match:
+    """Match a table of numbers whose rows have the names of its columns, in the same order."""
+    lines = [line for line in sample.first_lines if line.strip() and not line.startswith("#")]
+    rows = [re.findall(r'[^\s,;"]+', line) for line in lines if not line.startswith("sep=")]
+    rows = [row for row in rows if row]
+    if len(rows) < 3:
+        return Match.NO
+    header, first, second = rows[:3]
+    # The corner may have a title, and a name may have several words.
+    has_names = first[0] in header[:3] and second[0] in header[header.index(first[0]) + 1 :]
+    has_numbers = all(number(row[-1]) or _NONE.fullmatch(row[-1]) for row in (first, second))
+    is_matrix = has_names and has_numbers and not sample.has(r"\A\s*[\[{<]")
+    return Match.of(is_matrix and not first[0][0].isdigit(), possible=is_matrix)
 
 
 def read(source: Path, options: Options) -> InstanceData:

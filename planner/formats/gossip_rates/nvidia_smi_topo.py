@@ -20,8 +20,9 @@ from pathlib import Path
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gpus.matrices import find_matrices, only_matrix, read_entries
 from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
-from planner.formats.gossip_rates.gpus.tools import refuse_known
+from planner.formats.gossip_rates.gpus.tools import format_of_output, refuse_known
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -57,6 +58,7 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".txt",),
     read="planner.formats.gossip_rates.nvidia_smi_topo:read",
+    signature="planner.formats.gossip_rates.nvidia_smi_topo:signature",
     options={
         **OPTIONS,
         "nv": (
@@ -74,6 +76,11 @@ _FORMS = "The classes are X on the diagonal, NV#, PIX, PXB, PHB, NODE and SYS."
 _NVLINKS = re.compile(r"nv([0-9]{1,3})")
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match a matrix of GPUs with NVIDIA's link classes."""
+    return Match.of(format_of_output(sample) == FORMAT.name)
 
 
 def read(source: Path, options: Options) -> InstanceData:

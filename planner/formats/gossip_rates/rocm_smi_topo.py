@@ -2,6 +2,8 @@
 
 from planner.formats.format import Format
 from planner.formats.gossip_rates import amd_smi_topo
+from planner.formats.gossip_rates.gpus.tools import format_of_output
+from planner.formats.sample import Match, Sample
 
 FORMAT = Format(
     name="rocm-smi-topo",
@@ -9,5 +11,11 @@ FORMAT = Format(
     problems=amd_smi_topo.FORMAT.problems,
     suffixes=amd_smi_topo.FORMAT.suffixes,
     read=amd_smi_topo.FORMAT.read,
+    signature="planner.formats.gossip_rates.rocm_smi_topo:signature",
     options=amd_smi_topo.FORMAT.options,
 )
+
+
+def signature(sample: Sample) -> Match:
+    """Match the link types that `rocm-smi --showtopo` prints."""
+    return Match.of(format_of_output(sample) == FORMAT.name)

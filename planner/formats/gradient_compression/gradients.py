@@ -11,6 +11,7 @@ import numpy as np
 from planner.formats.format import Format
 from planner.formats.gradient_compression.layer_settings import setting
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.loading.limits import ARRAY_BYTES
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import refuse
@@ -23,11 +24,20 @@ FORMAT = Format(
     problems=("gradient_compression",),
     suffixes=(".npz",),
     read=f"{__name__}:read",
+    signature="planner.formats.gradient_compression.gradients:signature",
     options={
         "choices": f"Such as `bits4,bits8,top1%`; by default `{_CHOICES}`.",
         "uniform": "Today's choice, whose error is the budget; by default the middle one.",
     },
 )
+
+
+def signature(sample: Sample) -> Match:
+    """Match a NumPy archive, surely if its arrays are named like parameters."""
+    names = sample.members
+    is_archive = names and all(name.endswith(".npy") for name in names)
+    has_parameters = any(name.endswith(("weight.npy", "bias.npy")) for name in names)
+    return Match.of(is_archive and has_parameters, possible=is_archive)
 
 
 def read(source: Path, options: Options) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -14,7 +15,13 @@ FORMAT = Format(
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.dt_fm:read",
+    signature="planner.formats.heterogeneous_training.dt_fm:signature",
 )
+
+
+def signature(sample: Sample) -> Match:
+    """Match a matrix of delays or of bandwidths."""
+    return Match.of(sample.has(r'"(delay_ms|bandwidth_gbps)"\s*:\s*\[\s*\['))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -11,6 +11,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading import load_document
 from planner.loading.words import printable, shorten
@@ -27,6 +28,7 @@ FORMAT = Format(
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read=f"{__name__}:read",
+    signature="planner.formats.heterogeneous_training.hf_config:signature",
     options={
         "sequence": "tokens of a sample (default 4096, or the model's positions if fewer)",
         "global_batch": "samples of an iteration (default 256)",
@@ -55,6 +57,14 @@ STATE_SHARE = 0.4
 _REPOSITORY = re.compile(r"\w[\w.-]*/\w[\w.-]*", re.ASCII)
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match the keys of a model configuration, in a file or in a folder's `config.json`."""
+    config = sample.inside(FILE)
+    has_type = config.has_keys("model_type|architectures")
+    has_size = config.has_keys("hidden_size|n_embd|n_embed|d_model|text_config")
+    return Match.of(has_type and has_size, possible=config.has_keys("model_type|num_hidden_layers"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

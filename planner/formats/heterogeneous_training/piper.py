@@ -7,6 +7,7 @@ from typing import Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -16,6 +17,7 @@ FORMAT = Format(
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.piper:read",
+    signature="planner.formats.heterogeneous_training.piper:signature",
 )
 
 
@@ -60,6 +62,11 @@ def _layers(given: Any) -> list[dict[str, Any]]:
         x: at for at, x in enumerate(TopologicalSorter(inputs).static_order())
     }
     return sorted(layers, key=lambda layer: order[layer["name"]])
+
+
+def signature(sample: Sample) -> Match:
+    """Match the key `TMPCs`, or the keys that describe the devices."""
+    return Match.of(sample.has_keys("TMPCs|maxMemoryPerDevice"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

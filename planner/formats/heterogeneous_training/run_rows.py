@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 Columns = Mapping[str, tuple[str, ...]]
 """Columns with their other names."""
 
-_NEEDED: Columns = {
+NEEDED: Columns = {
     "layers": ("num_layers",),
     "hidden": ("hidden_size",),
     "heads": ("attention_heads", "num_attention_heads"),
@@ -57,7 +57,7 @@ _DEGREES: Columns = {
     "shard_group": (),
 }
 _COUNTS: Columns = {
-    **_NEEDED,
+    **NEEDED,
     **_SHAPE,
     **_DEGREES,
     "gpus": ("num_gpus", "world_size"),
@@ -102,7 +102,7 @@ class _RowError(Exception):
 def read_runs(source: Path, options: Options) -> Runs:
     """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
     file = Source(source)
-    table = file.table(_COLUMNS, needed=_NEEDED, numbers=(*_COUNTS, *_FIGURES))
+    table = file.table(_COLUMNS, needed=NEEDED, numbers=(*_COUNTS, *_FIGURES))
     column = next((name for name in _TIMES if name in table.columns), None)
     if column is None or not table.rows:
         file.stop(
@@ -115,7 +115,7 @@ def read_runs(source: Path, options: Options) -> Runs:
     spellings: dict[str, str] = {}
     for line, cells in table.records():
         try:
-            row = defaults | _values(cells, needed=(*_NEEDED, column))
+            row = defaults | _values(cells, needed=(*NEEDED, column))
             row["gpu"] = spellings.setdefault(_catalog_name(row["gpu"]), row["gpu"])
             found.runs.append(_run(row, row[column] * _TIMES[column]))
             found.cells.append(cells)

@@ -12,6 +12,7 @@ from typing import Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import LINK_RATE
@@ -22,6 +23,8 @@ FORMAT = Format(
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.sailor:read",
+    signature="planner.formats.heterogeneous_training.sailor:signature",
+    required=("gpus",),
     options={
         "gpus": "how many of each kind, as in A100-40:32,V100-16:96 (required)",
         "zones": "file of fits between zones, beside the profiles; then write A100-40@ZONE:32",
@@ -101,6 +104,13 @@ def _fits(network: Any, names: list[str]) -> list[dict[str, Any]]:
         for senders, row in (network[zone][there] if zone else network)[gpu].items()
         for receivers, fit in row.get(other, {}).items()
     ]
+
+
+def signature(sample: Sample) -> Match:
+    """Match three times per layer, nested by GPU, micro-batch size and TP degree."""
+    level = r'\s*\{\s*"\d+"\s*:'
+    times = r"\s*\[[^\[\],]+,[^\[\],]+,[^\[\],]+\]"
+    return Match.of(sample.has(rf'\A\s*\{{\s*"[^"]+"\s*:(?:{level}){{3}}{times}'))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -4,8 +4,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
-from planner.formats.heterogeneous_training.run_rows import read_runs
+from planner.formats.heterogeneous_training.run_rows import NEEDED, read_runs
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.readable import counted
 
@@ -18,6 +19,7 @@ FORMAT = Format(
     problems=("heterogeneous_training",),
     suffixes=(".csv",),
     read="planner.formats.heterogeneous_training.training_runs:read",
+    signature="planner.formats.heterogeneous_training.training_runs:signature",
     options={
         "gpu": "name of the GPU, where no column says it (default A100-80G)",
         "gpus_per_node": "GPUs of a node, where no column says it (default 8)",
@@ -41,6 +43,11 @@ FORMAT = Format(
 def measurements(source: Path, options: Options) -> list["Measurement"]:
     """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
     return read_runs(source, options).runs
+
+
+def signature(sample: Sample) -> Match:
+    """Match a table with the model's shape and the parallelism degrees."""
+    return Match.of(sample.has_columns(NEEDED))
 
 
 def read(source: Path, options: Options) -> InstanceData:

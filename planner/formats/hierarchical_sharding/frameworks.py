@@ -3,7 +3,7 @@
 import logging
 from typing import TYPE_CHECKING
 
-from planner.formats.options import Options
+from planner.formats.options import MissingOptionError, Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def choose(
         return nearest
     near = describe(found.nearest.plan, instance.view)
     message = f"{found.refusal}. The nearest plan it can run is {near}: {losses(found.nearest)}"
-    raise CapabilityError(f"{message}. Write that one with `--option nearest=true`")
+    raise MissingOptionError(f"{message}. Write that one with `--option nearest=true`")
 
 
 def plan_of(result: "Result", instance: "HierarchicalSharding") -> "ShardingPlan":

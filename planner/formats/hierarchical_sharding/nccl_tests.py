@@ -24,6 +24,7 @@ from planner.formats.hierarchical_sharding.collective_tests.measure import (
     tell_lines,
 )
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import RATE
@@ -37,6 +38,8 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".txt", ".log", ".out"),
     read="planner.formats.hierarchical_sharding.nccl_tests:read",
+    signature="planner.formats.hierarchical_sharding.nccl_tests:signature",
+    required=("rate",),
     options={
         "rate": (
             "peak rate of a device at the level, as `450 GB/s`; needed without `instance`, whose "
@@ -53,6 +56,21 @@ FORMAT = Format(
 )
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match the tables of nccl-tests, unless the text mentions RCCL."""
+    return Match.of(tool_of(sample) == FORMAT.name)
+
+
+def tool_of(sample: Sample) -> str | None:
+    """Return `nccl-tests` or `rccl-tests` for their output, or for a folder of it."""
+    from planner.formats.hierarchical_sharding.collective_tests.rows import HEADER, ROW
+
+    output = sample.inside(*(f"*{suffix}" for suffix in FORMAT.suffixes))
+    if not (output.has(HEADER) or output.has(rf"(?<![\w.]){ROW}")):
+        return None
+    return "rccl-tests" if output.has(r"(?i)rccl|AMD Instinct") else "nccl-tests"
 
 
 def read(source: Path, options: Options) -> InstanceData:

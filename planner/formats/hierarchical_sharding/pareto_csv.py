@@ -20,6 +20,7 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".csv",),
     write="planner.formats.hierarchical_sharding.pareto_csv:write",
+    check="planner.formats.hierarchical_sharding.pareto_csv:check_front",
 )
 
 
@@ -76,15 +77,26 @@ def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
     Raises `CapabilityError` where the plans are too many to look at, or there are none.
     """
     from planner.solvers.hierarchical_sharding.report.runners_up import landscape
+
+    _check_enumerable(instance)
+    seen = landscape(instance.view)
+    if seen is None or not seen.front:
+        raise CapabilityError("the policy allows no plan, so there is no Pareto front")
+    return seen.front
+
+
+def check_front(result: "Result", instance: "HierarchicalSharding") -> None:
+    """Raise what `front_of` would, without computing a front that contains at least one plan."""
+    _check_enumerable(instance)
+    if result.plan is None or result.violations:
+        front_of(instance)
+
+
+def _check_enumerable(instance: "HierarchicalSharding") -> None:
     from planner.solvers.hierarchical_sharding.search.optimum import why_not
 
-    seen = landscape(instance.view)
-    if seen is None:
-        message = f"the front of uniform plans is not known: {why_not(instance.view)}"
-        raise CapabilityError(message)
-    if not seen.front:
-        raise CapabilityError("the policy allows no plan at all, so there is no front")
-    return seen.front
+    if (reason := why_not(instance.view)) is not None:
+        raise CapabilityError(f"the front of uniform plans is not known: {reason}")
 
 
 def chosen_of(result: "Result", instance: "HierarchicalSharding") -> Chosen | None:

@@ -18,6 +18,7 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".svg",),
     write="planner.formats.hierarchical_sharding.pareto_svg:write",
+    check="planner.formats.hierarchical_sharding.pareto_csv:check_front",
     options={"title": "text above the picture (default: the name of the instance)"},
 )
 

@@ -21,6 +21,7 @@ FORMAT = Format(
     problems=("hierarchical_sharding",),
     suffixes=(".json", ".csv"),
     write="planner.formats.hierarchical_sharding.verdict:write",
+    check="planner.formats.hierarchical_sharding.frameworks:plan_of",
     options={"form": "`json` or `csv` (default: as the file ends, else `json`)"},
 )
 

@@ -15,6 +15,7 @@ from typing import Any
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.pasted import uncomment
+from planner.formats.sample import HEAD_BYTES, Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import Finding, InputError
 
@@ -24,6 +25,7 @@ FORMAT = Format(
     problems=("job_scheduling",),
     suffixes=(".jsonl", ".zstd", ".lz4", ".gz", ".inprogress"),
     read="planner.formats.job_scheduling.spark_events:read",
+    signature="planner.formats.job_scheduling.spark_events:signature",
     options={
         "application": "`true`: all is one job, in which a Spark job waits for those that had "
         "ended when it was submitted. By default each arrives when the log says.",
@@ -124,6 +126,19 @@ class _Log:
                 return
             job.ran.append(number)
         stage.tasks[key] = int(info["Launch Time"]), int(info["Finish Time"])
+
+
+def signature(sample: Sample) -> Match:
+    """Match Spark's listener events, also inside gzip; other compression is a possible match."""
+    first = sample.inside("events_*", "eventlog-*", "eventlog")
+    head = first.head
+    if head.startswith(b"\x1f\x8b"):
+        try:
+            head = zlib.decompressobj(wbits=31).decompress(head, HEAD_BYTES)
+        except zlib.error:
+            return Match.NO
+    is_compressed = head.startswith((b"\x28\xb5\x2f\xfd", b"LZ4Block"))
+    return Match.of(b'"Event"' in head and b'"SparkListener' in head, possible=is_compressed)
 
 
 def read(source: Path, options: Options) -> InstanceData:

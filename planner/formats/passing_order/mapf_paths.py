@@ -15,6 +15,7 @@ from typing import Any
 
 from planner.formats.format import Format
 from planner.formats.options import Options
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import InputError
@@ -26,6 +27,7 @@ FORMAT = Format(
     problems=("passing_order",),
     suffixes=(".txt", ".path", ".yaml"),
     read="planner.formats.passing_order.mapf_paths:read",
+    signature="planner.formats.passing_order.mapf_paths:signature",
     options={
         "step": "time from one cell to the next (default 1 s)",
         "at_goal": "whether robots `stay` on their last cell or `leave` the floor (default stay)",
@@ -42,6 +44,14 @@ _STEP = re.compile(rf"(?P<step>\d{{1,15}}):(?:{_CELL.pattern},?)+")
 _SETTING = re.compile(r"(\w[\w-]*)=(.*)")
 
 log = logging.getLogger(__name__)
+
+
+def signature(sample: Sample) -> Match:
+    """Match a line per robot, a line per time step, or a `schedule` with coordinates."""
+    per_robot = r"^[^:\n]{1,80}:[ \t]*(\([-\w., ]+\)|\d+)[ \t]*->"
+    per_step = r"^[ \t]*(Agent[ \t]*)?\d+[ \t]*:[ \t]*\(-?\d+,[ \t]*-?\d+"
+    has_schedule = all(sample.has(rf'\b{key}"?[ \t]*:') for key in ("schedule", "x", "y", "t"))
+    return Match.of(sample.has(per_robot) or sample.has(per_step) or has_schedule)
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -11,6 +11,7 @@ from pathlib import Path
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.rcpsp.projects import Job, project, rows_of_numbers
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -20,8 +21,27 @@ FORMAT = Format(
     problems=("rcpsp",),
     suffixes=(".rcp",),
     read="planner.formats.rcpsp.patterson:read",
+    signature="planner.formats.rcpsp.patterson:signature",
 )
 _FIX = "Take a file in Patterson's format as it was published."
+
+
+def signature(sample: Sample) -> Match:
+    """Match integers that divide into jobs with valid successors; the format has no keywords."""
+    words = sample.text.split()[: None if sample.is_whole else -1]
+    if len(words) < 4 or not all(word.isdecimal() and len(word) < 10 for word in words):
+        return Match.NO
+    jobs, resources, *numbers = map(int, words)
+    position = resources  # after the capacities
+    for job in range(jobs):
+        position += 1 + resources  # after the duration and the demands
+        if position >= len(numbers):
+            return Match.of(possible=job > 0 and not sample.is_whole)
+        successors = numbers[position + 1 : position + 1 + numbers[position]]
+        if not all(1 <= successor <= jobs for successor in successors):
+            return Match.NO
+        position += 1 + numbers[position]
+    return Match.of(position == len(numbers))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -11,6 +11,7 @@ from typing import Any
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.rcpsp.projects import Job, project, rows_of_numbers
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 
@@ -20,8 +21,17 @@ FORMAT = Format(
     problems=("rcpsp",),
     suffixes=(".sch",),
     read="planner.formats.rcpsp.progen_max:read",
+    signature="planner.formats.rcpsp.progen_max:signature",
 )
 _FIX = "Take a single-mode file of ProGen/max as it was published."
+
+
+def signature(sample: Sample) -> Match:
+    """Match a line of counts that is followed by job 0 and its time lags."""
+    if len(sample.words) < 3 or not all(word.isdecimal() for word in sample.words[0]):
+        return Match.NO
+    is_first_job = sample.words[1][:2] == ["0", "1"] and sample.words[2][0] == "1"
+    return Match.of(is_first_job and sample.has(r"\[-?\d+\]"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

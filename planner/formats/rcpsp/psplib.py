@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, cast
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.rcpsp.projects import Job, project
+from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.timelines import timeline_of
 from planner.formats.yaml_writer import InstanceData
@@ -28,10 +29,16 @@ FORMAT = Format(
     problems=("rcpsp",),
     suffixes=(".sm", ".mm"),
     read="planner.formats.rcpsp.psplib:read",
+    signature="planner.formats.rcpsp.psplib:signature",
     write="planner.formats.rcpsp.psplib:write",
 )
 _FIX = "Take a file of PSPLIB or MMLIB as it was published."
 _RELATIONS, _REQUESTS, _CAPACITIES = "PRECEDENCE", "REQUESTS", "RESOURCEAVAILABILITIES"
+
+
+def signature(sample: Sample) -> Match:
+    """Match the heading of the precedence relations."""
+    return Match.of(sample.has(r"^[ \t]*PRECEDENCE\b") and sample.has(r"(?i)jobnr|^[ \t]*REQUESTS"))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -1,0 +1,134 @@
+"""The beginning of a file, and the questions that the signature of a format asks about it."""
+
+import enum
+import functools
+import itertools
+import re
+import zipfile
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from planner.formats.pasted import pasted_text
+from planner.loading.data_files.tables import TableError, read_table
+from planner.loading.documents.text import TextError
+
+HEAD_BYTES = 2**19
+"""How much of a file is read. Logs can have long preambles before their first table."""
+FIRST_LINES = 200
+"""Lines in which the header of a table is searched."""
+LINE_LENGTH = 20_000
+"""Characters kept of each of the first lines."""
+LARGEST_INDEX = 2**22
+"""Bytes of the largest zip index that is read; an entry takes about 100."""
+
+
+class Match(enum.IntEnum):
+    """How well a file fits a format."""
+
+    NO = 0
+    POSSIBLE = 1
+    """The structure fits, but files of other kinds have it too."""
+    SURE = 2
+    """The file has keys, headings or a layout that are specific to the format."""
+
+    @classmethod
+    def of(cls, sure: object = False, *, possible: object = False) -> "Match":
+        """Return the strongest match whose condition is true."""
+        if sure:
+            return cls.SURE
+        return cls.POSSIBLE if possible else cls.NO
+
+
+class Sample:
+    """The first `HEAD_BYTES` of a file. A folder or an unreadable file gives an empty sample.
+
+    Nothing in the file is executed, unpickled or unpacked.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.head = _read_head(path)
+        self.is_whole = len(self.head) < HEAD_BYTES
+
+    @property
+    def suffix(self) -> str:
+        """The file name extension in lower case, with its dot."""
+        return self.path.suffix.lower()
+
+    @functools.cached_property
+    def text(self) -> str:
+        """The text as importers decode it, with Unix line ends; empty for a binary file."""
+        # The end of the sample can split a character of up to four bytes.
+        for cut in range(1 if self.is_whole else 4):
+            try:
+                text = pasted_text(self.head[: len(self.head) - cut])
+            except TextError:
+                continue
+            return "" if "\0" in text[:1000] else text
+        return ""
+
+    @functools.cached_property
+    def first_lines(self) -> list[str]:
+        """The first lines of the text, without one that the end of the sample splits."""
+        lines = self.text.split("\n", FIRST_LINES)
+        if len(lines) > FIRST_LINES or (len(lines) > 1 and not self.is_whole):
+            lines.pop()
+        return [line[:LINE_LENGTH] for line in lines]
+
+    @functools.cached_property
+    def words(self) -> list[list[str]]:
+        """The words of the first lines, without blank lines and `#` comments."""
+        return [words for line in self.first_lines if (words := line.partition("#")[0].split())]
+
+    @functools.cached_property
+    def members(self) -> list[str]:
+        """The names in the index of a zip archive, such as an `.npz` or `.pt` file."""
+        if not self.head.startswith(b"PK\x03\x04"):
+            return []
+        try:
+            with self.path.open("rb") as file:
+                file.seek(max(0, self.path.stat().st_size - 100))
+                end = file.read(100).rpartition(b"PK\x05\x06")[2]
+                # Bytes 8 to 11 after the marker of the last record hold the size of the index.
+                if len(end) < 12 or int.from_bytes(end[8:12], "little") > LARGEST_INDEX:
+                    return []
+                return zipfile.ZipFile(file).namelist()
+        except (OSError, ValueError, NotImplementedError, zipfile.BadZipFile):
+            return []
+
+    def has(self, pattern: str) -> bool:
+        """Return whether a regular expression occurs in the text; `^` matches at every line."""
+        return re.search(pattern, self.text, re.MULTILINE) is not None
+
+    def has_keys(self, *keys: str) -> bool:
+        """Return whether all these JSON keys occur, at any depth. Each is a regular expression."""
+        return all(self.has(rf'"(?:{key})"\s*:') for key in keys)
+
+    def has_columns(self, columns: Mapping[str, Collection[str]]) -> bool:
+        """Return whether the text is a table with all these columns, under any of their names."""
+        if self.text.lstrip().startswith(("{", "[", "<")):
+            return False
+        # Headers are tried with few rows too: an error in a row is for the importer to report.
+        for count in (FIRST_LINES, 10, 2):
+            try:
+                read_table("\n".join(self.first_lines[:count]), columns, needed=columns)
+            except TableError:
+                continue
+            return True
+        return False
+
+    def inside(self, *patterns: str) -> "Sample":
+        """Return a sample of a file in this folder that matches a pattern; for a file, itself."""
+        found = itertools.chain.from_iterable(map(self.path.glob, patterns))
+        first = next(found, None) if self.path.is_dir() else None
+        return self if first is None else Sample(first)
+
+
+def _read_head(path: Path) -> bytes:
+    try:
+        if not path.is_file():  # Reading a pipe would block, and would use up its data.
+            return b""
+        with path.open("rb") as file:
+            return file.read(HEAD_BYTES)
+    except (OSError, ValueError):
+        return b""
