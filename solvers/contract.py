@@ -20,58 +20,57 @@ StopReason = Literal["time", "gap", "interrupt", "memory", "crash"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Budget:
-    """The limits of a run; the instance's own `limits` are constraints, not these."""
+    """Resource limits of a run. Not to be confused with the instance's `limits`: constraints."""
 
     time_limit: float | None = None
-    """Wall-clock seconds, model building and presolve included."""
+    """Wall-clock seconds, including model building and presolve."""
     gap: float = 1e-6
-    """Relative gap at which to stop; a plan counts as optimal within it, and 1e-4 at most."""
+    """Relative gap at which to stop. A plan is reported as optimal only if its gap is also at most
+    1e-4."""
     workers: int | None = None
-    """Threads of a solver; `None` leaves the engine its default (CP-SAT: 8, others: 1)."""
+    """Solver threads; `None` uses the engine's default (CP-SAT: 8, others: 1)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Method:
-    """Light metadata of one way to solve a problem."""
+    """Metadata of a solution method."""
 
     name: str
     proves: Proves
-    """`exact`: closes the gap, given time. `bounded`: brings a bound. Others: a plan only."""
+    """`exact`: proves optimality, given enough time. `bounded`: also returns a bound. Others return
+    only a plan."""
     summary: str
     entry: str
     """`package.module:function` with the signature `(instance, run) -> Answer`."""
     isolated: bool = False
     """Whether it calls native code that may not return, and so runs in the worker process."""
     is_quick: Callable[[Any], bool] = lambda instance: True
-    """Whether it needs well below a second here, or looks at `Run.stopping` all the time.
-
-    Where it does not, it runs in the worker process as soon as there is a time limit.
-    """
+    """Whether it takes well under a second on this instance, or polls `Run.stopping` often. If not,
+    it runs in the worker process whenever there is a time limit."""
     opening: str | None = None
-    """`package.module:function` `(instance, run) -> Answer | None`: reports a plan made at once.
-
-    It is kept where the time limit ends the worker before that has a plan. Where nothing can be
-    better it is returned, and the worker is not started.
-    """
+    """`package.module:function` `(instance, run) -> Answer | None`: reports an initial solution.
+    That is kept if the worker has no plan at the time limit. If it is provably optimal it is
+    returned, and the worker is not started."""
     always_opens: bool = False
-    """Whether the opening ends the work so often that it also runs without a time limit."""
+    """Whether the initial solution is optimal so often that it is also tried without a time
+    limit."""
     refuses: Callable[[Any], str | None] = lambda instance: None
-    """Says why an instance is not for this method (and which method is), or `None`."""
+    """Returns why the method does not support an instance (and which method does), or `None`."""
     fits: Callable[[Any], str | None] = lambda instance: None
-    """Says why `auto` takes this method for an instance that it does not refuse, or `None` where
-    a later method is better. `auto` asks the methods in their order."""
+    """Returns why `auto` selects this method for a supported instance, or `None` if a later method
+    is better. `auto` tries the methods in order."""
     wins_on: str | None = None
-    """Name of the shipped instance on which no other method does as well; `None` for a baseline
-    and for the one readable formulation that others are compared with."""
+    """Name of the shipped instance on which it beats all other methods; `None` for baselines and
+    for the reference formulation."""
     instead: str | None = None
-    """Method that does the work of this one, whose name is kept for those who use it."""
+    """The method that this name is an alias of."""
     replans: bool = False
-    """Whether it repairs `Run.previous`, which it gets even if that breaks limits; `auto` only
-    names it, as fewer changes may cost some of every objective."""
+    """Whether it repairs `Run.previous`, which it receives even if infeasible. `auto` only suggests
+    it, because fewer changes may worsen the objectives."""
     uses_seed: bool = False
-    """Whether another seed may give another objective; the seeds of a study multiply only such."""
+    """Whether the objective depends on the seed; a study repeats only such methods per seed."""
     options: Mapping[str, str] = field(default_factory=dict)
-    """Name of each option that the method reads from its run -> what it means."""
+    """The method's options: name -> description."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +138,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """What listeners are told while a method runs."""
+    """A progress report of a running method."""
 
     elapsed: float
     phase: str

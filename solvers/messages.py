@@ -91,7 +91,7 @@ def lacking(error: ImportError) -> str:
     """Return which package is missing, or cannot be used as it is installed, and the way out."""
     package = (error.name or "").partition(".")[0]
     if not package:
-        return f"{error}. Mend the installation, or choose another method."
+        return f"{error}. Repair the installation, or choose another method."
     is_missing = isinstance(error, ModuleNotFoundError)
     advice = "Install" if is_missing else "Reinstall"
     return f"{error}. {advice} the package `{package}`, or choose another method."

@@ -11,17 +11,17 @@ from planner.models.base.faults import fault
 
 FAULTS = {
     "array-shape": (
-        "A column of a plan or certificate has rows of different lengths, or too many axes.",
+        "An array of a plan or certificate has rows of different lengths, or too many dimensions.",
         "`[[1, 2], [3]]`",
         "Give rows of equal length.",
     ),
     "array-type": (
-        "A column holds something other than its kind of number.",
+        "An array contains values of the wrong numeric type.",
         "`flow: [0.5]`",
-        "Give numbers of that kind.",
+        "Use the numeric type that the message names.",
     ),
     "array-not-finite": (
-        "A column holds NaN or an infinity.",
+        "An array contains NaN or infinity.",
         "`size: [NaN]`",
         "Give finite numbers.",
     ),
@@ -49,12 +49,12 @@ class Column:
         except ValueError:
             raise fault("array-shape", "the rows have different lengths", _FIX) from None
         if array.ndim != self.axes:
-            raise fault("array-shape", f"this has {array.ndim} axes, not {self.axes}", _FIX)
-        if array.dtype.kind not in ("iu" if self.kind is np.int64 else "iuf"):
-            wanted = "whole numbers" if self.kind is np.int64 else "numbers"
             raise fault(
-                "array-type", f"not every entry is one of the {wanted} this column holds", _FIX
+                "array-shape", f"the array has {array.ndim} dimensions, not {self.axes}", _FIX
             )
+        if array.dtype.kind not in ("iu" if self.kind is np.int64 else "iuf"):
+            wanted = "integers" if self.kind is np.int64 else "numbers"
+            raise fault("array-type", f"all entries of this array must be {wanted}", _FIX)
         array = array.astype(self.kind)
         if self.kind is np.float64 and not np.isfinite(array).all():
             raise fault("array-not-finite", "an entry is NaN or infinite", _FIX)

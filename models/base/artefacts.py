@@ -4,7 +4,7 @@ from planner.models.base.record import Record
 
 
 class Plan(Record):
-    """A plan in the words of its problem. Subclasses fix `kind` and the columns.
+    """A solution of a problem. Subclasses define `kind` and the arrays.
 
     The name of a subclass is its kind: `explicit` (every part), `aggregated` (amounts per pair or
     class) or `rule` (a named rule with its parameters).
@@ -14,6 +14,6 @@ class Plan(Record):
 
 
 class Certificate(Record):
-    """What is needed to re-check a bound by arithmetic: multipliers, lengths or cuts."""
+    """Data from which a bound is recomputed without a solver: dual variables, lengths or cuts."""
 
     kind: str

@@ -23,7 +23,7 @@ class Issue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """An `Issue` tied to the file, the line (from 1) and the column (from 1) it stands at."""
+    """An input error with its file, line and column (both counted from 1)."""
 
     code: str
     message: str
@@ -38,7 +38,7 @@ class Finding:
         return asdict(self)
 
     def __str__(self) -> str:
-        """Return one line: where, code, what is wrong and how to mend it."""
+        """Return one line: where, code, a message and a suggested fix."""
         at = [str(part) for part in (self.file, self.line, self.column) if part is not None]
         where = ":".join(at) + ": " if at else ""
         path = f"{self.path}: " if self.path else ""
@@ -82,11 +82,11 @@ def _restored(kind: type[Exception], args: tuple[object, ...]) -> Exception:
 
 
 class PlannerError(PicklableError):
-    """The root of every error this package raises on purpose."""
+    """Base class of the errors that this package raises."""
 
 
 class InputError(PlannerError, ValueError):
-    """The input is at fault; `findings` holds every fault at once (exit code 2)."""
+    """The input is invalid; `findings` lists all errors (exit code 2)."""
 
     def __init__(self, findings: Iterable[Finding]) -> None:
         self.findings = tuple(findings)
@@ -94,15 +94,15 @@ class InputError(PlannerError, ValueError):
 
 
 class CapabilityError(PlannerError, ValueError):
-    """A method or format cannot take this instance; the message says what can (exit code 2)."""
+    """A method or format does not support the instance or the plan (exit code 2)."""
 
 
 class BackendError(PlannerError, RuntimeError):
-    """A solver library crashed, refused an option or answered nonsense (exit code 1)."""
+    """A solver library crashed, rejected an option or returned an invalid answer (exit code 1)."""
 
 
 class AuditError(PlannerError):
-    """A stored result does not stand up to its re-check (exit code 5)."""
+    """A result fails verification (exit code 5)."""
 
 
 def refuse(code: str, message: str, fix: str, path: str = "") -> InputError:
@@ -116,5 +116,5 @@ def repeated(loc: tuple[str | int, ...], names: Iterable[str]) -> Iterator[Issue
     for at, name in enumerate(names):
         if first.setdefault(name, at) != at:
             message = f"`{name}` is the name of two of the {loc[-1]}"
-            fix = "Give each a name of its own."
+            fix = "Give each a unique name."
             yield Issue(code="name-repeated", loc=(*loc, at, "name"), message=message, fix=fix)

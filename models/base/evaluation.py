@@ -11,7 +11,7 @@ VIOLATIONS = {
     "unknown-step": ("The plan names a step that the workload does not have.", "`step: 9`"),
     "plan-shape": ("The columns of a plan differ in length.", "10 flows, 9 spines"),
     "start-range": (
-        "An activity starts before time 0, or later than any project ends.",
+        "An activity starts before time 0, or implausibly late.",
         "`start: [-1]`",
     ),
 }
@@ -22,7 +22,7 @@ Metric = int | float | str | bool | None | list[float] | list[int] | list[str]
 
 
 class Objective(Record):
-    """One figure of merit of a plan; `value` is `None` where it is unknown."""
+    """One objective of a plan; `value` is `None` where it is unknown."""
 
     name: str
     value: float | None
@@ -31,16 +31,16 @@ class Objective(Record):
 
 
 class Violation(Record):
-    """A limit that a plan, a certificate or a stored claim breaks."""
+    """A constraint that a plan violates, or a claim that fails verification."""
 
     code: str
     """Stable code, for example `link-over-capacity`."""
     constraint: str
-    """The field of the instance, or the part of the result, that is broken."""
+    """The violated field of the instance, or the incorrect part of the result."""
     where: str
-    """Which entity: a link, a flow, a slot."""
+    """The entity concerned, such as a link, a flow or a slot."""
     amount: float | None = None
-    """By how much, in `unit`."""
+    """Size of the violation, in `unit`."""
     unit: str = "1"
 
     _formerly: str | None = PrivateAttr(default=None)
@@ -55,11 +55,11 @@ class Reason(Record):
     """The field of the instance, for example `topology.failed_links`."""
     where: str
     message: str
-    """What is in the way and the smallest change that would mend it."""
+    """The cause, and the smallest change that would remove it."""
 
 
 class PlanWarning(Record):
-    """A reason why the headline number may not hold for someone who carries the plan out."""
+    """A reason why the objective value may not hold in the real system."""
 
     code: str
     """Stable code, for example `link-overloaded`."""
@@ -85,7 +85,7 @@ class Evaluation(Record):
     notes: tuple[str, ...] = ()
     """Background on how the plan was evaluated."""
     warnings: tuple[PlanWarning, ...] = ()
-    """What the plan does not deliver although it keeps every limit, and what was assumed."""
+    """Shortfalls of the plan that violate no constraint, and assumptions made."""
 
     @property
     def objective(self) -> Objective:
@@ -106,7 +106,7 @@ class CheckedBound(Record):
     """The bounds on later objectives hold for plans whose first objective is no worse than this;
     `None` if they hold for every plan that is best in the first."""
     scope: str | None = None
-    """Class of plans that the bounds speak of; `None` for every plan."""
+    """Class of plans for which the bounds are valid; `None` for all plans."""
     source: BoundSource = "certificate"
     infeasible: bool = False
     """Whether the certificate proves that there is no plan at all."""

@@ -26,7 +26,7 @@ class Origin(Record):
     overrides: Mapping[str, Any] = {}
     """Values changed with `--set` or `replace`, by path."""
     notes: tuple[str, ...] = ()
-    """What was read otherwise than it is written, such as a key in another spelling."""
+    """Input that was normalised while reading, such as a key in another spelling."""
 
 
 class Instance(Record):
@@ -37,11 +37,11 @@ class Instance(Record):
     schema_version: int = Field(strict=True, ge=1)
     """Version of this problem's input format."""
     name: Text
-    """What the user calls this instance."""
+    """Name of the instance, shown in results."""
     description: Text | None = None
-    """What it is about, for people."""
+    """Free-text description."""
     source: Text | None = None
-    """Where the figures come from."""
+    """Where the data come from."""
     units: Literal["physical", "normalised"] = "physical"
     """`physical`: quantities carry their unit. `normalised`: sizes and rates are bare numbers."""
 
@@ -78,7 +78,7 @@ class Instance(Record):
         return self._origin
 
     def cross_check(self) -> Iterator[Issue]:
-        """Yield every fault that concerns more than one entity (references, physics).
+        """Yield the errors that involve several entities, such as dangling references.
 
         Problems override this; the loader reports all issues at once.
         """
@@ -117,7 +117,7 @@ class Instance(Record):
         return self.model_dump(mode="json", by_alias=True, exclude_defaults=True, context=context)
 
     def expanded_data(self) -> dict[str, Any]:
-        """Return `data` with the figures behind every name, as a result stores it."""
+        """Return `data` with all catalog names expanded, as a result stores it."""
         return self.model_copy(update=self._named_figures()).data()
 
     def _named_figures(self) -> dict[str, Any]:
@@ -125,15 +125,15 @@ class Instance(Record):
         return {}
 
     def sidecars(self) -> tuple[Sidecar, ...]:
-        """Return every side-car of the instance."""
+        """Return the data files of the instance."""
         return tuple(_sidecars(self))
 
     def sidecar_digests(self) -> dict[str, str]:
-        """Return the SHA-256 of every side-car by the file name the instance gives."""
+        """Return the SHA-256 of each data file, by its name in the instance."""
         return {car.file: car.content.sha256 for car in self.sidecars()}
 
     def sha256(self) -> str:
-        """Return the digest of `expanded_data` together with the side-cars' digests."""
+        """Return the digest of `expanded_data` together with those of the data files."""
         return self.fingerprint
 
     @functools.cached_property

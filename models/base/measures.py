@@ -23,8 +23,8 @@ class Measure:
     label: str | None = None
     """What people read where the name of the metric does not say it."""
     names: Callable[[Any], Sequence[str]] | None = None
-    """From an instance to the names of what a list has one figure each of; a whole number is a
-    place in them."""
+    """Maps an instance to the labels of a list-valued metric; an integer metric is an index into
+    them."""
     sense: Literal["min", "max"] = "min"
     """Whether less or more of it is better, where studies rank their cases by it."""
     limit: float | None = None

@@ -17,14 +17,14 @@ from planner.models.base.faults import fault
 
 FAULTS = {
     "out-of-range": (
-        "A number, a list or a text is too small or too large.",
+        "A number, a list or a string is too small or too large.",
         "`size: -1 MB`",
-        "Stay within the bound that is named.",
+        "Stay within the range that the message gives.",
     ),
     "number-ambiguous": (
-        "Commas or points leave open what is a decimal mark and what stands between thousands.",
+        "A comma or point could be a decimal mark or a thousands separator.",
         "`0,5 s`, `1.000.000`",
-        "Write the reading that is meant, as the message spells it out.",
+        "Use one of the unambiguous forms that the message lists.",
     ),
 }
 
@@ -79,7 +79,7 @@ def _check_separators(sign: str, digits: str, rest: str, most: float, *, whole: 
     if _POINTS.fullmatch(digits):
         start, _, decimals = digits.partition(".")
         grouped, decimal = digits.replace(".", ""), f"{start}.{decimals.replace('.', '')}"
-        readings = {grouped: "points stand between thousands", decimal: "the first is decimal"}
+        readings = {grouped: "points are thousands separators", decimal: "the first is decimal"}
         meant = [grouped]
     elif _COMMA.fullmatch(digits):
         start, _, decimals = digits.partition(",")
@@ -88,7 +88,7 @@ def _check_separators(sign: str, digits: str, rest: str, most: float, *, whole: 
         readings = {meant[0]: "the comma is decimal"}
         if digits == f"{start},{decimals}":
             grouped = (start + decimals).lstrip("0") or "0"
-            readings[grouped] = "it stands between thousands"
+            readings[grouped] = "it is a thousands separator"
             meant += [grouped] if _THOUSANDS.fullmatch(digits) else []
     else:
         return
@@ -99,9 +99,9 @@ def _check_separators(sign: str, digits: str, rest: str, most: float, *, whole: 
         for reading in meant
         if float(reading) <= most and (float(reading).is_integer() or not whole)
     ]
-    fix = "Write a point before decimals, and nothing between thousands."
+    fix = "Use a decimal point and no thousands separators."
     if usable:
-        fix = f"Write {' or '.join(usable)}: a point before decimals, nothing between thousands."
+        fix = f"Write {' or '.join(usable)}: use a decimal point and no thousands separators."
     raise fault("number-ambiguous", message, fix)
 
 

@@ -24,24 +24,24 @@ from planner.models.base.numbers import number_text
 
 FAULTS = {
     "quantity-unit-missing": (
-        "A quantity is a bare number other than 0.",
+        "A non-zero quantity has no unit.",
         "`size: 16`",
         "Write the unit: `16 MB`. Bare numbers need `units: normalised`.",
     ),
     "quantity-unit-unknown": (
-        "There is no such unit, or it can mean two.",
+        "The unit is unknown or ambiguous.",
         "`400 gb/s`, `16M`",
-        "Write the one that is meant: `400 Gbit/s`, `16 MiB`.",
+        "Write an unambiguous unit: `400 Gbit/s`, `16 MiB`.",
     ),
     "quantity-unit-unexpected": (
-        "A unit stands in an instance with `units: normalised`.",
+        "A value has a unit, but the instance has `units: normalised`.",
         "`size: 1 MB`",
         "Write the bare number, or remove `units`.",
     ),
     "quantity-dimension": (
-        "The unit measures something else.",
+        "The unit has the wrong dimension.",
         "`link_rate: 5 km`",
-        "Write a unit of the right kind.",
+        "Use a unit of the quantity that the field expects.",
     ),
     "quantity-syntax": (
         "The text is not a number with a unit.",
@@ -49,9 +49,9 @@ FAULTS = {
         "Write it as `400 Gbit/s`.",
     ),
     "quantity-range": (
-        "The quantity is not zero, and smaller than 1e-30 or larger than 1e30 of its base unit.",
+        "The quantity is non-zero and outside 1e-30 to 1e30 of its base unit.",
         "`1e40 B`",
-        "Give a size, rate or time that can exist.",
+        "Check the value and its unit.",
     ),
     "quantity-not-finite": (
         "The quantity is not a finite number.",
@@ -59,15 +59,15 @@ FAULTS = {
         "Write a finite number.",
     ),
     "bandwidth-missing": (
-        "A figure that needs a bandwidth is asked for without one: a utilisation, or the "
-        "duration of messages of a size (also gossip rates).",
+        "A metric needs a bandwidth, but none is given: a utilisation, or the transfer time "
+        "of a message.",
         "no `link.bandwidth`",
-        "Give it, for example `10 Gbit/s`; on a network there or for the topology.",
+        "Give a bandwidth such as `10 Gbit/s`, per link or for the whole topology.",
     ),
     "units-physical": (
-        "The problem has no normalised form.",
+        "The problem does not support `units: normalised`.",
         "`units: normalised`",
-        "Remove it, and write units.",
+        "Remove `units`, and give each quantity its unit.",
     ),
 }
 
@@ -195,7 +195,7 @@ def _bare(value: str, unit: str | None, dimension: Dimension, *, normalised: boo
     if number and not (normalised and dimension.normalisable):
         unit = dimension.examples[0].split()[1] if dimension.normalisable else dimension.unit
         message = f"the {dimension.name} {value[:60]} has no unit"
-        fix = f"Name it, for example `{value[:60]} {unit}`."
+        fix = f"Add the unit, for example `{value[:60]} {unit}`."
         raise fault("quantity-unit-missing", message, fix)
     return number
 
@@ -220,7 +220,7 @@ def _beyond(number: float, value: str, dimension: Dimension) -> PydanticCustomEr
     if math.isinf(number):
         message = f"`{value[:60]}` is too large for a number"
         return fault("quantity-not-finite", message, _hint(dimension))
-    message = f"{number:g} {dimension.unit} is beyond what any {dimension.name} can be"
+    message = f"{number:g} {dimension.unit} is out of range for a {dimension.name}"
     fix = f"Give a {dimension.name} between {SMALLEST:g} and {LARGEST:g} {dimension.unit}."
     return fault("quantity-range", message, fix)
 

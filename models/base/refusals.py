@@ -8,18 +8,21 @@ from planner.models.base.rounding import COMBINATORIAL
 
 CLAIMS = {
     "certificate-kind": (
-        "The proof does not suit the instance.",
-        "counting whole flows with `splitting: free`",
+        "The certificate does not apply to this instance.",
+        "a counting bound for unsplittable flows with `splitting: free`",
     ),
-    "certificate-shape": ("Arrays or step counts do not fit the instance.", "3 proofs for 4 steps"),
+    "certificate-shape": (
+        "The array sizes or step counts do not match the instance.",
+        "3 certificates for 4 steps",
+    ),
     "certificate-value": (
-        "The claimed bound is not the one that follows.",
+        "The claimed bound differs from the recomputed one.",
         "claimed 2.0, recomputed 1.5",
     ),
     "certificate-price": (
-        "A price is negative, or neither 0 nor between 1e-150 and 1e150, or two prices "
+        "A dual variable is negative, or non-zero and outside 1e-150 to 1e150, or two of them "
         "do not cover an overlap.",
-        "`device_price: [0]` where one is due",
+        "`device_price: [0]` where a positive value is needed",
     ),
 }
 

@@ -20,7 +20,7 @@ from planner.models.base.quantities import (
 from planner.models.base.record import Record
 from planner.models.base.sidecar import Sidecar
 
-_NAME_UNIT = "End the heading with the unit, such as `_ms` or `_kB`."
+_NAME_UNIT = "End the column name with its unit, such as `_ms` or `_kB`."
 _WITH_UNIT = re.compile(r"\d\s*[A-Za-z]+$")
 
 
@@ -95,12 +95,12 @@ class Rows:
                 yield name, [field.default] * length
                 continue
             if len(found) != 1:
-                message = f"{len(found) or 'no'} columns stand for `{name}`"
+                message = f"{len(found) or 'no'} columns match `{name}`"
                 fix = f"Give one; the table has {', '.join(list(arrays)[:12])}."
                 raise self.error("sidecar-array", None, message, fix)
             heading, unit = found[0]
             if measures and unit and not _factor(unit, measures):
-                message = f"`{heading}` ends in no clear unit of a {measures.name}"
+                message = f"`{heading}` does not end in an unambiguous unit of a {measures.name}"
                 raise self.error("sidecar-array", None, message, _NAME_UNIT)
             cells = arrays[heading]
             is_numeric = cells.dtype.kind in "iuf"
@@ -109,7 +109,7 @@ class Rows:
                 unit = car.unit or (None if has_units else size_unit)
             length = length or cells.size
             if cells.shape != (length,):
-                message = f"`{heading}` is no column of {length} entries"
+                message = f"`{heading}` is not a column of {length} entries"
                 raise self.error("sidecar-shape", None, message, "Give one entry per row.")
             if measures and is_numeric and (factor := _factor(unit, measures)):
                 values = cells.astype(float) * factor
@@ -139,7 +139,7 @@ class Rows:
                 if first["type"] == "quantity-unit-missing":
                     fix = _NAME_UNIT
                 elif first["type"] == "string_pattern_mismatch":
-                    why = "a name has no blanks, commas or semicolons"
+                    why = "a name must not contain spaces, commas or semicolons"
                 what = "empty" if cell == "" else f"`{cell}`: {why[0].lower()}{why[1:]}"
                 message = f"`{heading}` is {what}"
                 raise self.error("sidecar-table", cells.index(cell), message, fix) from None

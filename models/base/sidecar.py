@@ -17,17 +17,18 @@ from planner.models.base.record import Record, Text
 
 FAULTS = {
     "sidecar-folder": (
-        "The instance came from no file, so there is no folder to look in.",
+        "The instance was not loaded from a file, so there is no folder in which to find its "
+        "data files.",
         "`load({...})`",
         "Pass `folder=`.",
     ),
     "sidecar-array": (
         "The file has no array or column of that name.",
         "no `size` column",
-        "Name the arrays as the field asks.",
+        "Use the array or column names that the field documents.",
     ),
     "sidecar-shape": (
-        "Arrays differ in length, or do not fit the nodes.",
+        "The arrays differ in length, or do not match the number of nodes.",
         "10 sources, 9 sizes",
         "Give arrays of matching shape.",
     ),
@@ -37,9 +38,9 @@ FAULTS = {
         "Count from zero, or use names.",
     ),
     "sidecar-size": (
-        "Sizes are negative, not numbers, or their unit is not given.",
+        "Sizes are negative, not numeric, or have no unit.",
         "`-1`",
-        "Give sizes of zero or more, and `unit`.",
+        "Give non-negative sizes, and set `unit`.",
     ),
 }
 
@@ -56,9 +57,7 @@ class AmbiguousPoints:
     @property
     def message(self) -> str:
         """Both readings of the first number."""
-        return (
-            f"`{self.first}` may stand for {self.first.replace('.', '')} or {float(self.first):g}"
-        )
+        return f"`{self.first}` can mean {self.first.replace('.', '')} or {float(self.first):g}"
 
     @property
     def fix(self) -> str:
@@ -109,7 +108,7 @@ def no_number(content: SidecarContent, name: str) -> str:
             float(value)
         except (TypeError, ValueError):
             return f"it holds {content.entry(name, row)}"
-    return f"it holds values of the type `{column.dtype}`"
+    return f"it contains values of type `{column.dtype}`"
 
 
 def is_document(file: str) -> bool:
@@ -119,7 +118,7 @@ def is_document(file: str) -> bool:
 
 def no_arrays(file: str) -> PydanticCustomError:
     """Return the error for a data file of an unknown format."""
-    message = f"`{file[:200]}` is none of `.npz`, `.npy` and `.csv`"
+    message = f"`{file[:200]}` is not an `.npz`, `.npy` or `.csv` file"
     fix = "Save the arrays with `numpy.savez_compressed`, or as a table with a header."
     return fault("sidecar-format", message, fix)
 
@@ -158,5 +157,5 @@ class Sidecar(Record):
     def content(self) -> SidecarContent:
         """Return the digest and arrays read during validation."""
         if self._content is None:
-            raise ValueError(f"the side-car {self.file} was never read")
+            raise ValueError(f"the data file {self.file} was never read")
         return self._content

@@ -10,14 +10,15 @@ from planner.models.descriptions.tables import Edition, active, table
 
 FAULTS = {
     "architecture-unknown": (
-        "No model of that name is known, or a `config.json` is of an unknown type.",
+        "The model name is not in the catalog, or the `model_type` of a `config.json` is not "
+        "supported.",
         "`model: llama`",
-        "Take a name from the message, or give the shape.",
+        "Use a name from the message, or give the model's dimensions.",
     ),
     "model-unsupported": (
-        "The model has a part that this problem cannot price.",
+        "The model has a feature for which this problem has no cost model.",
         "`deepseek-v3` in `operator_sharding`",
-        "Take one of the problems that the message names.",
+        "Use one of the problems that the message names.",
     ),
 }
 
@@ -54,7 +55,7 @@ def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, A
     """Return the fields of `Transformer` for a name; an unknown name is a validation error."""
     catalog = model_catalog(edition)
     key = names.find(
-        name, catalog, code="architecture-unknown", what="model", otherwise="give the shape"
+        name, catalog, code="architecture-unknown", what="model", otherwise="give its dimensions"
     )
     entry = {**catalog.get(catalog[key].get("base", ""), {}), **catalog[key]}
     if "layers" not in entry:

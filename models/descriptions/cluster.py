@@ -48,7 +48,7 @@ class PoolNic(Nic):
     """The NICs that each node of a pool has on one fabric."""
 
     efficiency: Efficiency | Annotated[tuple[Curve, ...], Field(min_length=1)] = 0.9  # type: ignore[assignment]
-    """Share of `bandwidth` that transfers reach: one figure, or curves from nccl-tests."""
+    """Achieved fraction of `bandwidth`: a number, or curves from nccl-tests."""
 
     @property
     def large_efficiency(self) -> float:
@@ -70,27 +70,27 @@ class PoolNic(Nic):
 
 
 class Pool(Record):
-    """Identical nodes. Nodes with a dead NIC, or slow ones, are a pool of their own."""
+    """Identical nodes. Put slow nodes, or nodes with a failed NIC, in a separate pool."""
 
     name: Name
-    """What plans and links call it."""
+    """Name of the pool, used in plans and `links`."""
     nodes: Amount = 0
-    """May be left out beside `hosts`; 0 where the pool is down."""
+    """Number of nodes; optional if `hosts` is given. 0 if the pool is down."""
     hosts: Hosts = ()
     """Host names in rank order, as a list or a range: `"gpu[01-08]"`."""
     gpus_per_node: GpusPerNode = 8
-    """GPUs of a host."""
+    """GPUs per node."""
     gpu: Annotated[Gpu, named("gpus", Gpu)]
-    """A name such as `H100-80G`, its figures, or `{base: H100-80G, memory: 94 GB}`."""
+    """A name such as `H100-80G`, a full specification, or `{base: H100-80G, memory: 94 GB}`."""
     nics: tuple[PoolNic, ...] = Field(default=(), max_length=32)
-    """One entry per fabric."""
+    """The NICs of a node, one entry per fabric."""
     nodes_per_domain: Degree = 1
     """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
     """`a100`, `a100_one_node`, `h100` or `ideal`, all constants, or some as in
     `{base: h100, matrix_efficiency: 0.6}`. If not given: `h100` above 500 TFLOP/s, else `a100`."""
     speed: Factor = 1.0
-    """Layers take their time divided by this: 0.8 for stragglers."""
+    """Relative speed; layer times are divided by it. Use 0.8, say, for stragglers."""
 
     @model_validator(mode="after")
     def _counted(self) -> Self:
@@ -125,38 +125,39 @@ class Storage(Record):
     """The file system that holds checkpoints and weights."""
 
     bandwidth: Rate
-    """What all nodes together can read."""
+    """Aggregate read bandwidth of all nodes."""
 
 
 class Cluster(Record):
     """The machines of a site; `pool`, `nodes` and `hosts` select the part that a job has."""
 
     kind: Literal["cluster"] = "cluster"
-    """Tells this file from others."""
+    """Identifies the file as a cluster description."""
     schema_version: Literal[1] = 1
     """Version of this format."""
     name: Text | None = None
-    """What the user calls it."""
+    """Name of the cluster."""
     source: Text | None = None
-    """Where the figures come from."""
+    """Where the data come from."""
     pools: tuple[Pool, ...] = Field(min_length=1, max_length=16)
-    """The nodes, by kind."""
+    """Groups of identical nodes."""
     fabrics: Mapping[Name, Fabric] = {}
-    """The switches of each fabric; a fabric that is not listed does not block."""
+    """The switch topology of each fabric; a fabric that is not listed is non-blocking."""
     links: tuple[Link, ...] = ()
     """Trunks and distances between pools."""
     storage: Storage | None = None
     """The shared file system."""
     pool: Name | None = None
-    """The job has only nodes of this pool."""
+    """Restricts the job to this pool."""
     nodes: Count | None = None
-    """The job has the first so many nodes. A pool without `hosts` and fabric grows to this size."""
+    """Restricts the job to the first n nodes. A pool without `hosts` and switch topology grows to
+    this size."""
     hosts: Hosts = ()
-    """The job has these hosts, in this rank order within each pool."""
+    """Restricts the job to these hosts, in this rank order within each pool."""
 
     @property
     def selected(self) -> tuple[Pool, ...]:
-        """The pools as the job has them; those that it has no part of are left out."""
+        """The pools, restricted to the job's nodes; unused pools are left out."""
         pools = [each for each in self.pools if self.pool in (None, each.name)]
         if self.nodes is not None:
             return tuple(_resized(each, self.nodes, each.hosts[: self.nodes]) for each in pools)
@@ -173,7 +174,7 @@ class Cluster(Record):
 
     @property
     def gpus(self) -> int:
-        """Number of GPUs that the job has."""
+        """Number of GPUs available to the job."""
         return sum(pool.gpus for pool in self.selected)
 
     def summary(self) -> str:
@@ -187,8 +188,8 @@ class Cluster(Record):
     def uplink_share(self, fabric: str) -> float | None:
         """Return the share of the NICs' rate that a fabric's uplinks carry when all nodes send.
 
-        It is 1 for a fabric that does not block or a job below one leaf, and `None` where it is no
-        single figure.
+        It is 1 for a non-blocking fabric or a job under one leaf, and `None` if no single number
+        describes it.
         """
         if fabric not in self.fabrics:
             return 1.0
@@ -213,7 +214,7 @@ class Cluster(Record):
         for name, fabric in self.fabrics.items():
             if missing := ", ".join(f"`{field}`" for field in fabric.missing):
                 message = f"the `{fabric.kind}` has no {missing}"
-                fix = "Describe its switches, or leave out a fabric that does not block."
+                fix = "Describe its switches, or leave the fabric out if it is non-blocking."
                 yield Issue(code="missing-key", loc=("fabrics", name), message=message, fix=fix)
         for at, link in enumerate(self.links):
             if link.a == link.b:
@@ -258,7 +259,7 @@ class Cluster(Record):
             known = {host for pool in pools for host in pool.host_names}
             if unknown := [host for host in self.hosts if host not in known]:
                 message = f"no selected pool has the host `{unknown[0]}`"
-                yield issue("hosts", message, "Write the names that the pools have.")
+                yield issue("hosts", message, "Use host names that the pools list.")
             elif len(set(self.hosts)) < len(self.hosts):
                 yield issue("hosts", "a host is selected twice", "Give each once.")
 
@@ -296,10 +297,10 @@ def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iter
         fix = "Name every node, or leave out `nodes`."
         yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
     if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
-        message = "the rate between the GPUs of a node is missing; NVLink is not assumed"
+        message = "the bandwidth between the GPUs of a node is missing; NVLink is not assumed"
         fix = (
-            "Add `link_bandwidth`, one way: NVLink's rate, or the bus bandwidth of nccl-tests "
-            "with `link: measured`."
+            "Add `link_bandwidth`, per direction: the NVLink rate, or the bus bandwidth of "
+            "nccl-tests with `link: measured`."
         )
         yield Issue(code="missing-key", loc=(*loc, "gpu"), message=message, fix=fix)
 

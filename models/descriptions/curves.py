@@ -13,7 +13,7 @@ Fraction = Annotated[float, Field(gt=0, le=1), SHARE]
 
 
 class CurvePoint(Record):
-    """Share of the peak rate that a collective of one size reaches."""
+    """Fraction of the peak bandwidth that a collective reaches at one message size."""
 
     size: Size
     """Full (gathered) size of the buffer of one call."""
@@ -24,9 +24,9 @@ class Curve(Record):
     """Measured efficiency over buffer size, interpolated in the logarithm of the size."""
 
     operation: Operation | None = None
-    """The collective it was measured with; every collective without a curve if not given. Where a
-    level has no curve for a collective, that of another one stands in."""
+    """The collective that was measured. If omitted, the curve applies to all collectives that have
+    none. A collective without any curve uses that of another collective."""
     group: Count | None = None
-    """Number of members it was measured with; every number if not given."""
+    """Group size that was measured; all sizes if omitted."""
     points: tuple[CurvePoint, ...] = Field(min_length=1)
-    """In order of size; below the first and above the last the curve is flat."""
+    """In increasing order of size; the curve is constant outside their range."""

@@ -20,7 +20,7 @@ FAULTS = {
     "description-unsupported": (
         "The problem cannot express something that `cluster`, `model` or `job` describes.",
         "two pools in `operator_sharding`",
-        "Select a part, or take the problem that the message names.",
+        "Select part of the cluster, or use the problem that the message names.",
     ),
 }
 
@@ -90,7 +90,7 @@ def single_pool(cluster: Cluster, otherwise: str = "") -> Pool:
     """Return the one pool of the job; `otherwise` is a further suggestion if it has several."""
     pools = working_pools(cluster)
     if len(pools) > 1:
-        message = f"this problem takes identical nodes, and the cluster has {len(pools)} pools"
+        message = f"this problem needs identical nodes, but the cluster has {len(pools)} pools"
         fix = f"Select one with `pool: {pools[0].name}`{otherwise and f', or {otherwise}'}."
         raise ExpansionError("cluster", message, fix)
     return pools[0]
@@ -110,9 +110,9 @@ def link_notes(pool: Pool) -> list[str]:
     if pool.gpu.link not in LINK_LIMITS or pool.gpus_per_node == 1:
         return []
     return [
-        f"The GPUs of `{pool.name}` are taken to reach their `link_bandwidth`. "
-        f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with "
-        f"`gpu: {{base: {pool.gpu.name}, link_bandwidth: ...}}`."
+        f"The GPUs of `{pool.name}` are assumed to reach their `link_bandwidth`. "
+        f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with `gpu: {{base: "
+        f"{pool.gpu.name}, link_bandwidth: ...}}`."
     ]
 
 
@@ -155,8 +155,8 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
     notes = []
     if share is None:
         notes.append(
-            f"The switches of the fabric `{nic.fabric}` are not modelled: it is taken not to "
-            "block. `flow_splitting` plans on them."
+            f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
+            "non-blocking. `flow_splitting` models them."
         )
     elif share < 1:
         notes.append(
@@ -167,8 +167,8 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
     if share is not None and fabric is not None and fabric.irregular:
         left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
         notes.append(
-            f"The fabric `{nic.fabric}` is priced without its {left_out}. "
-            "`flow_splitting` plans on single links."
+            f"The fabric `{nic.fabric}` is modelled without its {left_out}. `flow_splitting` "
+            "models individual links."
         )
     return Network(nic, share or 1.0, notes)
 

@@ -20,7 +20,7 @@ class Fabric(Record):
     model_config = ConfigDict(extra="allow")
 
     kind: Literal["leaf_spine", "fat_tree", "graph"]
-    """The other fields are those that `flow_splitting` has for this kind."""
+    """Topology type; the other fields are those of the same `kind` in `flow_splitting`."""
     leaves: Count | tuple[Name, ...] | None = None
     """Number or names of the leaves of a `leaf_spine`."""
     spines: Count | tuple[Name, ...] | None = None

@@ -14,9 +14,9 @@ from planner.models.descriptions.tables import Edition, table
 
 FAULTS = {
     "profile-unknown": (
-        "No GPU, NIC or calibration of the catalog has this name, or several have.",
+        "The name matches no GPU, NIC or calibration of the catalog, or more than one.",
         "`gpu: A100`",
-        "Write one of those listed, or give the figures.",
+        "Use one of the listed names, or give the specification.",
     ),
 }
 
@@ -64,7 +64,9 @@ def look_up(
 ) -> dict[str, Any]:
     """Return the figures behind a name; an unknown name is a validation error with `code`."""
     known = catalog(section, edition)
-    key = names.find(name, known, code=code, what=_ENTRY[section], otherwise="give the figures")
+    key = names.find(
+        name, known, code=code, what=_ENTRY[section], otherwise="give its specification"
+    )
     return {field: value for field, value in known[key].items() if field not in _ABOUT}
 
 
@@ -88,22 +90,23 @@ def named(section: Section, record: type[Record]) -> BeforeValidator:
 
 
 class Gpu(Record):
-    """One kind of GPU, with the rates of its data sheet."""
+    """A GPU type, with its data-sheet values."""
 
     name: Text = "gpu"
-    """What results call it."""
+    """Name shown in results."""
     memory: Size
-    """Capacity as the driver reports it."""
+    """Memory capacity, as the driver reports it."""
     peak: Compute | None = None
-    """Rate of dense 16-bit matrix products."""
+    """Peak dense 16-bit matrix throughput."""
     peak_8bit: Compute | None = None
-    """Rate of dense FP8 matrix products."""
+    """Peak dense FP8 matrix throughput."""
     peak_4bit: Compute | None = None
-    """Rate of dense FP4 matrix products."""
+    """Peak dense FP4 matrix throughput."""
     memory_bandwidth: Rate | None = None
-    """Bandwidth of its memory."""
+    """Memory bandwidth."""
     link_bandwidth: Rate | None = None
-    """What it sends to the other GPUs of its node, one way. Required where a node has several."""
+    """Bandwidth to the other GPUs of the node, per direction. Required if a node has several
+    GPUs."""
     link: LinkKind = "switch"
     """How these GPUs are connected. With `mesh`, a group of j of a node's n GPUs reaches
     (j - 1) / (n - 1) of `link_bandwidth`; with `pcie` it is the line rate, an upper limit. With
@@ -111,16 +114,16 @@ class Gpu(Record):
 
 
 class Calibration(Record):
-    """How far software stays below the data sheet; `planner import training-runs` fits it."""
+    """Software efficiencies and overheads; `planner import training-runs` fits them."""
 
     name: Text | None = None
     """Where the constants come from."""
     matrix_efficiency: Efficiency = 1.0
-    """Share of the peak that large matrix products reach."""
+    """Fraction of peak throughput that large matrix multiplications (GEMMs) reach."""
     matrix_width: Constant = 0.0
-    """Hidden size per GPU at which they reach half of that."""
+    """Hidden size per GPU at which GEMMs reach half of that efficiency."""
     kernel_time: Duration = 0.0
-    """Fixed time of the GPU for the forward pass of a layer."""
+    """Fixed GPU time per layer in the forward pass."""
     token_bytes: Constant = 0.0
     """Memory traffic of norms, residuals and dropout per token and hidden unit."""
     score_bytes: Constant = 0.0
@@ -130,94 +133,94 @@ class Calibration(Record):
     update_bytes: Constant = 0.0
     """Memory traffic of the optimizer per parameter."""
     launch_time: Duration = 0.0
-    """Time of the host to launch the forward pass of a layer; small layers wait for it."""
+    """CPU time to launch the kernels of one layer's forward pass; it limits small layers."""
     collective_launch: Duration = 0.0
-    """What tensor parallelism adds to that."""
+    """Additional launch time with tensor parallelism."""
     batch_time: Duration = 0.0
     """Fixed time of the loss per micro-batch."""
     link_efficiency: Efficiency = 1.0
-    """Share of `link_bandwidth` that large collectives reach."""
+    """Fraction of `link_bandwidth` that large collectives reach."""
     collective_time: Duration = 0.0
-    """Fixed time of an all-reduce of a tensor group."""
+    """Fixed time of a tensor-parallel all-reduce."""
     send_time: Duration = 0.0
-    """Delay between stages beside that of the wire, per GB that a GPU sends."""
+    """Delay between pipeline stages in addition to the wire time, per GB that a GPU sends."""
 
     # These refine the terms above, so their defaults change nothing.
     attention_speed: Factor = 1.0
-    """FLOP/s of FlashAttention as a share of those of the matrix products."""
+    """FlashAttention throughput as a fraction of GEMM throughput."""
     attention_keys: Constant = 0.0
-    """Keys that take as long as starting FlashAttention for a query."""
+    """Start-up cost of FlashAttention per query, as an equivalent number of keys."""
     softmax_flop: Constant = 0.0
-    """FLOP that take as long as the softmax of one score in FlashAttention."""
+    """Softmax cost per attention score in FlashAttention, in equivalent FLOP."""
     inner_bytes: Constant = 0.0
-    """Memory traffic per element between two matrices of a layer."""
+    """Memory traffic per activation element between two GEMMs of a layer."""
     weight_bytes: Constant = 0.0
-    """Memory traffic per dense parameter in the forward pass that the products do not hide."""
+    """Memory traffic per dense parameter in the forward pass that the GEMMs do not hide."""
     network_efficiency: Efficiency = 1.0
-    """Share of the rate of the NICs, after their own `efficiency`, that collectives reach."""
+    """Fraction of the NIC bandwidth, after the NIC's own `efficiency`, that collectives reach."""
     small_group_loss: Annotated[float, Field(ge=0, le=1e3), NUMBER] = 0.0
     """A group of j GPUs in an NVLink domain takes 1 + this / j times as long per byte."""
     hop_time: Duration = 0.0
-    """Latency of each hop of a tensor group's ring inside an NVLink domain."""
+    """Latency per hop of a tensor-parallel ring inside an NVLink domain."""
     buckets_per_gb: Constant = 0.0
-    """Collectives in which a GB of gradients is reduced; each pays the latency of its ring."""
+    """Number of collectives per GB of gradients; each pays the ring latency."""
     gradients_exposed: Share = 0.1256
-    """Share of an overlapped all-reduce of gradients that still delays a pass; the default is
-    Galvatron's figure for A100."""
+    """Exposed fraction of an overlapped gradient all-reduce; the default is Galvatron's value for
+    A100."""
     optimizer_exposed: Share = 0.1256
-    """The same for the reduce-scatter and all-gather of a sharded optimizer."""
+    """Exposed fraction of the overlapped reduce-scatter and all-gather of a sharded optimizer."""
 
     # These price further mechanisms. One that is not given has the value shipped for the GPU.
     fp8_efficiency: Efficiency | None = None
-    """Share of the gain of `peak_8bit` over `peak` that `fp8` products reach."""
+    """Fraction of the speed-up of `peak_8bit` over `peak` that `fp8` GEMMs reach."""
     mxfp8_efficiency: Efficiency | None = None
     """The same for `mxfp8`."""
     nvfp4_efficiency: Efficiency | None = None
     """The same for `nvfp4` and `peak_4bit`."""
     cast_bytes: Constant | None = None
-    """What these precisions add to `inner_bytes`."""
+    """Addition to `inner_bytes` in these precisions."""
     tensor_exposed: Share | None = None
-    """Share of overlapped tensor-parallel communication that still delays a pass."""
+    """Exposed fraction of overlapped tensor-parallel communication."""
     context_exposed: Share | None = None
-    """The same for the ring of context parallelism."""
+    """Exposed fraction of overlapped context-parallel communication."""
     experts_exposed: Share | None = None
-    """The same for the exchange of tokens between experts."""
+    """Exposed fraction of the overlapped expert all-to-all."""
     sharding_exposed: Share | None = None
-    """The same for the collectives of FSDP."""
+    """Exposed fraction of overlapped FSDP collectives."""
     context_time: Duration | None = None
-    """Fixed time of a step of a context ring."""
+    """Fixed time per step of the context-parallel ring."""
     context_launch: Duration | None = None
-    """What such a step adds to `launch_time`."""
+    """Addition to `launch_time` per such step."""
     expert_efficiency: Efficiency | None = None
-    """FLOP/s of the grouped products of routed experts as a share of those of dense ones."""
+    """Throughput of the grouped GEMMs of routed experts, as a fraction of dense GEMM throughput."""
     expert_weight_bytes: Constant | None = None
     """As `weight_bytes`, for routed experts."""
     routing_bytes: Constant | None = None
-    """Memory traffic of sorting tokens for their experts, per copy of a token and hidden unit."""
+    """Memory traffic of token permutation, per routed copy of a token and hidden unit."""
     alltoall_bytes: Constant | None = None
-    """What the `alltoall` dispatcher adds to that."""
+    """Additional traffic with the `alltoall` dispatcher."""
     routing_time: Duration | None = None
-    """Time for which the GPU waits for its host in the forward pass of an MoE layer."""
+    """Time the GPU waits for the host in the forward pass of an MoE layer."""
     expert_time: Duration | None = None
-    """What each routed expert of a GPU adds to that in Megatron-LM, which launches them in turn."""
+    """Additional wait per local routed expert in Megatron-LM, which launches them one by one."""
     expert_launch: Duration | None = None
-    """What an MoE layer adds to `launch_time`."""
+    """Addition to `launch_time` for an MoE layer."""
     exchange_efficiency: Efficiency | None = None
-    """Rate of an exchange of tokens over NICs as a share of that of a ring."""
+    """Bandwidth of the expert all-to-all over NICs, as a fraction of ring bandwidth."""
     partial_graph_launch: Share | None = None
-    """Share of the host's time that `cuda_graphs: partial` leaves."""
+    """Fraction of the launch time that remains with `cuda_graphs: partial`."""
     handoff_time: Duration | None = None
-    """Fixed time of each pass of a chunk of a pipeline; 0 beside constants that omit it."""
+    """Fixed time per pass of a pipeline chunk; 0 if other constants are given without it."""
     logit_memory: Constant | None = None
-    """Bytes that the loss holds per logit."""
+    """Memory of the loss computation per logit."""
     reserved_share: Constant | None = None
-    """What PyTorch reserves beyond the allocated memory, as a share of it."""
+    """Memory that PyTorch reserves beyond the allocated memory, as a fraction of it."""
     reserved_size: AnySize | None = None
-    """What it reserves beside that."""
+    """Fixed memory that PyTorch reserves in addition."""
 
     dense_error: Constant | None = None
-    """Mean relative error of the iteration time on runs that the fit did not see, for dense models
-    without FSDP; unknown if not given."""
+    """Mean relative error of the iteration time on held-out runs, for dense models without FSDP;
+    unknown if omitted."""
     fsdp_error: Constant | None = None
     """The same for dense models under FSDP."""
     moe_error: Constant | None = None
@@ -282,22 +285,23 @@ class Nic(Preset):
     model_config = ConfigDict(json_schema_extra={"required": ["fabric"]})
 
     fabric: Name
-    """Nodes can talk over a fabric that both have, in whichever cluster they are."""
+    """Name of the fabric. Two nodes can communicate if they share a fabric, even across
+    clusters."""
     profile: Name | None = None
     """Gives `protocol` and `bandwidth`: `EDR`, `HDR`, `NDR`, `XDR`, `RoCE-100`, `RoCE-200`,
     `RoCE-400`, `TCP-10`, `TCP-25` or `TCP-100`."""
     protocol: Literal["ib", "roce", "tcp"]
-    """InfiniBand, RDMA over Ethernet, or sockets."""
+    """InfiniBand, RDMA over Converged Ethernet, or TCP sockets."""
     count: Amount = 1
-    """NICs per node; 0 where they are down."""
+    """NICs per node; 0 if they are down."""
     bandwidth: LinkRate
-    """Of one NIC in one direction."""
+    """Bandwidth per NIC and direction."""
     efficiency: Efficiency = 0.9
-    """Share of it that transfers reach."""
+    """Fraction of `bandwidth` that transfers reach."""
     latency: Duration | None = None
-    """One way; 2 us (ib), 4 us (roce) or 40 us (tcp) if not given."""
+    """One-way latency; the default is 2 us (ib), 4 us (roce) or 40 us (tcp)."""
     devices: tuple[Name, ...] = ()
-    """Their names on a node (`mlx5_0`, `eth0`), for the NCCL settings."""
+    """Device names on a node (`mlx5_0`, `eth0`), for the NCCL settings."""
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
@@ -307,17 +311,17 @@ class Nic(Preset):
 
 
 class Link(Record):
-    """What lies between two clusters on a fabric; without a link only their NICs limit them."""
+    """The link between two clusters on a fabric; without one, only their NICs limit them."""
 
     a: Name
     """One cluster."""
     b: Name
     """The other."""
     fabric: Name | None = None
-    """Every fabric that both have, if not given."""
+    """The fabric that this link applies to; all shared fabrics if omitted."""
     trunk: LinkRate | None = None
-    """Rate in each direction that all transfers share; unlimited if not given."""
+    """Bandwidth per direction, shared by all transfers; unlimited if omitted."""
     latency: Duration = 0.0
-    """One way, on top of that of the NICs."""
+    """One-way latency, in addition to that of the NICs."""
     down: bool = False
-    """Whether it carries nothing."""
+    """If true, the link carries no traffic."""

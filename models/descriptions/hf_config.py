@@ -114,7 +114,7 @@ class _Config:
             if isinstance(value, str) and re.fullmatch(r"[0-9]{1,10}", value.strip()):
                 value = int(value)
             if type(value) not in (int, float) or not least <= value <= 10**9 or value % 1:
-                raise _invalid(key, value, f"a whole number from {least} to 1e9")
+                raise _invalid(key, value, f"an integer from {least} to 1e9")
             return int(value)
         return None
 

@@ -12,7 +12,7 @@ from planner.models.base.record import Name
 
 FAULTS = {
     "hostlist-invalid": (
-        "A range of host names is malformed, or stands for too many.",
+        "A host range is malformed or too large.",
         "`gpu[08-01]`",
         'Write it as Slurm does: `"gpu[01-08,11]"`.',
     ),
@@ -47,7 +47,9 @@ def _numbers(ranges: str) -> list[str]:
         match = _RANGE.fullmatch(each)
         span = range(int(match[1]), int(match[2] or match[1]) + 1) if match else range(0)
         if match is None or not span:
-            raise fault("hostlist-invalid", f"`{each[:40]}` is no rising range of numbers", _FIX)
+            raise fault(
+                "hostlist-invalid", f"`{each[:40]}` is not an increasing range of numbers", _FIX
+            )
         _check_count(len(numbers) + len(span))
         numbers += (str(number).zfill(len(match[1])) for number in span)
     return numbers
@@ -55,7 +57,7 @@ def _numbers(ranges: str) -> list[str]:
 
 def _check_count(count: int) -> None:
     if count > MAX_HOSTS:
-        message = f"the list stands for more than {MAX_HOSTS:,} hosts"
+        message = f"the list expands to more than {MAX_HOSTS:,} hosts"
         raise fault("hostlist-invalid", message, "Check the ends of its ranges.")
 
 

@@ -23,53 +23,55 @@ class Recipe(Record):
     """The precision and kernels of training, with 16-bit activations."""
 
     pad: bool = False
-    """Whether the batch may be rounded up to a multiple of data degree times micro-batch."""
+    """If true, the global batch may be rounded up to a multiple of DP times the micro-batch
+    size."""
     parameter_bytes: Bytes = 2.0
-    """Bytes of a parameter."""
+    """Bytes per parameter for the weights."""
     gradient_bytes: Bytes = 4.0
-    """Bytes of a gradient as it is kept and reduced."""
+    """Bytes per parameter for gradients, as stored and reduced."""
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter."""
     sequence_parallel: bool = True
-    """Whether tensor groups also split norms and residuals."""
+    """Sequence parallelism: tensor-parallel groups also shard norms and residuals."""
     flash_attention: bool = True
-    """Whether attention scores are never stored, and masked ones never computed."""
+    """FlashAttention: attention scores are not stored, and masked scores are not computed."""
     overlap_gradients: bool = False
     """Whether gradients are reduced during the last backward pass."""
     collectives: Literal["flat", "best"] = "flat"
-    """Across clusters: one ring as NCCL makes it, or the faster of that and a hierarchical one."""
+    """Algorithm across clusters: a single NCCL ring, or the faster of that and a hierarchical
+    collective."""
     precision: Precision = "bf16"
-    """Number format of the matrix products of the layers."""
+    """Number format of the layers' matrix multiplications."""
     framework: Framework | None = None
-    """The training software, whose speed and constraints apply; a `model` is priced for
-    `megatron` if not given."""
+    """The training framework, which determines speed and constraints; `megatron` is assumed for a
+    `model` if omitted."""
     overlap_tensor: bool = False
-    """Whether tensor-parallel communication overlaps with the matrix products."""
+    """Whether tensor-parallel communication overlaps with the matrix multiplications."""
     overlap_experts: bool = False
-    """Whether the exchange of tokens between experts overlaps with another micro-batch, in the
-    layouts where the framework can do that."""
+    """Whether the expert all-to-all overlaps with another micro-batch, in the layouts where the
+    framework supports it."""
     dispatcher: Dispatcher = "alltoall"
-    """How tokens reach their experts. `deepep` and `hybridep` send one copy per NVLink domain."""
+    """The MoE token dispatcher. `deepep` and `hybridep` send one copy per NVLink domain."""
     cuda_graphs: CudaGraphs = "none"
     """How much of a step is replayed from CUDA graphs."""
     recompute_modules: tuple[RecomputedModule, ...] = ()
-    """Modules that Megatron-LM computes again in every layer that is not recomputed in full. If
-    none are given, `selective` recomputation means `core_attn`."""
+    """Modules that Megatron-LM recomputes in every layer that is not recomputed in full. If empty,
+    `selective` recomputation means `core_attn`."""
 
 
 class Job(Recipe):
     """A training or serving job. Each problem says which of the optional fields it needs."""
 
     sequence: Count | None = None
-    """Tokens of a training sample."""
+    """Sequence length of a training sample, in tokens."""
     global_batch: Count | None = None
-    """Samples of an iteration, over all GPUs."""
+    """Global batch size: samples per iteration, over all GPUs."""
     memory_share: Efficiency = 0.92
-    """Share of a GPU's memory that a plan may use; the rest is for the CUDA context, NCCL and
+    """Fraction of GPU memory that a plan may use; the rest is for the CUDA context, NCCL and
     fragmentation."""
     step_time: Annotated[Duration, Field(gt=0)] | None = None
     """Measured compute time of an iteration, without communication; replaces the estimate."""
     prompt: Tokens | None = None
-    """Serving: input tokens of the mean request."""
+    """Serving: mean input tokens per request."""
     output: Tokens | None = None
-    """Serving: output tokens of the mean request."""
+    """Serving: mean output tokens per request."""

@@ -108,7 +108,7 @@ def find(name: object, catalog: Catalog, *, code: str, what: str, otherwise: str
         return found[0]
     shown = str(name)[:80]
     if found:
-        message = f"`{shown}` stands for more than one {what}"
+        message = f"`{shown}` matches more than one {what}"
         raise fault(code, message, f"Write one of {', '.join(found)}.")
     keys = {normalised(key): key for key in catalog}
     near = difflib.get_close_matches(normalised(shown), keys, n=4, cutoff=0.0)

@@ -122,7 +122,7 @@ def interconnect(cluster: Cluster) -> Interconnect:
     first = pools[0]
     select = f"Select one pool with `pool: {first.name}`."
     if len({pool.gpus_per_node for pool in pools}) > 1:
-        message = "this problem takes nodes with equally many GPUs, and the pools differ"
+        message = "this problem needs the same number of GPUs on every node, but the pools differ"
         raise ExpansionError("cluster.pools", message, select)
     notes = [note for pool in pools for note in link_notes(pool)]
     inside = min(filter(None, map(gpu_bandwidth, pools)), default=None)
@@ -140,11 +140,11 @@ def interconnect(cluster: Cluster) -> Interconnect:
         networks += route.ends
     notes += network_notes(networks)
     if len(pools) > 1:
-        notes.append("All nodes are taken to have the link rates of the slowest pool.")
+        notes.append("All nodes are assumed to have the link rates of the slowest pool.")
     if any(pool.gpus_per_domain > pool.gpus_per_node for pool in pools):
         notes.append(
-            "The job spans several NVLink domains: all traffic that leaves a node is priced on "
-            "its NICs, so predicted times may be too long."
+            "The job spans several NVLink domains: all traffic that leaves a node is assumed "
+            "to use its NICs, so predicted times may be too long."
         )
     node_bandwidth = min(network.achieved for network in networks)
     # A GPU sends through one NIC, or through its share of them where it has several.

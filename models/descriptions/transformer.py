@@ -24,33 +24,33 @@ class _Dense(Record):
     """The fields of a plain dense transformer; a class of its own so that they are listed first."""
 
     kind: Literal["transformer"] = "transformer"
-    """Marks a model description."""
+    """Identifies the file as a model description."""
     schema_version: Literal[1] = 1
     """Version of this format."""
     name: Text | None = None
     """A label; it is not looked up."""
     source: Text | None = None
-    """Where the figures come from."""
+    """Where the data come from."""
     layers: LayerCount
-    """All layers, with and without experts."""
+    """Number of layers, with and without experts."""
     hidden: Count
-    """Width of the residual stream."""
+    """Hidden size."""
     heads: Count
     """Query heads."""
     key_value_heads: Count | None = None
-    """As many as `heads` if not given."""
+    """Key and value heads (GQA); equal to `heads` if omitted."""
     feed_forward: Count | None = None
-    """Inner width of a dense feed-forward block; four times `hidden` if not given."""
+    """Intermediate size of a dense feed-forward block; four times `hidden` if omitted."""
     vocabulary: Count
-    """Rows of the embedding."""
+    """Vocabulary size."""
     gated: bool = False
-    """Whether a feed-forward block or expert has three matrices instead of two."""
+    """Whether feed-forward blocks and experts are gated (SwiGLU): three matrices instead of two."""
     tied: bool = False
-    """Whether one matrix serves as embedding and as output layer."""
+    """Whether the embedding and the output layer share their weights."""
     biases: bool = False
     """Whether all matrices and norms of the layers have biases, as in GPT-2."""
     positions: Count | None = None
-    """Rows of a learned position embedding."""
+    """Number of learned position embeddings."""
 
 
 class Transformer(Variants, _Dense):
@@ -149,7 +149,7 @@ class Transformer(Variants, _Dense):
         return f"transformer of {self.layers} layers with {self.parameters:,} parameters{active}"
 
     def tensors(self) -> tuple[Tensor, ...]:
-        """Return every weight with its shape, its cut and the layers that have it."""
+        """Return every weight with its shape, its tensor-parallel dimension and its layers."""
         return tuple(tensors_of(self))
 
     @property

@@ -63,15 +63,15 @@ class Variants(Record):
     """Optional fields for experts, other kinds of attention, and hybrid models."""
 
     head_size: Count | None = None
-    """Width of a head, without `rope_size`; `hidden` / `heads` if not given."""
+    """Head dimension, without `rope_size`; `hidden` / `heads` if omitted."""
     experts: Count | None = None
     """Routed experts of a mixture-of-experts (MoE) layer."""
     experts_per_token: Count | None = None
-    """Routed experts that a token passes in a layer (top-k)."""
+    """Routed experts per token and layer (top-k)."""
     expert_feed_forward: Count | None = None
-    """Inner width of a routed expert; `feed_forward` if not given."""
+    """Intermediate size of a routed expert; `feed_forward` if omitted."""
     shared_feed_forward: Annotated[int, Field(strict=True, ge=0, le=10**7), WHOLE] | None = None
-    """Summed inner width of the experts that every token passes."""
+    """Total intermediate size of the shared experts."""
     expert_groups: Count | None = None
     """Groups of consecutive experts in group-limited routing."""
     dense_layers: Annotated[tuple[LayerIndex, ...], Field(max_length=MAX_LAYERS)] | None = None
@@ -86,12 +86,12 @@ class Variants(Record):
     value_size: Count | None = None
     """Latent attention: width of a value; `head_size` if not given."""
     window: Count | None = None
-    """Tokens that a query sees in a layer without full attention."""
+    """Attention window, in tokens, of the layers without full attention."""
     chunked: bool | None = None
     """Whether the `window` is a fixed chunk of the sequence (Llama 4) instead of sliding."""
     full_attention_every: LayerCount | None = None
-    """With a `window` or linear attention: every n-th layer has full attention, the first being
-    layer n - 1. No layer has if not given."""
+    """With a `window` or linear attention: every n-th layer has full attention, starting with layer
+    n - 1. If omitted, no layer does."""
     prediction_layers: LayerIndex | None = None
     """Multi-token prediction layers beyond `layers`; not part of the parameter count."""
     attention_gate: bool | None = None

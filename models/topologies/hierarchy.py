@@ -29,9 +29,9 @@ __all__ = [
 
 FAULTS = {
     "level-repeated": (
-        "Two levels of a machine have one name.",
+        "Two levels of a machine have the same name.",
         "two levels `node`",
-        "Give every level its own name.",
+        "Give each level a unique name.",
     ),
     "curve-order": (
         "The sizes of an efficiency curve do not increase.",
@@ -44,19 +44,19 @@ FAULTS = {
         "Keep one of them.",
     ),
     "cluster-unknown": (
-        "No machine of that name ships with the planner.",
+        "The machine name is not in the catalog.",
         "`cluster: frontera`",
-        "Take one that is listed, or describe the levels.",
+        "Use a listed name, or describe the levels.",
     ),
     "fanouts-differ": (
-        "A named machine has more or fewer levels than fanouts are given.",
+        "The number of fanouts differs from the number of levels of the named machine.",
         "2 numbers for 3 levels",
         "Give one number per level, innermost first.",
     ),
     "devices-too-many": (
-        "More devices, or shards, than plans are made for.",
+        "The number of devices or shards exceeds the supported maximum.",
         "`new: 100000`",
-        "Stay within the number that is named.",
+        "Stay within the limit that the message gives.",
     ),
 }
 
@@ -76,9 +76,10 @@ class Level(Record):
     latency: Duration = 0.0
     """Time of one ring step."""
     efficiency: Fraction | tuple[Curve, ...] = 1.0
-    """Share of the rates that collectives reach: one figure, or measured curves."""
+    """Fraction of the bandwidth that collectives reach: a number, or measured curves."""
     in_network_reduction: bool = False
-    """Whether switches add up all-reduces, so that each byte crosses this level once."""
+    """Whether switches reduce in the network, so that each byte of an all-reduce crosses this level
+    once."""
 
 
 class Hierarchy(Record):
@@ -99,7 +100,7 @@ class Hierarchy(Record):
             loc = ("topology", "levels", place)
             if level.name in names:
                 message = f"two levels are called `{level.name}`"
-                fix = "Give every level a name of its own."
+                fix = "Give each level a unique name."
                 yield Issue(code="level-repeated", loc=(*loc, "name"), message=message, fix=fix)
             names.add(level.name)
             if not isinstance(level.efficiency, float):
@@ -109,7 +110,7 @@ class Hierarchy(Record):
 
 
 class NamedCluster(NamedRecord):
-    """A machine whose levels ship with the planner; `planner problems` docs list them."""
+    """A machine from the catalog, with predefined levels."""
 
     kind: Literal["cluster"]
     cluster: Name

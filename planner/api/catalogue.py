@@ -10,14 +10,14 @@ from planner.solvers.contract import Method
 
 FAULTS = {
     "file-exists": (
-        "The file to write exists already.",
+        "The output file already exists.",
         "`planner new ... -o old.yaml`",
         "Choose another name.",
     ),
     "file-unwritable": (
         "The file cannot be written.",
-        "a folder that is not there",
-        "Choose another place.",
+        "a folder that does not exist",
+        "Choose another location.",
     ),
 }
 
@@ -34,7 +34,7 @@ def methods(problem: str) -> tuple[Method, ...]:
 
 
 def new(problem: str, path: str | Path | None = None) -> str:
-    """Return a commented instance to begin with; with `path`, also write it to a new file.
+    """Return a commented template instance; with `path`, also write it to a new file.
 
     A YAML file gets its JSON Schema beside it, and a first line that points editors to it.
     Raises `InputError` (`problem-unknown`; `file-exists` if there is such a file).

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def check(source: "InstanceSource", *, overrides: Overrides = ()) -> tuple[Finding, ...]:
     """Return every error of an instance, a cluster file or a model file; empty if there is none.
 
-    Each finding has a code, the file, line and path, what is wrong and how to mend it.
+    Each finding has a code, the file, line and path, a message and a suggested fix.
     """
     try:
         checked(source, overrides)

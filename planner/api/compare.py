@@ -47,7 +47,7 @@ class Row(Record):
     bound_source: BoundSource | None = None
     bound_scope: str | None = None
     best_bound: float | None = None
-    """Best bound of the whole comparison among those that speak of its plan."""
+    """Best bound in the comparison that is valid for this plan."""
     gap: float | None = None
     """Against `best_bound`."""
     verified: bool = False
@@ -73,13 +73,13 @@ class Comparison(Record):
     bound: float | None = None
     bound_source: BoundSource | None = None
     bound_scope: str | None = None
-    """Class of plans that the bound speaks of; `None` for every plan."""
+    """Class of plans for which the bound is valid; `None` for all plans."""
     rows: tuple[Row, ...]
     results: Mapping[str, Result] = Field(default={}, exclude=True)
     """The result of each method that ran, with `baselines` filled; not part of the JSON."""
 
     def warning_lines(self) -> list[str]:
-        """Return each distinct warning behind the methods whose plans have it."""
+        """Return each distinct warning, prefixed by the methods whose plans have it."""
         methods: dict[PlanWarning, list[str]] = {}
         for row in self.rows:
             for warning in row.warnings:
@@ -157,11 +157,11 @@ def compare(
     instance
         An instance, the path of its file, or its data.
     methods
-        Names of methods; if not given, every method of the problem that takes the instance.
+        Names of methods; if not given, every method of the problem that supports the instance.
     time_limit, gap, workers, budget, seed, progress, overrides
         As in `solve`, for each method.
     options
-        Further options; each goes to the methods that know it, of which there must be one.
+        Further options; each is passed to the methods that accept it; at least one must.
 
     Returns
     -------
@@ -172,7 +172,7 @@ def compare(
     Raises
     ------
     InputError
-        For faults of the instance, unknown methods or options, or the limits.
+        For an invalid instance, unknown methods or options, or invalid limits.
 
     """
     asked = request(
@@ -207,7 +207,7 @@ def baseline_of(result: Result) -> Baseline:
     if own is not None:
         return own
     if result.objective is None:
-        raise ValueError("a result without a plan is no baseline")
+        raise ValueError("a result without a plan cannot be a baseline")
     keeps_limits = not result.violations
     return Baseline(objective=result.objective, metrics=result.metrics, keeps_limits=keeps_limits)
 

@@ -76,7 +76,7 @@ class Cluster(cluster.Cluster, _Checked):
         nodes: int | None = None,
         hosts: str | Sequence[str] = (),
     ) -> Self:
-        """Return the cluster with the part that a job has, in place of an earlier selection."""
+        """Return the cluster restricted to these nodes, replacing an earlier selection."""
         whole = self.model_dump(mode="json", exclude_unset=True, exclude=set(cluster.SELECTORS))
         part = {"pool": pool, "nodes": nodes, "hosts": hosts or None}
         return self._read(whole | {key: each for key, each in part.items() if each is not None})
@@ -116,7 +116,7 @@ class Transformer(transformer.Transformer, _Checked):
 
 
 class Job(job.Job, _Checked):
-    """What is done with a model: the batch and precision of training, or the requests of serving.
+    """A training job (batch and precision) or a serving job (request lengths).
 
     Examples
     --------
@@ -146,7 +146,7 @@ def instance(
     cluster, model, job
         The descriptions: as objects, by name, or as the mappings that a file would hold.
     **fields
-        The problem's own fields, which win over those that are derived from the descriptions.
+        The problem's own fields, which override those derived from the descriptions.
         Files are looked for in the working directory.
 
     Raises

@@ -35,12 +35,12 @@ def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides
     Returns
     -------
     Result
-        With `method` set to `given` and no bound; `violates_limits` where the plan breaks some.
+        With `method` set to `given` and no bound; `violates_limits` if the plan is infeasible.
 
     Raises
     ------
     InputError
-        For faults of the instance, or when `plan` is no plan of its problem.
+        For an invalid instance, or if `plan` is not a plan of its problem.
 
     """
     start = time.perf_counter()

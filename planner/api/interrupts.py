@@ -25,7 +25,7 @@ def held(on_press: Callable[[], None] | None = None) -> Iterator[list[int]]:
         if on_press is not None:
             on_press()
         if len(presses) > 1:
-            raise KeyboardInterrupt("Interrupted twice while the plan was being kept; it is lost.")
+            raise KeyboardInterrupt("Interrupted twice while saving the plan; it is lost.")
 
     before = signal.signal(signal.SIGINT, note)
     try:

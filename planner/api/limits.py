@@ -29,7 +29,9 @@ def read_seconds(text: str) -> float:
         return parse(written, DURATION)
     except PydanticCustomError:
         fix = "Give seconds, or a time with its unit such as `90 s` or `10 min`."
-        raise refuse("budget", f"`{text}` is no time limit", fix, path="time_limit") from None
+        raise refuse(
+            "budget", f"`{text}` is not a valid time limit", fix, path="time_limit"
+        ) from None
 
 
 def read_gap(text: str) -> float:
@@ -37,5 +39,5 @@ def read_gap(text: str) -> float:
     try:
         return _SHARE.validate_python(text)
     except ValidationError:
-        fix = "Give a share such as `0.01` or `1 %`."
-        raise refuse("budget", f"`{text}` is no gap", fix, path="gap") from None
+        fix = "Give a fraction such as `0.01` or `1 %`."
+        raise refuse("budget", f"`{text}` is not a valid gap", fix, path="gap") from None

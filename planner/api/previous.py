@@ -31,9 +31,9 @@ class Previous:
         """What the plan is worth, for the notes of the result."""
         if self.holds:
             first = self.evaluation.objective
-            return f"The previous plan still holds, with {first.name} {first.value!r}."
+            return f"The previous plan is still feasible, with {first.name} {first.value!r}."
         codes = ", ".join(dict.fromkeys(found.code for found in self.evaluation.violations))
-        return f"The previous plan no longer holds ({codes})."
+        return f"The previous plan is no longer feasible ({codes})."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -34,36 +34,37 @@ WRONG_VALUE = "certificate-value"
 
 
 class Recertification(Record):
-    """An old plan and proof, judged anew on a changed instance."""
+    """An old plan and certificate, evaluated on a changed instance."""
 
     problem: str
     name: str
     """Name of the changed instance."""
     is_same_instance: bool
-    """Whether nothing in the instance changed."""
+    """Whether the instance is unchanged."""
     plan_holds: bool | None = None
-    """Whether the old plan keeps every limit; `None` where there was no plan."""
+    """Whether the old plan is still feasible; `None` if there was no plan."""
     bound_holds: bool | None = None
-    """Whether the old certificate still proves what it proved, or more; `None` where there was
+    """Whether the old certificate still proves at least the same bound; `None` if there was
     none."""
     status: Status
-    """What the old plan and proof together say about the changed instance."""
+    """Status of the old plan and certificate on the changed instance."""
     objective: Objective | None = None
-    """Of the old plan on the changed instance."""
+    """Objective of the old plan on the changed instance."""
     objective_before: Objective | None = None
     bound: float | None = None
-    """What the old certificate proves about the changed instance."""
+    """The bound that the old certificate proves for the changed instance."""
     bound_source: BoundSource | None = None
     bound_scope: str | None = None
-    """Class of plans that the bound, or that there is no plan, speaks of; `None` for every plan."""
+    """Class of plans for which the bound or the infeasibility proof is valid; `None` for all
+    plans."""
     bound_before: float | None = None
     gap: float | None = None
     violations: tuple[Violation, ...] = ()
-    """What the plan breaks."""
+    """The constraints that the plan violates."""
     warnings: tuple[PlanWarning, ...] = ()
-    """Those of the old plan on the changed instance."""
+    """Warnings of the old plan on the changed instance."""
     refuted: tuple[Violation, ...] = ()
-    """What the certificate says that is different now."""
+    """Claims of the certificate that no longer hold."""
     why: tuple[Reason, ...] = ()
 
     @property
@@ -106,7 +107,7 @@ def recertify(
     Raises
     ------
     InputError
-        For faults of the instance or a malformed result.
+        For an invalid instance or a malformed result.
     AuditError
         For a result file that was edited.
     CapabilityError
@@ -117,7 +118,7 @@ def recertify(
     old = result_of(result)
     if old.problem != changed.problem:
         raise CapabilityError(
-            f"the result is of `{old.problem}`, the instance of `{changed.problem}`; "
+            f"the result is for `{old.problem}`, but the instance is for `{changed.problem}`; "
             "give a result of the same problem."
         )
     answer = _carried(changed, old)

@@ -17,23 +17,23 @@ FAULTS = {
     "method-unknown": (
         "The problem has no such method.",
         "`--method simplx`",
-        "Take a name from `planner methods`.",
+        "Use a name from `planner methods`.",
     ),
     "budget": (
-        "A limit of the run is not a number it can be.",
+        "The time limit, gap or number of workers is out of range.",
         "`time_limit=-1`",
-        "Give seconds above zero, a share, or a number of workers.",
+        "Give a positive time, a gap between 0 and 1, and at least one worker.",
     ),
-    "seed": ("The seed is no whole number of zero or more.", "`seed=-1`", "Give one."),
+    "seed": ("The seed is not a non-negative integer.", "`seed=-1`", "Give one."),
     "option-name": (
-        "An option of a method is not named plainly, or has an argument of its own.",
+        "A method option has an invalid name, or must be passed as a separate argument.",
         "`--option gap=1`",
-        "Use the argument.",
+        "Pass it as the argument that the message names.",
     ),
     "option-unknown": (
         "A method or format has no such option.",
         "`--option speed=3`",
-        "Take one of the options that are named.",
+        "Use one of the listed options.",
     ),
 }
 
@@ -86,18 +86,20 @@ def request(
             workers=workers,
         )
     elif (time_limit, gap, workers) != (None, None, None):
-        raise _bad("budget", "there are both a `budget` and single limits", "Give one of the two.")
+        raise _bad(
+            "budget", "both `budget` and individual limits are given", "Give one of the two."
+        )
     _check_budget(budget)
     if (
         isinstance(seed, bool)
         or not isinstance(seed, numbers.Integral)
         or not 0 <= int(seed) < 2**63
     ):
-        raise _bad("seed", f"{seed!r} is no seed", "Give a whole number of zero or more.")
+        raise _bad("seed", f"{seed!r} is not a valid seed", "Give a non-negative integer.")
     reserved = {"method", "time_limit", "gap", "workers"} & (options or {}).keys()
     if reserved:
         name = min(reserved)
-        message = f"`{name}` is no option of a method"
+        message = f"`{name}` is not a method option"
         raise _bad("option-name", message, f"Give it as the argument `{name}`.")
     return Request(budget=budget, seed=int(seed), options=dict(options or {}), progress=progress)
 
@@ -140,7 +142,7 @@ def choose_method(problem: Problem, instance: Instance, name: str) -> tuple[Meth
     refusal = method.refuses(instance)
     if refusal is not None:
         raise CapabilityError(
-            f"the method `{name}` cannot take this instance: {refusal.rstrip('.')}. "
+            f"the method `{name}` does not support this instance: {refusal.rstrip('.')}. "
             f"{_alternatives(problem, instance)}"
         )
     return method, note
@@ -153,7 +155,7 @@ def _automatic(problem: Problem, instance: Instance) -> Choice:
         chosen: Choice = room.choose(instance)
         return chosen
     choice = first_fit(room.METHODS, instance)
-    return choice or Choice(room.METHODS[0].name, "no other method takes the instance")
+    return choice or Choice(room.METHODS[0].name, "no other method supports the instance")
 
 
 def _alternatives(problem: Problem, instance: Instance) -> str:
@@ -164,16 +166,21 @@ def _alternatives(problem: Problem, instance: Instance) -> str:
         if method.proves != "baseline" and method.refuses(instance) is None
     ]
     if not able:
-        return "No method of this problem can."
-    return f"Methods that can: {', '.join(able)}; or `auto`, which chooses."
+        return "No method of this problem does."
+    return f"Methods that do: {', '.join(able)}; or use `auto`."
 
 
 def _check_budget(budget: Budget) -> None:
     limit, gap, workers = budget.time_limit, budget.gap, budget.workers
     if limit is not None and not (_is_number(limit) and 0 < limit < math.inf):
-        raise _bad("budget", f"the time limit is {limit}", "Give seconds above zero.", "time_limit")
+        raise _bad(
+            "budget",
+            f"the time limit is {limit}",
+            "Give a positive number of seconds.",
+            "time_limit",
+        )
     if not (_is_number(gap) and 0 <= gap < math.inf):
-        raise _bad("budget", f"the gap is {gap}", "Give a share such as 0.01 for 1 %.", "gap")
+        raise _bad("budget", f"the gap is {gap}", "Give a fraction, such as 0.01 for 1 %.", "gap")
     if workers is not None and not (_is_number(workers) and workers >= 1):
         raise _bad("budget", f"there are {workers!r} workers", "Give at least one.", "workers")
 

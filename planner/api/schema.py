@@ -12,7 +12,7 @@ FAULTS = {
     "schema-unknown": (
         "There is no JSON Schema of that kind.",
         "`planner schema plam`",
-        "Take one of the kinds that are named.",
+        "Use one of the listed kinds.",
     ),
 }
 

@@ -41,7 +41,7 @@ def solve(
     progress: Listener | None = None,
     overrides: Overrides = (),
 ) -> Result:
-    """Find a plan for an instance and re-check everything the method claims about it.
+    """Solve an instance, then verify the plan and its bound independently of the solver.
 
     Parameters
     ----------
@@ -50,11 +50,11 @@ def solve(
     method
         Name of a method of the problem, or `auto`, which picks one by size and structure.
     time_limit
-        Wall-clock seconds (or a text such as `10 min`) for loading, solving and re-checking; no
-        limit if not given. What could not be re-checked by then is kept, and claims nothing.
+        Wall-clock seconds (or a text such as `10 min`) for loading, solving and verifying; no limit
+        if not given. Anything not verified by then is kept, and marked as unverified.
     gap
-        Relative gap (or a text such as `1 %`) at which to stop, 1e-6 if not given; a plan counts as
-        optimal within it, and within 1e-4 at most.
+        Relative gap (or a text such as `1 %`) at which to stop, 1e-6 if not given; a plan is
+        reported as optimal only if its gap is also at most 1e-4.
     workers
         Threads of a solver; the engine's own default if not given.
     budget
@@ -64,8 +64,8 @@ def solve(
     options
         Further options of the method.
     previous
-        An earlier plan or result. It is evaluated on this instance, given to the method as a first
-        incumbent, and kept unless a better plan is found.
+        An earlier plan or result. It is evaluated on this instance, given to the method as a warm
+        start, and kept unless a better plan is found.
     progress
         Called with a `Progress` and, for each new incumbent, the `Answer`.
     overrides
@@ -74,19 +74,20 @@ def solve(
     Returns
     -------
     Result
-        Infeasible, or stopped without a plan, is a result too. After Ctrl-C it has the best plan
+        Also returned if the instance is infeasible or no plan was found. After Ctrl-C it has the
+        best plan
         so far and `stopped_by` is `interrupt`.
 
     Raises
     ------
     InputError
-        For faults of the instance, the method's name, its options or the limits.
+        For an invalid instance, method name, option or limit.
     CapabilityError
-        When the method cannot take this instance; the message names methods that can.
+        When the method does not support this instance; the message names methods that do.
     BackendError
-        When a solver library crashed or answered nonsense.
+        When a solver library crashed or returned an invalid answer.
     AuditError
-        When the method's answer does not stand up to its re-check.
+        When the method's answer fails verification.
 
     """
     asked = request(

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 FAULTS = {
     "plan-malformed": (
-        "A plan is not as its kind asks.",
+        "A plan does not have the fields that its `kind` requires.",
         "`kind: explicit` without `size`",
-        "Mend the plan.",
+        "Correct the plan.",
     ),
     "plan-none": ("The result has no plan.", "an infeasible result", "Give a result with a plan."),
 }
@@ -86,8 +86,8 @@ def plan_of(source: PlanSource, instance: Instance) -> Plan:
         return _plan_in(stored.result(), problem)
     values = None if path.suffix.lower() in _TABLES else load_document(path).data
     if not isinstance(values, Mapping):
-        message = f"{quote(path.name)} holds a table or a text, and no plan"
-        fix = "Give the result file, or what `planner export plan-json` makes of it."
+        message = f"{quote(path.name)} contains a table or text, not a plan"
+        fix = "Give the result file, or the output of `planner export plan-json`."
         raise refuse("plan-malformed", message, fix)
     return _plan_from(values, problem, npz=path.with_suffix(".npz"))
 
@@ -115,7 +115,7 @@ def _plan_in_table(source: object, instance: Instance) -> Plan:
     frame = as_data(source)
     if not is_table(frame):
         fix = "Give a result, a plan, its data, its table as a DataFrame, or the path of a file."
-        raise refuse("plan-malformed", f"{show(source)} is no plan", fix)
+        raise refuse("plan-malformed", f"{show(source)} is not a plan", fix)
     headings, rows = list(map(str, frame["columns"])), frame["data"]
     levels = frame.get("index_names", [None])
     if None not in levels:  # After set_index; a column of the same name comes first.
@@ -137,7 +137,7 @@ def _of_problem(plan: Plan, problem: Problem) -> Plan:
     if not isinstance(plan, classes):
         kinds = [model.model_fields["kind"].default for model in classes]
         raise CapabilityError(
-            f"a {type(plan).__name__} is no plan of {problem.name}; "
-            f"its plans are of the kinds {', '.join(kinds)}."
+            f"a {type(plan).__name__} is not a plan of {problem.name}; its plan kinds are "
+            f"{', '.join(kinds)}."
         )
     return plan

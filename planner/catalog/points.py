@@ -32,7 +32,7 @@ def add_entries(
             if isinstance(loaded, kind) and loaded.name not in found:
                 found[loaded.name] = loaded
                 continue
-            fault = f"is no new planner {kind.__name__}"
+            fault = f"is not a new planner {kind.__name__}"
         package = point.dist.name if point.dist is not None else point.value
         faults[point.name] = f"the entry point `{point.name}` of the package `{package}` {fault}"
     return faults

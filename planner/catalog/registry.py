@@ -13,7 +13,7 @@ from planner.models.base.errors import refuse
 
 FAULTS = {
     "catalog-entry": (
-        "An installed package registers this problem wrongly; all others can be used.",
+        "An installed package registers this problem incorrectly; the other problems still work.",
         "a package that cannot be imported",
         "Fix or uninstall the package.",
     ),
@@ -57,7 +57,7 @@ def get(name: str) -> Problem:
         if problem.name == name:
             return problem
     if name in broken():
-        fix = "Mend or uninstall the package."
+        fix = "Fix or uninstall the package."
         raise refuse("catalog-entry", broken()[name], fix, path="problem")
     fix = f"Known problems: {', '.join(names())}."
     raise refuse("problem-unknown", f"there is no problem `{name}`", fix, path="problem")

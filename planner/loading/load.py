@@ -56,7 +56,7 @@ def load_instance(
         Values to change first: `{"workload.splitting": "free"}`, or a list of `"path=value"` texts
         or pairs. A path can select entries by name, `resources[crew]`, or all with `[*]`.
     folder
-        Where side-cars are looked for; the folder of the file if not given.
+        Where data files are looked for; the folder of the file if not given.
 
     Returns
     -------
@@ -66,7 +66,7 @@ def load_instance(
     Raises
     ------
     InputError
-        With every fault found, by line; the codes are listed in `docs/errors.md`.
+        With all errors, ordered by line; the codes are listed in `docs/errors.md`.
     """
     if isinstance(source, Instance):
         return _replaced(source, overrides, folder) if overrides else source
@@ -78,7 +78,7 @@ def load_instance(
             document, name = from_text(source, "<text>"), None
         elif not isinstance(source, str | os.PathLike):
             fix = "Give a typed instance, a mapping with `problem`, or the path of a file."
-            raise refuse("wrong-type", f"{show(source)} is no instance", fix)
+            raise refuse("wrong-type", f"{show(source)} is not an instance", fix)
         else:
             document, name = load_document(source), Path(source).name
             folder = folder if folder is not None else Path(source).parent
@@ -88,9 +88,9 @@ def load_instance(
 
 
 def replace(instance: Typed, path: str, value: Any, *, folder: Path | None = None) -> Typed:
-    """Return a copy of an instance with another value at `path`, validated anew.
+    """Return a copy of an instance with another value at `path`, validated again.
 
-    `value` is written as in a file: `"400 Gbit/s"`, `[]`, `None` for a field left out. Side-cars
+    `value` is written as in a file: `"400 Gbit/s"`, `[]`, `None` for a field left out. Data files
     keep the content they were read with; new ones are looked for in `folder`. Raises `InputError`.
     """
     return cast("Typed", _replaced(instance, [(path, value)], folder))

@@ -82,8 +82,8 @@ def unwritable(path: Path, error: OSError, code: str = "file-unwritable") -> Inp
     """Return the error to show for a failed write: `disk-full`, or else `code`."""
     message = f"`{error.filename or path}` cannot be written: {error.strerror or error}"
     if error.errno in NO_SPACE:
-        return refuse("disk-full", message, "Free disk space, or choose another place.")
-    return refuse(code, message, "Choose another place.")
+        return refuse("disk-full", message, "Free disk space, or choose another location.")
+    return refuse(code, message, "Choose another location.")
 
 
 def _stage(draft: Path, target: Path, content: Content) -> None:

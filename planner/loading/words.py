@@ -36,7 +36,7 @@ def show(value: object) -> str:
     if isinstance(value, str):
         return f"the text `{shorten(value)}`" if value else "an empty text"
     if isinstance(value, int) and abs(value) >= 10**DIGITS:
-        return "a number beyond all measure"
+        return "an extremely large number"
     if isinstance(value, int | float):
         return f"`{shorten(str(value))}`"
     if isinstance(value, dict):

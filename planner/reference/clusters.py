@@ -12,7 +12,10 @@ from planner.reference.fields import sections
 def clusters_and_jobs() -> Iterator[str]:
     """Yield the Markdown lines."""
     yield "## GPUs\n"
-    yield "| name | dense 16, 8, 4 bit TFLOP/s | memory | its bandwidth | link, one way | source |"
+    yield (
+        "| name | dense 16, 8, 4 bit TFLOP/s | memory | memory bandwidth | GPU link, per "
+        "direction | source |"
+    )
     yield "|---|---|---|---|---|---|"
     for name, gpu in catalog("gpus").items():
         peaks = (gpu[key].split()[0] for key in ("peak", "peak_8bit", "peak_4bit") if key in gpu)

@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 KINDS = {
-    "FAULTS": "Faults of the input",
-    "VIOLATIONS": "Violations: what a plan breaks",
-    "CLAIMS": "Violations: what a proof or a stored result claims wrongly",
-    "REASONS": "Reasons: why there is no plan, and what binds one",
+    "FAULTS": "Input errors",
+    "VIOLATIONS": "Constraint violations of a plan",
+    "CLAIMS": "Verification failures of a certificate or result",
+    "REASONS": "Reasons: infeasibility and bottlenecks",
     "WARNINGS": "Warnings: why the objective may not hold in the real system",
-    "CAUTIONS": "Cautions: nothing is refused",
-    "ENDS": "Ends of a command without a result",
+    "CAUTIONS": "Notices: the input is accepted",
+    "ENDS": "Failures that end a command without a result",
 }
 """Names of the tables, and their headings on a page, in its order."""
 
@@ -61,7 +61,7 @@ def tables(codes: list[Code]) -> Iterator[str]:
             continue
         has_remedy = any(code.remedy for code in found)
         yield f"### {heading}\n"
-        yield "| code | meaning | example |" + (" way out |" if has_remedy else "")
+        yield "| code | meaning | example |" + (" fix |" if has_remedy else "")
         yield "|---|---|---|" + ("---|" if has_remedy else "")
         for code in sorted(found, key=lambda code: code.name):
             row = f"| `{code.name}` | {code.meaning} | {code.example} |"

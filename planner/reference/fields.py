@@ -110,7 +110,7 @@ def _default(info: FieldInfo) -> str:
     if value is None or value == () or (isinstance(value, Mapping) and not value):
         return "none"
     if isinstance(value, BaseModel):
-        return "see there"
+        return "see its fields"
     quantity = next((mark for mark in info.metadata if isinstance(mark, Quantity)), None)
     if quantity is not None and isinstance(value, float):
         return f"`{value:.10g} {quantity.dimension.unit}`"

@@ -25,10 +25,10 @@ from planner.studies.fields import Fields
 MADE = "<!-- What follows is made from the code by `python -m planner.reference`. -->"
 """What stands above this line on a page is written by hand."""
 PROVES = {
-    "exact": "the optimum, given time",
+    "exact": "optimality, given enough time",
     "bounded": "a bound",
-    "heuristic": "nothing; the plan is good",
-    "baseline": "nothing; what others do",
+    "heuristic": "nothing (heuristic)",
+    "baseline": "nothing (baseline)",
 }
 
 
@@ -65,7 +65,7 @@ def _page(path: Path, lines: Iterable[str]) -> tuple[Path, str]:
 
 def _studies(root: Path) -> Iterator[str]:
     yield "## Examples\n"
-    yield "| study | what it found |"
+    yield "| study | finding |"
     yield "|---|---|"
     for path in sorted((root / "instances" / "studies").glob("*.yaml")):
         own = load_document(path).data
@@ -82,7 +82,7 @@ def _formats(kinds: Sequence[Format]) -> Iterator[str]:
         ("Export", [kind for kind in kinds if kind.writes]),
     ):
         yield f"## {title}\n"
-        yield "| format | what it holds | problems |"
+        yield "| format | contents | problems |"
         yield "|---|---|---|"
         for kind in chosen:
             page = f"instances/{kind.problems[0]}.md" if _is_own(kind) else ""
@@ -111,7 +111,7 @@ def _problem(problem: Problem, kinds: Sequence[Format], codes: list[Code]) -> It
     if any("#tables-in-a-file" in line for line in lines):
         yield from _files()
     yield "## Methods\n"
-    yield "`auto`, the default, takes the first that suits the instance.\n"
+    yield "`auto`, the default, selects the first method that suits the instance.\n"
     yield from _methods(problem.solver_room().METHODS)
     if problem.scenarios:
         yield "## Scenarios\n"
@@ -129,30 +129,30 @@ def _problem(problem: Problem, kinds: Sequence[Format], codes: list[Code]) -> It
     yield f"Shared with other problems: {others}.\n"
     yield from _kinds([kind for kind in served if _is_own(kind)])
     yield "## Codes\n"
-    yield "These are raised by this problem alone; [errors](../errors.md) has the others.\n"
+    yield "These codes are specific to this problem; see also the [shared codes](../errors.md).\n"
     yield from tables(codes)
 
 
 def _values() -> Iterator[str]:
     yield "## How values are written\n"
-    yield "| type | written as | kept in |"
+    yield "| type | examples | base unit |"
     yield "|---|---|---|"
     for kind in (RATE, SIZE, DURATION, LENGTH, FREQUENCY):
         examples = ", ".join(f"`{text}`" for text in kind.examples)
         yield f"| {kind.name} | {examples} | {kind.unit} |"
-    yield "| name | text without blanks, commas and semicolons | |\n"
+    yield "| name | text without spaces, commas or semicolons | |\n"
     yield from (
         "`B` is a byte, `bit` a bit; `k`, `M`, `G`, `T` are powers of 1000, `Ki`, `Mi`, `Gi` and",
         "`Ti` of 1024. With `units: normalised` rates and sizes are bare numbers. Nodes given by a",
         'count are named `node0`, `node1` and so on. In the tables, "required" stands for a field',
-        'without a default, and "none" for one that may be left out; unknown fields are faults.\n',
+        'without a default, and "none" for one that may be left out; unknown fields are errors.\n',
     )
 
 
 def _files() -> Iterator[str]:
     yield "## Tables in a file\n"
     yield from (
-        "A field of the type file names a table beside the instance, `{file: flows.csv}`: `.csv`",
+        "A field of type file names a data file next to the instance, `{file: flows.csv}`: `.csv`",
         "with a header line, or `.npz` with one array for each column. `unit` gives the unit of",
         "quantities in it.\n",
     )

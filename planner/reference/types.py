@@ -14,7 +14,7 @@ from planner.models.base.quantities import Quantity
 Link = Callable[[type[BaseModel]], str]
 """Turns a model into a link to its section."""
 
-_PLURALS = re.compile(r"^(name|text|number|whole number|size|rate|duration|list)\b")
+_PLURALS = re.compile(r"^(name|text|number|integer|size|rate|duration|list)\b")
 _OPEN = {1e7, 2.0**53, 1e30}
 """Upper ends that only keep figures within what can be computed with."""
 
@@ -98,7 +98,7 @@ def _figure(kind: Any, marks: _Marks, units: dict[str, None]) -> str:
     if marks.quantity is not None:
         units[marks.quantity.dimension.unit] = None
         return marks.quantity.dimension.name
-    name = {int: "whole number", float: "number"}.get(kind, "value")
+    name = {int: "integer", float: "number"}.get(kind, "value")
     parts = []
     if marks.low is not None:
         parts.append(f"{'above' if marks.low[1] else 'from'} {_plain(marks.low[0])}")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 WARNINGS = {
     "figures-changed": (
-        "Cases of a study were solved with named figures or costs that have changed since.",
+        "Some cases were solved with catalog data or cost models that have since changed.",
         "a corrected data sheet of a GPU",
         "Run the study again.",
     ),
@@ -67,8 +67,9 @@ def warnings(entries: Sequence["Entry"]) -> Iterator[PlanWarning]:
     """Yield one warning per code, with the cases that have it and the message of the worst one."""
     if outdated := [entry.number for entry in entries if entry.is_outdated]:
         message = (
-            f"{_cases(outdated, len(entries))}: shown as stored, but the built-in figures or costs "
-            "behind the `instance` have changed since. Run the study again to update them."
+            f"{_cases(outdated, len(entries))}: shown as stored, but the built-in data or "
+            "cost models behind the `instance` have changed since. Run the study again to "
+            "update them."
         )
         yield PlanWarning(code="figures-changed", field="instance", message=message)
     by_code: dict[str, dict[int, PlanWarning]] = {}

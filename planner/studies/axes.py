@@ -19,19 +19,19 @@ from planner.studies.values import RANGE_KEYS, expand_range, label_of
 
 FAULTS = {
     "axis-form": (
-        "An axis of a study has no values, a value twice, or a name that is taken.",
+        "An axis has no values, a duplicate value, or a reserved name.",
         "`link.bandwidth: []`",
         "Give a list, a range, labels with their fields, or a scenario.",
     ),
     "axis-range": (
-        "A range has no end, too many values, or units that do not go together.",
+        "A range has no end, too many values, or incompatible units.",
         "`{from: 1, to: 8, factor: 1}`",
         "Give `from`, `to` and one of `step`, `factor` and `points`.",
     ),
     "scenario-unusable": (
-        "The problem has no such scenario, or it cannot take these arguments or this instance.",
+        "The scenario is unknown, or does not support these arguments or this instance.",
         "`{scenario: link_failure}`",
-        "Take one that `planner methods` lists.",
+        "Use a scenario that `planner methods` lists.",
     ),
 }
 
@@ -67,7 +67,7 @@ def read_axis(document: Document, name: str, problem: Problem, most: int) -> Axi
     written, place = document.data["axes"][name], ("axes", name)
     if name in _OWN_KEYS:
         fix = f"List them under `{_OWN_KEYS[name]}`, beside `axes`."
-        raise document.error("axis-form", place, f"`{name}` is no name for an axis", fix)
+        raise document.error("axis-form", place, f"`{name}` is not a valid axis name", fix)
     if isinstance(written, dict) and isinstance(written.get("scenario"), str):
         return Axis(name, scenario=_scenario(document, place, written, problem))
     if isinstance(written, dict) and _is_range(written):
@@ -104,7 +104,9 @@ def _level(document: Document, place: Path, label: str, fields: Any) -> Level:
         path, rest = parse_path(text)
         if rest or not path or path == ("problem",):
             fix = "Name a field as `--set` does, for example `topology.link_rate`."
-            raise document.error("axis-form", place, f"{quote(text)} is no field to vary", fix)
+            raise document.error(
+                "axis-form", place, f"{quote(text)} is not a field that can be varied", fix
+            )
         changes.append((path, value))
     return Level(label, tuple(changes), place)
 
@@ -120,7 +122,7 @@ def _scenario(
     generate = resolve(problem.scenarios[name])
     known = dict(list(inspect.signature(generate, eval_str=True).parameters.items())[1:])
     given = {key: value for key, value in written.items() if key != "scenario"}
-    fix = f"`planner methods {problem.name}` says what it takes."
+    fix = f"`planner methods {problem.name}` lists its arguments."
     for key, value in given.items():
         if key not in known:
             message = f"`{name}` has no argument {quote(key)}"
@@ -129,7 +131,7 @@ def _scenario(
             try:
                 given[key] = TypeAdapter(known[key].annotation).validate_python(value)
             except ValidationError as error:
-                message = f"{quote(value)} will not do: {error.errors()[0]['msg'].lower()}"
+                message = f"{quote(value)} is invalid: {error.errors()[0]['msg'].lower()}"
                 raise document.error("scenario-unusable", (*place, key), message, fix) from None
 
     def levels(instance: Instance) -> Iterator[Level]:

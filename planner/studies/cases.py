@@ -26,19 +26,19 @@ from planner.studies.values import label_of, meaning
 
 FAULTS = {
     "axis-overwritten": (
-        "A later axis of a study replaces all that a value of an earlier one sets.",
+        "A later axis overwrites everything that a value of an earlier axis sets.",
         "`link.bandwidth` as an axis, and among the fields of a named one",
         "Set the field on one axis, or `skip` the combination.",
     ),
     "case-unknown": (
         "A study has no such axis, value, metric or case.",
         "`baseline: {failure: nothing}`",
-        "Take one of those that are named.",
+        "Use one of the listed names.",
     ),
     "cases-too-many": (
-        "The axes of a study multiply to more cases than `limits.cases`.",
+        "The study has more cases than `limits.cases`.",
         "three axes of 100 values",
-        "Take fewer values, or raise the limit.",
+        "Use fewer values, or raise the limit.",
     ),
 }
 
@@ -143,7 +143,7 @@ def all_cases(
     found = list(itertools.islice(each(), most + 1)) if count <= most else []
     if (count := max(count, len(found))) > most:
         message = f"the study has at least {count:,} cases, and the limit is {most:,}"
-        fix = "Take fewer values, or raise `limits.cases`."
+        fix = "Use fewer values, or raise `limits.cases`."
         raise document.error("cases-too-many", ("axes",), message, fix)
     return [Case(number, *case) for number, case in enumerate(found)]
 

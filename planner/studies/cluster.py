@@ -27,7 +27,8 @@ from planner.studies.rows import Row, build
 
 FAULTS = {
     "cluster-unusable": (
-        "Dask is not installed, its scheduler does not answer, or a worker has other versions.",
+        "Dask is not installed, the scheduler does not respond, or a worker has different "
+        "package versions.",
         "`--cluster tcp://127.0.0.1:1`",
         "Install the extra `cluster`, and the same environment on every worker.",
     ),
@@ -125,8 +126,8 @@ class Cluster:
 
     def _lost(self) -> BackendError:
         return BackendError(
-            f"the scheduler at `{self._address}` is lost. What had arrived is stored: run the "
-            "study again."
+            f"the connection to the scheduler at `{self._address}` was lost. Finished cases "
+            "are stored: run the study again."
         )
 
 
@@ -157,7 +158,7 @@ def _gathered(future: Any, batch: Batch, again: deque[Batch]) -> Iterator[Row]:
         theirs, content = future.result()
     except KilledWorker:
         if len(batch.tasks) == 1:
-            yield batch.blank("crashed", "every worker of Dask that ran this case died")
+            yield batch.blank("crashed", "every Dask worker that ran this case died")
         else:
             again.extend(replace(batch, tasks=(task,)) for task in batch.tasks)
         return

@@ -27,68 +27,69 @@ PartialCases = Annotated[tuple[dict[str, Any], ...], BeforeValidator(_listed)]
 
 
 class Limits(Record):
-    """What a case, and the whole study, may take."""
+    """Limits for each case and for the whole study."""
 
     time: Seconds = 600.0
     """Time limit of each case, in seconds or with a unit."""
     gap: Share = 1e-6
     """Relative gap at which a case is finished."""
     threads: Annotated[Count, Field(le=1024)] = 1
-    """Threads of each case."""
+    """Solver threads per case."""
     cases: Count = 100_000
-    """A study of more cases, counted before `skip` and `only`, is refused."""
+    """Maximum number of cases, counted before `skip` and `only`."""
     total_time: Seconds | None = None
-    """After this time a run stops; the next one goes on from there."""
+    """Time limit of a whole run; the next run resumes from there."""
 
 
 class Show(Record):
-    """What table, picture and report show first."""
+    """The default view of the table, the plot and the report."""
 
     rows: Text | None = None
-    """Axis down the side of a pivot table."""
+    """Axis for the rows of the pivot table."""
     columns: Text | None = None
-    """Axis along its top."""
+    """Axis for its columns."""
     value: Text | None = None
     """Metric to compare; the objective if not given."""
     pareto: tuple[Text, Text] | None = None
-    """Two metrics or numeric axes: only cases that no other beats in both are shown."""
+    """Two metrics or numeric axes; only the cases on their Pareto front are shown."""
     by: Text | None = None
-    """Axis of which each value has its own Pareto front, or else its own best case."""
+    """Axis to group by: each value gets its own Pareto front, or its own best case."""
 
 
 class Fields(Record):
-    """A study: every combination of the values of its axes, by every method."""
+    """A parameter sweep: every combination of the axis values is solved by every method."""
 
     study: Literal[1]
     """Version of this format."""
     name: Text | None = None
-    """The question that it answers; the name of the file if not given."""
+    """The question that the study answers; the file name if omitted."""
     description: Text | None = None
-    """What it is about, for people."""
+    """Free-text description."""
     instance: Annotated[tuple[Text | dict[str, Any], ...], BeforeValidator(_listed)] = Field(
         min_length=1
     )
-    """Path of an instance, from the folder of this file, or the instance itself. Several, of one
-    problem, are the axis `instance`."""
+    """Path of an instance, relative to this file, or an inline instance. A list of instances of one
+    problem becomes the axis `instance`."""
     axes: dict[str, Any] = Field(default={}, max_length=50)
     """A path as in `--set` with a list or range of values; or a name with `label: {path: value}`
     entries; or a name with `{scenario: NAME, ...}`."""
     methods: Annotated[tuple[Text, ...], BeforeValidator(_listed)] = Field(("auto",), min_length=1)
-    """Methods that solve each variant; they are the axis `method`."""
+    """Methods to run on each variant; they form the axis `method`."""
     options: dict[str, Any] = Field(default={})
-    """Options of methods; each goes to those that know it."""
+    """Method options; each is passed to the methods that accept it."""
     seeds: Count | Annotated[tuple[Index, ...], Field(min_length=1)] = 1
-    """How many seeds, from 0 on, or a list of them; only for methods that use one."""
+    """Number of seeds, starting at 0, or a list of seeds; only for randomised methods."""
     skip: PartialCases = ()
-    """Cases that are left out, each given by values of some axes."""
+    """Cases to leave out, each given by the values of some axes."""
     only: PartialCases = ()
     """If given, only cases that match one of these are kept."""
     baseline: dict[str, Any] | None = None
-    """The case that differences are taken against. An axis that is not named has there the value
-    that it has in the case compared."""
+    """The reference case for differences. An axis that is not listed keeps the value of the case
+    being compared."""
     limits: Limits = Limits()
-    """What cases may take."""
+    """Limits per case and for the whole study."""
     show: Show = Show()
-    """What is shown first."""
+    """The default view."""
     keep: Literal["results", "figures"] = "results"
-    """`figures` stores no plans and proofs, except those that other cases start from."""
+    """`figures` stores only metrics, without plans and certificates, except those that other cases
+    start from."""

@@ -82,7 +82,10 @@ class Offer:
             gap=given.gap_tolerance,
             seed=given.provenance.seed,
             options=given.provenance.options,
-            notes=(f"Plan and proof come from the case {self._name}, and were re-checked here.",),
+            notes=(
+                f"The plan and certificate are reused from the case {self._name}, and were "
+                "verified for this one.",
+            ),
         )
         answer = Answer(plan=plan, certificate=certificate, deterministic=given.deterministic)
         return judge(instance, answer, about, Findings(evaluation=evaluation, checked=checked))

@@ -30,7 +30,7 @@ WITHOUT_PLAN: Mapping[str | None, tuple[Outcome, str]] = {
     "time": ("late", "no plan within the time limit; raise `limits.time`"),
     "interrupt": ("late", "stopped before the first plan"),
     "memory": ("memory", "out of memory; run fewer cases at a time"),
-    "crash": ("crashed", "the method or its re-check crashed"),
+    "crash": ("crashed", "the method or its verification crashed"),
 }
 
 

@@ -70,7 +70,11 @@ class Entry:
         with self._store.reading():
             document = None if self.row is None else self._store.document(self.row.id)
         if document is None:
-            why = "only its figures were kept; run it --fresh" if self.holds else self.status
+            why = (
+                "only its metrics were stored; run it again with --fresh"
+                if self.holds
+                else self.status
+            )
             raise CapabilityError(f"case {self.number} has no stored result: {why}.")
         changes = dict(self._variant.changes)
         about = {key: changes.get((key,), text) for key, text in self._base.about.items()}
@@ -175,7 +179,7 @@ class StudyRun:
 
     @functools.cached_property
     def objectives(self) -> list[Objective]:
-        """What the cases are judged by, without values; several where an axis changes that."""
+        """The objectives of the cases, without values; several if an axis changes the objective."""
         kinds = dict.fromkeys((row.objective_name, row.unit, row.sense) for row in self.rows)
         return [
             Objective(name=name, value=None, unit=unit, sense=sense)
@@ -186,8 +190,8 @@ class StudyRun:
     def series(self, name: str | None = None) -> Series:
         """Return the objective, or a metric, a numeric axis or one of `OWN_FIGURES` by name.
 
-        `min:` or `max:` before the name says what is better, where the problem's word is not
-        wanted; of an axis less is. Raises `InputError` (`case-unknown`).
+        `min:` or `max:` before the name overrides which direction is better; for an axis the
+        default is `min`. Raises `InputError` (`case-unknown`).
         """
         name, problem = name or "objective", self.study.problem.name
         if name.startswith(("min:", "max:")):
@@ -216,19 +220,19 @@ class StudyRun:
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
 
     def axis_series(self, name: str) -> Series:
-        """Return the values of an axis as numbers, `None` for a label that is none."""
+        """Return the values of an axis as numbers, `None` for a non-numeric label."""
         found = [magnitude(entry.labels[name]) for entry in self]
         unit: Unit = next((each[1] for each in found if each and each[1]), "1")
         return Series(name, name, unit, "min", [each and each[0] for each in found])
 
     def to_frame(self) -> "pandas.DataFrame":
-        """Return every case with every figure; units stand in the names of the columns."""
+        """Return all cases with all metrics; the column names include the units."""
         return views.everything(self).frame()
 
     def pivot(
         self, rows: str | None = None, columns: str | None = None, value: str | None = None
     ) -> "pandas.DataFrame":
-        """Return a figure by two axes. Further axes become rows; seeds are averaged."""
+        """Pivot a metric over two axes. Further axes become rows; seeds are averaged."""
         return views.pivot(self, rows, columns, value).frame()
 
     def best(self, by: str | None = None, value: str | None = None) -> "pandas.DataFrame":
@@ -236,7 +240,7 @@ class StudyRun:
         return views.best(self, by, value).frame()
 
     def pareto(self, x: str, y: str, by: str | None = None) -> "pandas.DataFrame":
-        """Return the cases that no other (with the same value of `by`) beats in both figures."""
+        """Return the Pareto front of two metrics, separately for each value of `by`."""
         return views.pareto(self, x, y, by).frame()
 
     def against(

@@ -226,7 +226,7 @@ def trial(batch: Batch, cases: Sequence[Case]) -> float:
     batch = replace(batch, tasks=tuple(_task("", case) for case in chosen))
     rows = list(attend(batch, threading.Event()))
     if all(row.has_failed for row in rows):
-        raise CapabilityError(f"no case that was tried has an answer: {rows[0].message}")
+        raise CapabilityError(f"none of the sampled cases has an answer: {rows[0].message}")
     seconds = statistics.fmean(row.seconds for row in rows)
     if seconds < 3:  # Most of it may have been the loading of solvers.
         seconds = statistics.fmean(row.seconds for row in attend(batch, threading.Event()))

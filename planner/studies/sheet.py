@@ -102,7 +102,7 @@ class Sheet:
             elif kind == ".parquet":
                 write_file(path, self.frame().to_parquet(index=False))
             else:
-                raise CapabilityError(f"`{path}` ends in none of .csv, .json and .parquet.")
+                raise CapabilityError(f"`{path}` does not end in .csv, .json or .parquet.")
         except ImportError:
             raise CapabilityError("Parquet needs pyarrow: install the extra `parquet`.") from None
         except OSError as error:

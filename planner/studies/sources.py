@@ -34,7 +34,7 @@ def study(
     Raises
     ------
     InputError
-        With every fault of the study. Those of single cases are found by `check` and `run`.
+        With all errors of the study. Those of single cases are found by `check` and `run`.
 
     """
     given = from_data(keys)

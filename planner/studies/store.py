@@ -22,19 +22,19 @@ from planner.studies.salvage import salvage
 
 FAULTS = {
     "store-busy": (
-        "Another process runs the same study on this store.",
+        "Another process is running the same study on this store.",
         "`planner study run` in two terminals",
         "Wait for it; `planner study show` works meanwhile.",
     ),
     "store-format": (
-        "The file is no store, or one of a newer planner.",
+        "The file is not a result store, or was written by a newer version.",
         "`--store notes.txt`",
         "Name another file, or upgrade topoplan.",
     ),
     "store-unusable": (
         "The store cannot be written, locked or read (HTTP 503 from a server).",
         "a full disk, a network disk",
-        "Use a local disk with free space; `planner study run` repairs a damaged one.",
+        "Use a local disk with free space; `planner study run` repairs a damaged store.",
     ),
 }
 
@@ -60,7 +60,7 @@ _PUT = f"INSERT OR REPLACE INTO results VALUES ({_MARKS})"
 _CHECKS = {"studies": "is_json(sidecars)", "cases": "is_json(labels)"}
 # Not checked on opening, where it would hash the whole file: `row` checks each result it reads.
 _RESULT_CHECK = {"results": f"sha256 = digest({', '.join(_COLUMNS)})"}
-_LOCAL = "Put the store on a local disk that has room, with --store."
+_LOCAL = "Use --store to put the store on a local disk with free space."
 
 
 class Store:
@@ -100,7 +100,7 @@ class Store:
                             salvage(self.path.resolve(), self._create, self._checks | _RESULT_CHECK)
                         self._shared = stack.enter_context(closing(self._create(self.path)))
                         if self.db.execute("PRAGMA journal_mode = WAL").fetchone() != ("wal",):
-                            raise OSError("its disk keeps no write-ahead log")
+                            raise OSError("its file system does not support a write-ahead log")
                         self.db.execute("PRAGMA synchronous = NORMAL")
             yield
 
@@ -184,7 +184,7 @@ class Store:
         with path.open("rb") as file:
             head = file.read(100)
         if head[68:72] != _MARK and (any(head) or not path.is_file()):
-            raise refuse("store-format", f"`{path}` is no store of results", "Name another file.")
+            raise refuse("store-format", f"`{path}` is not a result store", "Name another file.")
         return True
 
     def _check_format(self, db: sqlite3.Connection) -> None:
@@ -230,8 +230,8 @@ class Store:
             yield
         except kind as error:
             is_damaged = type(error) is sqlite3.DatabaseError
-            fix = "Run the study again: that keeps what is intact." if is_damaged else _LOCAL
-            fix = "Make its folder first." if isinstance(error, FileNotFoundError) else fix
+            fix = "Run the study again; intact results are kept." if is_damaged else _LOCAL
+            fix = "Create its folder first." if isinstance(error, FileNotFoundError) else fix
             message = f"`{self.path}` cannot be used: {getattr(error, 'strerror', None) or error}"
             raise refuse("store-unusable", message, fix) from error
 
@@ -278,8 +278,10 @@ def _locked(store: Path, who: str, *, wait: bool = False) -> Iterator[None]:
                 fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
             except BlockingIOError:
                 file.seek(0)
-                message = f"{file.read() or 'another process'} is doing the same on `{store}`"
-                raise refuse("store-busy", message, "Wait for it, or end it.") from None
+                message = (
+                    f"{file.read() or 'another process'} is running the same study on `{store}`"
+                )
+                raise refuse("store-busy", message, "Wait for it, or stop it.") from None
             if not os.fstat(file.fileno()).st_nlink:
                 continue  # Its last holder has removed it in between.
             file.truncate(0)

@@ -34,12 +34,12 @@ from planner.studies.store import Store
 
 FAULTS = {
     "study-instance": (
-        "The instances of a study are of several problems, or one stands twice.",
+        "The instances of a study belong to different problems, or one is listed twice.",
         "`instance: [fabric.yaml, project.yaml]`",
         "Make a study for each problem.",
     ),
     "study-none": (
-        "The file is no study.",
+        "The file is not a study.",
         "`planner study run fabric.yaml`",
         "Write one with `study: 1`, `instance` and `axes`.",
     ),
@@ -51,7 +51,8 @@ Where = Callable[[Mapping[str, str]], bool]
 class Study:
     """A study whose cases are numbered and labelled.
 
-    With `sidecars` it reads no file: its instances stand in it, and side-cars come from there.
+    With `sidecars` it reads no file: its instances are inline, and data files come from that
+    argument.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class Study:
     ) -> None:
         if not isinstance(document.data, dict) or "problem" in document.data:
             fix = "Write a file with `study: 1`, `instance: FILE` and `axes`."
-            raise document.error("study-none", (), "this is no study", fix)
+            raise document.error("study-none", (), "this is not a study", fix)
         self._document, self.fields = validate_record(document, Fields)
         self.path = path
         """The study file, if there is one."""
@@ -95,12 +96,12 @@ class Study:
         return f"<Study {self.name}: {len(self):,} cases>"
 
     def check(self) -> list[tuple[str, str | None]]:
-        """Return what `identify` does; raises `InputError` with the faults of all variants."""
+        """Validate all variants and return what `identify` returns; raises `InputError`."""
         self._refresh()
         return self._identify()
 
     def estimate(self) -> float:
-        """Return the seconds of one worker for all cases without offers, from solving three."""
+        """Estimate the run time in seconds from three cases, for one worker and no reuse."""
         self.check()
         return len(self) * trial(self._batch(), self.cases)
 
@@ -121,7 +122,7 @@ class Study:
         Parameters
         ----------
         workers
-            Cases at a time; the cores over `limits.threads` if not given.
+            Cases to run in parallel; by default the cores divided by `limits.threads`.
         store
             SQLite file of the results: `NAME.results.db` beside the study file if not given, and
             memory for a study without a file.
@@ -130,7 +131,7 @@ class Study:
         fresh
             Solve every case again.
         offers
-            Try plan and proof of an equal or neighbouring case before solving.
+            Try to reuse the solution of an equivalent or neighbouring case before solving.
         retry_failed
             Run cases again that ended without an answer.
         progress
@@ -141,7 +142,7 @@ class Study:
         Raises
         ------
         InputError
-            For faulty cases, and a store or cluster that cannot be used.
+            For invalid cases, and a store or cluster that cannot be used.
         BackendError
             Where the cluster is lost; what had arrived is stored.
 
@@ -226,13 +227,15 @@ class Study:
                     self._inputs.add(file)
                     base = Base(document.data, file.name, self._inputs.reader(file.parent))
                 else:
-                    message, fix = "no file can be read here", "Write the instance in its place."
+                    message, fix = "no file can be read here", "Give the instance inline."
                     raise self._document.error("study-instance", ("instance", at), message, fix)
                 found.append(build_instance(document, (), base.read, Origin(source=base.source)))
                 label = given if isinstance(given, str) else found[-1].name
                 if label in self._bases or found[-1].problem != found[0].problem:
-                    message = f"{quote(label)} stands twice, or is no `{found[0].problem}`"
-                    fix = "List instances of one problem, each under a name of its own."
+                    message = (
+                        f"{quote(label)} is listed twice, or is not a `{found[0].problem}` instance"
+                    )
+                    fix = "List instances of one problem, each with a unique name."
                     raise self._document.error("study-instance", ("instance", at), message, fix)
                 base.about = {key: getattr(found[-1], key) for key in ABOUT}
                 self._bases[label] = base
@@ -260,7 +263,7 @@ class Study:
             seeds[name] = self._seeds(name)
         for key in fields.options.keys() - known:
             fix = suggest(key, known, "options") if known else "Leave it out."
-            self._note("option-unknown", ("options", key), "no method of the study reads it", fix)
+            self._note("option-unknown", ("options", key), "no method of the study accepts it", fix)
         if not seeds:
             self._raise()
         return all_cases(self._document, self._bases, axes, seeds, fields.limits.cases)
@@ -292,7 +295,7 @@ class Study:
 
         kept = [case for case in cases if is_kept(case.labels)]
         if not kept:
-            self._note("case-unknown", ("skip",), "no case is left", "Leave out fewer.")
+            self._note("case-unknown", ("skip",), "no case is left", "Relax `skip` or `only`.")
             self._raise()
         return [replace(case, number=number) for number, case in enumerate(kept)]
 
@@ -315,7 +318,7 @@ class Study:
             wanted += [("pareto", name, known, "metrics") for name in show.pareto or ()]
         for key, name, names, what in wanted:
             if name is not None and name.removeprefix("min:").removeprefix("max:") not in names:
-                message = f"{quote(name)} is none of the {what}"
+                message = f"{quote(name)} is not one of the {what}"
                 self._note("case-unknown", ("show", key), message, suggest(name, names, what))
 
     def _note(self, code: str, place: tuple[str | int, ...], message: str, fix: str) -> None:

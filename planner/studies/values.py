@@ -80,7 +80,7 @@ def expand_range(written: Mapping[str, Any], most: int) -> list[Any]:
         elif "points" in written:
             steps = _in_unit(written["points"], "") - 1
             if steps % 1:
-                raise ValueError("`points` is no whole number")
+                raise ValueError("`points` is not an integer")
             step = (last - first) / steps
         else:
             size = _in_unit(written["step"], unit) if "step" in written else Decimal(1)
@@ -113,7 +113,7 @@ def _in_unit(value: Any, unit: str) -> Decimal:
     ours, theirs = magnitude(f"1{unit}"), magnitude(f"1{own}")
     if not (ours and theirs) or (ours[1] and ours[1].unit) != (theirs[1] and theirs[1].unit):
         wanted = f"in `{unit.strip()}`, the unit of `from`" if unit else "as a bare number"
-        raise ValueError(f"{quote(value)} cannot be counted {wanted}")
+        raise ValueError(f"{quote(value)} cannot be expressed {wanted}")
     return number * Decimal(repr(theirs[0])) / Decimal(repr(ours[0]))
 
 

@@ -101,7 +101,7 @@ def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | N
     if "seed" in run.axes and "seed" not in (rows, columns):
         title += "; mean over seeds (5th to 95th percentile, seeds with a plan)"
     if any(entry.holds and not is_proved(entry) for entry in run):
-        title += "; * no re-checked proof that the plan is optimal"
+        title += "; * optimality not independently verified"
     return Sheet(title + switches(run), found, range(len(lines)))
 
 
@@ -296,7 +296,7 @@ def _comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -
     has_names = any(isinstance(value, str) for value in series.values)
     is_named_axis = series.name in run.study.axes and set(series.values) == {None}
     if is_numeric and (has_names or is_named_axis):
-        raise CapabilityError(f"`{series.name}` is no number; cases cannot be ranked by it.")
+        raise CapabilityError(f"`{series.name}` is not numeric; cases cannot be ranked by it.")
     return series
 
 

@@ -131,7 +131,7 @@ def _binary() -> str:
     found = bundled if os.access(bundled, os.X_OK) else shutil.which("cbc")
     if found is None:
         fix = "Use backend `highs`, or install CBC so that `cbc` is on the path."
-        raise BackendError(f"PuLP brings no CBC for this machine. {fix}")
+        raise BackendError(f"PuLP includes no CBC for this platform. {fix}")
     return found
 
 

@@ -180,7 +180,7 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
             else:
                 setattr(parameters, name, value)
         except (AttributeError, TypeError) as error:
-            raise BackendError(f"CP-SAT refuses the parameter {name} = {value!r}") from error
+            raise BackendError(f"CP-SAT rejects the parameter {name} = {value!r}") from error
 
 
 def _outcome(response: Any, status: Status, relay: _Relay, ended: Outcome, run: Run) -> Outcome:

@@ -154,7 +154,7 @@ def _clarabel(data: Any, run: Run, options: Mapping[str, Any]) -> _Raw:
     try:
         settings = clarabel_conif.CLARABEL.parse_solver_opts(True, wanted)
     except TypeError as error:
-        raise BackendError(f"Clarabel refuses a setting: {error}") from error
+        raise BackendError(f"Clarabel rejects a setting: {error}") from error
     cones = clarabel_conif.dims_to_solver_cones(data["dims"])
     upper = sparse.triu(quadratic).tocsc()
     solver = clarabel.DefaultSolver(upper, data["c"], data["A"], data["b"], cones, settings)
@@ -178,7 +178,7 @@ def _scs(data: Any, run: Run, options: Mapping[str, Any]) -> _Raw:
     try:
         answer = SCS().solve_via_data(data, warm_start=False, verbose=False, solver_opts=wanted)
     except (TypeError, ValueError) as error:
-        raise BackendError(f"SCS refuses its input: {error}") from error
+        raise BackendError(f"SCS rejects its input: {error}") from error
     info = answer["info"]
     tail = LogTail("scs")
     tail.write_line(f"{info['status']} after {info['iter']} iterations")

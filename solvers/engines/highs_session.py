@@ -61,7 +61,7 @@ def set_options(highs: Any, options: Mapping[str, Any]) -> None:
         except TypeError:
             status = highspy.HighsStatus.kError
         if status != highspy.HighsStatus.kOk:
-            raise BackendError(f"HiGHS refuses the option {name} = {value!r}")
+            raise BackendError(f"HiGHS rejects the option {name} = {value!r}")
 
 
 def pass_programme(highs: Any, programme: Linear) -> None:
@@ -87,7 +87,7 @@ def pass_programme(highs: Any, programme: Linear) -> None:
         programme.integral.astype(np.int32),
     )
     if status == highspy.HighsStatus.kError:
-        raise BackendError("HiGHS refuses the model")
+        raise BackendError("HiGHS rejects the model")
 
 
 def pass_hint(highs: Any, hint: FloatArray) -> None:
@@ -105,7 +105,7 @@ def pass_basis(highs: Any, basis: Basis) -> None:
     native.row_status = [highspy.HighsBasisStatus(int(code)) for code in basis.rows]
     native.valid = True
     if highs.setBasis(native) != highspy.HighsStatus.kOk:
-        raise BackendError("HiGHS refuses the basis")
+        raise BackendError("HiGHS rejects the basis")
 
 
 def read_basis(highs: Any) -> Basis | None:

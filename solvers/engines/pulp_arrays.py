@@ -63,7 +63,7 @@ def hint_of(problem: Any, hint: dict[str, float]) -> FloatArray:
     names = [variable.name for variable in problem.variables()]
     unknown = set(hint) - set(names)
     if unknown:
-        raise ValueError(f"the hint names {sorted(unknown)[0]}, which is no variable")
+        raise ValueError(f"the hint names {sorted(unknown)[0]}, which is not a variable")
     return np.array([hint.get(name, np.nan) for name in names])
 
 

@@ -103,5 +103,5 @@ def verdict(backend: str, code: str, detail: str = "") -> Verdict:
     found = TABLE[backend].get(code)
     if found is None:
         more = f":\n{detail}" if detail else ""
-        raise BackendError(f"{backend} ended with `{code}`, which is no answer{more}")
+        raise BackendError(f"{backend} ended with the unexpected status `{code}`{more}")
     return found

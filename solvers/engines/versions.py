@@ -59,7 +59,7 @@ def _checked(name: str) -> str:
     if version is None:
         raise BackendError(f"{name} is not installed. {fix}")
     if not is_trusted(name, version):
-        raise BackendError(f"{name} {version} is not trusted to give right answers. {fix}")
+        raise BackendError(f"{name} {version} is not trusted to give correct results. {fix}")
     return version
 
 

@@ -316,5 +316,5 @@ def test_arrays_of_durations_keep_their_unit() -> None:
 
 @pytest.mark.parametrize("source", [None, LISTED, OUT_OF_ORDER])
 def test_other_object_is_no_instance(source: Any) -> None:
-    with pytest.raises(pl.InputError, match="is no instance"):
+    with pytest.raises(pl.InputError, match="is not an instance"):
         pl.solve(source)

@@ -57,7 +57,7 @@ def test_hand_written_table_of_gossip_rates() -> None:
         (lambda table: table.assign(**{START: [0, 1.5]}), "1.5 is not an integer"),
         (lambda table: table.assign(**{START: [0, None]}), "the cell is empty"),
         (lambda table: table.rename(columns={START: "start [h]"}), "Give it in `periods`"),
-        (lambda table: table.to_numpy(), "is no plan"),
+        (lambda table: table.to_numpy(), "is not a plan"),
     ],
 )
 def test_broken_table_is_one_error(edit: Callable[[Any], Any], said: str) -> None:

@@ -65,7 +65,7 @@ def test_unknown_method_is_refused_with_the_nearest(data: dict[str, Any]) -> Non
 
 def test_method_that_refuses_names_others(data: dict[str, Any]) -> None:
     """A refusal says why, and which methods would take the instance."""
-    with pytest.raises(pl.CapabilityError, match=r"at most 20 numbers.*Methods that can: sort,"):
+    with pytest.raises(pl.CapabilityError, match=r"at most 20 numbers.*Methods that do: sort,"):
         pl.solve({**data, "numbers": list(range(30))}, "try_all")
 
 

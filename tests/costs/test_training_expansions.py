@@ -157,7 +157,7 @@ def test_the_users_figures_replace_the_estimates():
         (OPERATOR, {"model": "deepseek-v3"}, "latent attention"),
         (HIERARCHICAL, {"job": {"global_batch": 9}}, "Write 12"),
         (HIERARCHICAL, {"job": {"sequence": None}}, "job.sequence"),
-        (HIERARCHICAL, {"training": {"batch": {"sequences": "many"}}}, "whole number"),
+        (HIERARCHICAL, {"training": {"batch": {"sequences": "many"}}}, "integer"),
         (HIERARCHICAL, {"topology": {"levels": 3}}, "topology.levels"),
     ],
 )

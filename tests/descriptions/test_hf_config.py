@@ -147,7 +147,7 @@ def test_what_is_left_out_is_noted():
         ({"model_type": "mixtral"}, "lacks `n_routed_experts`"),
         ({"intermediate_size": None}, "lacks `intermediate_size`"),
         ({"hidden_size": "wide"}, "`hidden_size` in config.json is `wide`"),
-        ({"hidden_size": float("inf")}, "not a whole number"),
+        ({"hidden_size": float("inf")}, "not an integer"),
         ({"num_hidden_layers": 10**8}, "at most 100000"),
         ({"tie_word_embeddings": "no"}, "true or false"),
         ({"text_config": [1]}, "not a mapping"),

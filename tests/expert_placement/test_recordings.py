@@ -60,7 +60,7 @@ def test_points_that_another_number_explains(loads):
 
 def test_unclear_tables(loads):
     for text, words in (
-        ("e0;e1\n6.100;800\n", "`6.100` may stand for 6100 or 6.1"),
+        ("e0;e1\n6.100;800\n", "`6.100` can mean 6100 or 6.1"),
         ("layer\texpert\tcount\n0\t0\t6.000\n0\t1\t800\n", "6000 or 6"),
         ("e0,e1,e3\n1,2,3\n", "missing between `e1` and `e3`"),
         ("e0,e1,e01\n1,2,3\n", "`e1` and `e01`"),

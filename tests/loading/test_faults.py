@@ -74,10 +74,10 @@ def test_one_finding_per_fault(body: str, found: list[tuple[Any, ...]], faults: 
         ("colour: gren", "Did you mean `green`?"),
         ("limit: '3'", "Write the number without quotes"),
         ("van: {visits: [{at: 7.5, load: 1 B}]}", "Put the value in quotes"),
-        ("van: {places: many}", "a whole number or a list is expected here, not the text `many`"),
-        ("loose: text", "a mapping or a whole number is expected"),
+        ("van: {places: many}", "an integer or a list is expected here, not the text `many`"),
+        ("loose: text", "a mapping or an integer is expected"),
         ("van: {speed: -1 GB/s}", "`-1 GB/s` is not above 0"),
-        ("cargo: {knd: box}", "Did you mean it by `knd`?"),
+        ("cargo: {knd: box}", "Is `knd` a misspelling of it?"),
         ("cargo: {weight: 1}", "one of `box`, `bag`"),
     ],
 )

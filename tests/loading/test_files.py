@@ -81,7 +81,7 @@ def test_huge_file_points_to_sidecars(
         os.truncate(stream.fileno(), limits.DOCUMENT_BYTES + 1)
     (found,) = refused(path)
     assert found.code == "file-too-large"
-    assert "side-cars" in found.fix
+    assert "data files" in found.fix
 
 
 def test_endless_file(refused: Refused) -> None:

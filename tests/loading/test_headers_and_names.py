@@ -62,7 +62,7 @@ def test_lookalike_names_and_ambiguous_points_are_noted(view, tmp_path, caplog):
         import_file(format, tmp_path / "b.csv")
     for pair in ("head Head", "rank1 rank_1", "oslo Oslo", "mlp MLP"):
         assert "`{}` and `{}`".format(*pair.split()) in caplog.text
-    assert "`6.100` may stand for 6100 or 6.1" in caplog.text
+    assert "`6.100` can mean 6100 or 6.1" in caplog.text
     assert not lookalike_notes(["h1_10", "h11_0", "top.1%", "top1%"], "names")
 
 

@@ -10,7 +10,7 @@ from planner.loading import load_instance
 from planner.models.base.errors import Finding, InputError
 
 TEMPLATES = Path(models.__path__[0])
-PHRASES = {"Write a whole number": "3", "Write a number": "0.5", "Write text": "a"}
+PHRASES = {"Write an integer": "3", "Write a number": "0.5", "Write text": "a"}
 
 
 def findings(problem: str, *overrides: str) -> list[Finding]:

@@ -106,9 +106,9 @@ def test_declared_code_page() -> None:
 @pytest.mark.parametrize(
     ("raw", "line", "said"),
     [
-        ("a: 1\nb: Bär\n".encode("cp1252"), 2, "code page"),
-        ("a: 1\nb: 表\n".encode("gbk"), 2, "code page"),
-        ("# coding: rot13\nb: Bär\n".encode("cp1252"), 2, "code page"),
+        ("a: 1\nb: Bär\n".encode("cp1252"), 2, "encoding"),
+        ("a: 1\nb: 表\n".encode("gbk"), 2, "encoding"),
+        ("# coding: rot13\nb: Bär\n".encode("cp1252"), 2, "encoding"),
         (b"\x89PNG\r\n\x1a\n\0\0", 1, "binary"),
         ("a: 1\nb: 2".encode("utf-16")[:-1], 2, "UTF-16"),
     ],

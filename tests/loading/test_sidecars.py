@@ -116,7 +116,7 @@ def test_csv_columns(arrays: Callable[..., Any]) -> None:
         (b"a,b\n1,2\n3,4,5\n", "line 3"),
         (b"a,a\n1,2\n", "share a name"),
         (b"a,\n1,2\n", "share a name"),
-        (b"1,2\n3,4\n", "numbers instead of names"),
+        (b"1,2\n3,4\n", "numbers instead of column names"),
         (b'a,b\n1,"2\n', "line"),
         (b"a,b\n1,\xff\n", "line 2"),
         (b"a\n" + b"x" * 2_000_000 + b"\n", "line 2"),

@@ -76,9 +76,9 @@ def test_numbers(cells: list[str], separator: str, values: list[str]) -> None:
         ("size\tx\n1,234\t-\n", 2, "1234 or 1.234"),
         ("size;x\n0,5;-\n1.234;-\n", 3, "1234 or 1.234"),
         ("from,to\nx,y\n", 1, "`size`"),
-        ("size,Size,x\n1,2,3\n", 1, "both stand for `size`"),
+        ("size,Size,x\n1,2,3\n", 1, "both match `size`"),
         ("size,x\n1,2\n1,2,3\n", 3, "3 cells"),
-        ('size,x\n1,2\n"1,2\n3,4\n', 3, "no CSV"),
+        ('size,x\n1,2\n"1,2\n3,4\n', 3, "not valid CSV"),
         ("", 1, "no header"),
     ],
 )

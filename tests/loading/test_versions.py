@@ -67,7 +67,7 @@ def test_missing_version_does_not_hide_the_rest(write: Write, refused: Refused) 
 @pytest.mark.parametrize(
     ("text", "code", "said"),
     [
-        ("problm: depot\n", "missing-key", "Did you mean it by `problm`?"),
+        ("problm: depot\n", "missing-key", "Is `problm` a misspelling of it?"),
         ("name: a\n", "missing-key", "`flow_splitting`"),
         ("problem: depto\n", "problem-unknown", "Did you mean `depot`?"),
         ("problem: 7\n", "wrong-type", "in quotes"),

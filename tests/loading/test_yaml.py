@@ -98,7 +98,7 @@ def test_faults_have_code_and_line(text: str, found: list[tuple[str, int]]) -> N
 
 def test_tab_message_says_what_to_do() -> None:
     """A tab in the indentation is named, with the way out."""
-    with pytest.raises(InputError, match=r"a tab stands in the indentation\. Indent with blanks"):
+    with pytest.raises(InputError, match=r"the indentation contains a tab\. Indent with spaces"):
         read_yaml("a:\n\tb: 1\n")
 
 

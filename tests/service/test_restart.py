@@ -38,7 +38,7 @@ def test_a_solve_and_a_study_end_after_the_next_start(tmp_path, end, attempt):
             assert client.ended(job)["attempt"] == attempt
         result = client.get(f"{solve}/result")
         assert result.json()["objective"]["value"] <= seen
-        assert "previous plan still holds" in result.text
+        assert "previous plan is still feasible" in result.text
         assert client.ended(study)["cases"]["done"] == 5
         assert client.ended(waiting)["status"] == "optimal"
 

@@ -105,7 +105,7 @@ def test_stop_keeps_the_best_plan_and_previous_goes_on_from_it(client):
     assert checked["objective"]["value"] <= seen
     again = client.start(instance=hard_project(), previous=ended["id"], time_limit=0.2)
     assert client.ended(again)["progress"]["objective"] <= checked["objective"]["value"]
-    assert "previous plan still holds" in client.get(f"{again}/result").text
+    assert "previous plan is still feasible" in client.get(f"{again}/result").text
 
 
 def test_infeasible_is_finished(client):

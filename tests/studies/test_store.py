@@ -107,14 +107,14 @@ def test_rows_of_another_version_are_kept_if_they_verify(write, calls):
 def test_figures_alone_may_be_kept(write):
     run = pl.study(write([1], keep="figures")).run(1)
     assert run[0].row.objective == 51
-    with pytest.raises(pl.CapabilityError, match="only its figures"):
+    with pytest.raises(pl.CapabilityError, match="only its metrics"):
         run[0].result()
 
 
 def test_an_error_of_the_caller_is_not_blamed_on_the_store(write, tmp_path):
     with pytest.raises(FileNotFoundError):
         pl.study(write([1])).run(1, progress=lambda tally: (tmp_path / "no" / "log").touch())
-    with pytest.raises(pl.InputError, match="Make its folder"):
+    with pytest.raises(pl.InputError, match="Create its folder"):
         pl.study(write([1])).run(store=tmp_path / "no" / "s.db")
 
 

@@ -18,17 +18,17 @@ from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
     "override-syntax": (
-        "The text is not a path, `=` and a value.",
+        "The override is not of the form `path=value`.",
         "`--set workload.splitting`",
         "Write `path=value`.",
     ),
     "override-path": (
-        "No field stands at that path.",
+        "There is no field at that path.",
         "`--set workload.spliting=free`",
-        "Take the path that is suggested.",
+        "Use the suggested path.",
     ),
     "override-value": (
-        "The value is not YAML, or no value of a document.",
+        "The value is not valid YAML, or has an unsupported type.",
         "`--set name=[`",
         "Write it as in a file, quoted for the shell.",
     ),
@@ -67,7 +67,7 @@ def _parse(override: str | tuple[str, Any]) -> Override:
     is_whole = rest.startswith("=") if isinstance(override, str) else not rest
     if not path or not is_whole:
         fix = "Write `path=value`, as in `topology.failed_links[0].leaf=leaf2`."
-        message = f"`{shorten(text)}` is not a path and a value"
+        message = f"`{shorten(text)}` is not of the form `path=value`"
         raise InputError([Finding(code="override-syntax", message=message, fix=fix)])
     try:
         value = _read(rest[1:]) if isinstance(override, str) else plain(override[1])
@@ -169,7 +169,9 @@ def _obstacle(data: Any, path: Path, model: type[BaseModel]) -> tuple[str, str] 
             if not (here is None or isinstance(here, list)) or not _may_hold(kinds, step):
                 return f"`{known}` is {show(here)}, not a list", f"Set `{known}` as a whole."
             if step > len(here or ()):
-                fix = f"Number it from 0 to {len(here or ())}; the last of these adds an entry."
+                fix = (
+                    f"Use an index from 0 to {len(here or ())}; the last of these appends an entry."
+                )
                 return f"`{known}` has no entry {step}", fix
         elif not (here is None or isinstance(here, dict)):
             return f"`{known}` is {show(here)} and has no fields", f"Set `{known}` as a whole."

@@ -29,20 +29,19 @@ from planner.models.base.sidecar import AmbiguousPoints
 
 FAULTS = {
     "sidecar-too-large": (
-        "The file is too large, or would be once unpacked; nothing is unpacked.",
-        "an archive bomb",
-        "Thin out the data.",
+        "The data file is too large, or would be after decompression.",
+        "a zip bomb",
+        "Reduce the data.",
     ),
     "sidecar-not-finite": (
-        "An array or column holds NaN or an infinity.",
+        "An array or column contains NaN or infinity.",
         "`nan` in a table",
         "Write finite numbers.",
     ),
     "sidecar-table": (
-        "A table is ragged, has no header, is badly quoted, or holds a number that can be read in "
-        "two ways.",
-        "a line with a cell too few, `1,234` between tabs",
-        "Mend the line that is named.",
+        "A CSV file has rows of different lengths, no header, bad quoting or an ambiguous number.",
+        "a line with a missing cell; `1,234` between tabs",
+        "Correct the line that the message names.",
     ),
 }
 
@@ -139,8 +138,8 @@ def _square(text: str) -> tuple[str, list[str], NDArray[Any]] | None:
             if row.cells[at] in _NOTHING:
                 row.cells[at] = "0"
             elif not _FLOAT.fullmatch(row.cells[at]):
-                message = f"{quote(row.cells[at])} is no number"
-                fix = "Write bare numbers, and name their unit beside the file."
+                message = f"{quote(row.cells[at])} is not a number"
+                fix = "Write bare numbers, and set `unit` next to `file`."
                 raise TableError(message, fix, row.line)
     matrix = np.array([row.cells[1:width] for row in rows]).astype(np.float64)
     matrix.setflags(write=False)
@@ -205,8 +204,8 @@ def _check(table: Table) -> None:
     if len(names) > COLUMNS:
         raise TableError(f"there are more than {COLUMNS} columns", "Use an `.npz` file.", line)
     if not table.has_index and all(_FLOAT.fullmatch(name) for name in names):
-        fix = "Give every column a name of its own, in the first line."
-        raise TableError("the first line holds numbers instead of names", fix, line)
+        fix = "Give each column a unique name in the first line."
+        raise TableError("the first line contains numbers instead of column names", fix, line)
     ends = _ends(names)
     if ends and may_be_entry(names, ends, _columns(table)):
         raise no_header(table.header, ("from", "to"), ("from", "to"))
@@ -236,7 +235,9 @@ def _array(name: str, cells: Sequence[str], lines: Sequence[int], file: str) -> 
         )
         bad = np.flatnonzero(~np.isfinite(array))
         if bad.size:
-            message = f"line {lines[bad[0]]}: the column {where} holds `{shorten(cells[bad[0]])}`"
+            message = (
+                f"line {lines[bad[0]]}: the column {where} contains `{shorten(cells[bad[0]])}`"
+            )
             raise fault("sidecar-not-finite", message, "Write a finite number.")
         if (array == np.floor(array)).all() and (np.abs(array) < 2**53).all():
             array = array.astype(np.int64)  # A spreadsheet writes 12 as `12.0` or `1.2E1`.

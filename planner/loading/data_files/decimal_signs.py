@@ -61,7 +61,7 @@ def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) 
         if (match := _OPEN.fullmatch(digits)) is not None:
             if (match[1] in groups) == (match[1] in decimals):
                 whole, point = digits.replace(match[1], ""), digits.replace(match[1], ".")
-                message = f"{quote(row.cells[column])} may stand for {whole} or {point}"
+                message = f"{quote(row.cells[column])} can mean {whole} or {point}"
                 # A sign that this table has between thousands, or not for decimals, stays open.
                 mark = next((mark for mark in ".," if mark in decimals - groups), ".")
                 raise TableError(

@@ -21,23 +21,23 @@ from planner.models.base.faults import fault
 
 FAULTS = {
     "sidecar-corrupt": (
-        "The archive is cut off, damaged, or no `.npz` file.",
+        "The archive is truncated, corrupt or not an `.npz` file.",
         "half a download",
-        "Save the arrays anew.",
+        "Save the arrays again.",
     ),
     "sidecar-pickle": (
-        "An array holds pickled Python objects, which are never loaded.",
+        "An array contains pickled Python objects, which are never loaded.",
         "`dtype=object`",
         "Convert it to numbers or text.",
     ),
     "sidecar-dtype": (
-        "An array has a type or shape that is not read.",
+        "An array has an unsupported type or shape.",
         "complex numbers",
-        "Use truth values, whole numbers, floats up to 64 bits or text.",
+        "Use booleans, integers, floats of up to 64 bits, or strings.",
     ),
 }
 
-_SAVE = "Save the arrays anew with `numpy.savez_compressed`."
+_SAVE = "Save the arrays again with `numpy.savez_compressed`."
 _MOST_ENTRIES = 2**31
 _MOST_AXES = 4
 
@@ -77,14 +77,14 @@ def _members(archive: zipfile.ZipFile, file: str) -> dict[str, zipfile.ZipInfo]:
     infos = archive.infolist()
     total = sum(info.file_size for info in infos)
     if len(infos) > ARRAYS or total > ARRAY_BYTES:
-        raise _too_large(file, f"{len(infos)} arrays with {total:,} bytes in all")
+        raise _too_large(file, f"{len(infos)} arrays with {total:,} bytes in total")
     members: dict[str, zipfile.ZipInfo] = {}
     for info in infos:
         name = info.filename.removesuffix(".npy")
         if name == info.filename or name in members:
-            raise _corrupt(file, f"the member {quote(info.filename)} is no array of its own")
+            raise _corrupt(file, f"the member {quote(info.filename)} is not a separate array")
         if info.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise _corrupt(file, f"{quote(name)} is compressed in a way that is not read")
+            raise _corrupt(file, f"{quote(name)} uses an unsupported compression")
         members[name] = info
     return members
 
@@ -103,7 +103,7 @@ def _array(stream: Any, length: int, where: str, file: str) -> NDArray[Any]:
     # One byte more than is needed brings the reader to the end, where it checks the sum.
     content = stream.read(size + 1)
     if len(content) != size:
-        raise _corrupt(file, f"the array {where} has another length than its header says")
+        raise _corrupt(file, f"the length of the array {where} does not match its header")
     array = np.frombuffer(content, dtype=dtype).reshape(shape, order="F" if is_fortran else "C")
     array = array.astype(dtype.newbyteorder("="), copy=False)
     _check_content(array, where)
@@ -116,12 +116,12 @@ def _header(stream: Any, where: str) -> tuple[tuple[int, ...], bool, np.dtype[An
     version = npy.read_magic(stream)
     readers = {(1, 0): npy.read_array_header_1_0, (2, 0): npy.read_array_header_2_0}
     if version not in readers:
-        raise _bad_type(where, "a kind of array that needs a header of version 3")
+        raise _bad_type(where, "an array type that needs a version 3 header")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         shape, is_fortran, dtype = readers[version](stream)
     if dtype.hasobject:
-        message = f"the array {where} holds pickled Python objects"
+        message = f"the array {where} contains pickled Python objects"
         fix = "Convert names with `array.astype(str)` and numbers with `array.astype(float)`."
         raise fault("sidecar-pickle", message, fix)
     is_number = dtype.kind in "biuf" and dtype.itemsize <= 8
@@ -135,12 +135,12 @@ def _header(stream: Any, where: str) -> tuple[tuple[int, ...], bool, np.dtype[An
 
 def _check_content(array: NDArray[Any], where: str) -> None:
     if array.dtype.kind == "f" and not np.isfinite(array).all():
-        message = f"the array {where} holds NaN or infinite numbers"
+        message = f"the array {where} contains NaN or infinity"
         fix = "Replace them by numbers, or leave the entries out."
         raise fault("sidecar-not-finite", message, fix)
     flat = np.ascontiguousarray(array).reshape(-1)
     if array.dtype.kind == "b" and flat.size and flat.view(np.uint8).max() > 1:
-        raise _bad_type(where, "truth values that are neither 0 nor 1")
+        raise _bad_type(where, "booleans that are neither 0 nor 1")
     if array.dtype.kind == "U" and flat.size:
         codes = flat.view(np.uint32)
         if ((codes > 0x10FFFF) | ((codes >= 0xD800) & (codes <= 0xDFFF))).any():
@@ -149,13 +149,13 @@ def _check_content(array: NDArray[Any], where: str) -> None:
 
 def _too_large(file: str, what: str) -> PydanticCustomError:
     message = f"{quote(file)} unpacks to {what}"
-    fix = f"At most {ARRAYS} arrays with {ARRAY_BYTES // MEBIBYTE} MiB in all are read."
+    fix = f"The limit is {ARRAYS} arrays with {ARRAY_BYTES // MEBIBYTE} MiB in total."
     return fault("sidecar-too-large", message, fix)
 
 
 def _bad_type(where: str, what: str) -> PydanticCustomError:
-    message = f"the array {where} holds {what}"
-    fix = "Use truth values, whole numbers, floats of 64 bits at most, or text of fixed width."
+    message = f"the array {where} contains {what}"
+    fix = "Use booleans, integers, floats of up to 64 bits, or fixed-width strings."
     return fault("sidecar-dtype", message, fix)
 
 

@@ -19,22 +19,22 @@ from planner.models.base.sidecar import SidecarContent, SidecarReader, is_docume
 
 FAULTS = {
     "sidecar-missing": (
-        "There is no such file in the folder.",
+        "The data file is not in the instance's folder.",
         "`file: demand.npz`",
         "Put the file beside the instance.",
     ),
     "sidecar-outside": (
-        "The path leads, or may lead, out of the instance's folder.",
-        "`../demand.npz`, a link",
+        "The path may lead outside the instance's folder.",
+        "`../demand.npz`, a symbolic link",
         "Put the file beside the instance.",
     ),
     "sidecar-unreadable": (
-        "It is no regular file, or may not be read.",
+        "The path is not a regular file, or is not readable.",
         "a folder or a pipe",
         "Name a readable file.",
     ),
     "sidecar-format": (
-        "The name ends in none of `.npz`, `.npy` and `.csv`.",
+        "The file extension is not `.npz`, `.npy` or `.csv`.",
         "`demand.pkl`",
         "Save with `numpy.savez_compressed`, or as a table.",
     ),
@@ -144,7 +144,7 @@ def _read_bytes(path: Path, file: str, limit: int) -> bytes:
         raise _unreadable(file, error) from None
     if len(raw) > limit:
         message = f"{quote(file)} is larger than {limit // MEBIBYTE} MiB"
-        fix = "Thin out the data, or save them as `.npz` with smaller numbers."
+        fix = "Reduce the data, or save it as `.npz` with smaller number types."
         raise fault("sidecar-too-large", message, fix)
     return raw
 
@@ -152,4 +152,4 @@ def _read_bytes(path: Path, file: str, limit: int) -> bytes:
 def _unreadable(file: str, error: Exception) -> PydanticCustomError:
     what = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else str(error)
     message = f"{quote(file)} cannot be read: {shorten(what, 200)}"
-    return fault("sidecar-unreadable", message, "Check the file and who may read it.")
+    return fault("sidecar-unreadable", message, "Check the file and its permissions.")

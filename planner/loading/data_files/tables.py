@@ -115,8 +115,8 @@ def read_rows(
                 rows.append(Row(line, list(map(from_text_cell, cells)) if has_guards else cells))
             line = reader.line_num + 1
     except csv.Error as error:
-        fix = 'Mend the quotation marks; write `""` for one inside a quoted cell.'
-        raise TableError(f"the row that begins here is no CSV: {error}", fix, line) from None
+        fix = 'Fix the quoting; write `""` for a quotation mark inside a quoted cell.'
+        raise TableError(f"the row that begins here is not valid CSV: {error}", fix, line) from None
     return rows
 
 
@@ -293,7 +293,7 @@ def _names(
             places = [place for place in sorted(free) if folded[place] in known]
             if len(places) > 1:
                 both = " and ".join(quote(names[place]) for place in places[:2])
-                message = f"the columns {both} both stand for `{name}`"
+                message = f"the columns {both} both match `{name}`"
                 raise TableError(message, "Keep one of them, or rename the other.", header.line)
             if places:
                 found[name] = places[0]
@@ -306,7 +306,7 @@ def _names(
     for name, place in found.items():
         names[place] = name
     if "" in names or len(set(names)) < len(names):
-        fix = "Give every column a name of its own, in the first line."
+        fix = "Give each column a unique name in the first line."
         raise TableError("two columns share a name, or one has none", fix, header.line)
     return tuple(names)
 

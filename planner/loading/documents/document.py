@@ -22,19 +22,19 @@ from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
     "document-empty": (
-        "The file holds no value at all.",
+        "The file is empty.",
         "only comments",
-        "Write an instance, or begin with `planner new`.",
+        "Write an instance, or start from `planner new`.",
     ),
     "duplicate-key": (
-        "A key stands twice in one mapping, perhaps in two spellings.",
+        "A key occurs twice in one mapping, possibly in different spellings.",
         "`link_rate` and later `Link Rate`",
         "Keep one of the two.",
     ),
     "more-faults": (
-        "More than 200 faults were found; the rest is not shown.",
+        "There are more than 200 errors; the rest are not shown.",
         "a wrong unit in every line",
-        "Mend the ones above first.",
+        "Fix the errors above first.",
     ),
 }
 
@@ -136,9 +136,9 @@ class Document:
             key=lambda found: (found.line is None, found.line or 0, found.column or 0),
         )
         if len(ordered) > FINDINGS:
-            more = "further faults are not shown"
+            more = "further errors are not shown"
             last = Finding(
-                code="more-faults", message=more, fix="Mend the ones above first.", file=self.file
+                code="more-faults", message=more, fix="Fix the errors above first.", file=self.file
             )
             ordered[FINDINGS:] = [last]
         return ordered
@@ -189,8 +189,8 @@ def from_text(text: str, file: str) -> Document:
     except InputError as error:
         raise InputError(_in_file(error.findings, name)) from None
     if reading is None or reading.data is None:
-        message = "the file holds no instance"
-        fix = "Write one, or begin with `planner new`."
+        message = "the file contains no instance"
+        fix = "Write one, or start from `planner new`."
         raise InputError([Finding(code="document-empty", message=message, fix=fix, file=name)])
     return _document(reading, name)
 

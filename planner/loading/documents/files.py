@@ -11,20 +11,20 @@ FAULTS = {
     "file-missing": (
         "There is no such file.",
         "`planner check fabrik.yaml`",
-        "Check the name; the message suggests the nearest one.",
+        "Check the name; the message suggests the closest match.",
     ),
     "file-unreadable": (
-        "It is a folder, or may not be read.",
+        "The path is a folder, or is not readable.",
         "`planner check instances/`",
-        "Name the file; check who may read it.",
+        "Give the path of a file, and check its permissions.",
     ),
     "file-too-large": (
         "An instance is larger than 64 MiB (TOML: 16 MiB).",
         "a flow list of a million lines",
-        "Move large tables into side-cars.",
+        "Move large tables into data files.",
     ),
     "file-encoding": (
-        "The bytes are no text, or of a code page that the file does not name.",
+        "The file is binary, or uses an undeclared encoding.",
         '`Köln` saved as "ANSI"',
         "Save it as UTF-8, or write `# coding: cp1252` in the first line.",
     ),
@@ -56,18 +56,20 @@ def _read(path: Path, limit: int) -> bytes:
     except (OSError, ValueError) as error:
         what = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         message = f"the file cannot be read: {what}"
-        fix = "Check the name of the file and who may read it."
+        fix = "Check the file name and its permissions."
         raise _refuse(path, "file-unreadable", message, fix) from None
     if len(raw) > limit:
         message = f"the file is larger than {limit // MEBIBYTE} MiB"
-        fix = "Move large tables into `.npz` or `.csv` side-cars and name them in the instance."
+        fix = (
+            "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
+        )
         raise _refuse(path, "file-too-large", message, fix)
     return raw
 
 
 def _neighbour(path: Path) -> str:
     if "\n" in str(path):
-        return "Give the name of a file, or the data themselves as a mapping."
+        return "Give a file name, or the data as a mapping."
     try:
         meant = nearest(path.name, (other.name for other in path.parent.iterdir()), likeness=0.8)
     except (OSError, ValueError):

@@ -18,14 +18,14 @@ FAULTS = {
         "Write it with fewer levels.",
     ),
     "too-many-values": (
-        "The document has more than 2,000,000 values, aliases written out.",
+        "The document has more than 2,000,000 values after expanding aliases.",
         "an alias bomb",
-        "Move large tables into side-cars.",
+        "Move large tables into data files.",
     ),
     "json-syntax": (
-        "The text is not JSON.",
+        "The text is not valid JSON.",
         '`{"a": 1,}`',
-        "Mend it, or use YAML, which allows more.",
+        "Fix the syntax, or use YAML, which is more lenient.",
     ),
 }
 
@@ -39,8 +39,10 @@ def read_json(text: str) -> Reading:
     of the reading; NaN and Infinity are read, for the value check to refuse them with their place.
     """
     if text.count(",") >= VALUES:
-        message = f"the file holds more than {VALUES:,} values"
-        fix = "Move large tables into `.npz` or `.csv` side-cars and name them in the instance."
+        message = f"the file contains more than {VALUES:,} values"
+        fix = (
+            "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
+        )
         raise InputError([Finding(code="too-many-values", message=message, fix=fix)])
     builder = _Builder()
     try:
@@ -48,8 +50,8 @@ def read_json(text: str) -> Reading:
     except json.JSONDecodeError as error:
         message = error.msg[:1].lower() + error.msg[1:]
         fix = (
-            "JSON wants double quotes and knows no comments and no trailing commas; YAML (`.yaml`) "
-            "allows all of them."
+            "JSON needs double quotes and allows no comments or trailing commas; YAML "
+            "(`.yaml`) is more lenient."
         )
         sign = text[error.pos : error.pos + 1]
         if not sign.isascii() and unicodedata.name(sign, "").endswith("QUOTATION MARK"):
@@ -131,7 +133,7 @@ class _Scanner:
         place = self._lines.place(offset)
         if key in spot.inside:
             path = format_path((*(steps[0] for _, steps in self._open[:-1]), key))
-            message = f"the key `{key[:60]}` stands here twice"
+            message = f"the key `{key[:60]}` occurs twice"
             self.findings.append(
                 Finding(
                     code="duplicate-key",

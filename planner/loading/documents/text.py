@@ -22,8 +22,8 @@ _NAMED = re.compile(
 _FENCED = re.compile(r"(\s*)```[^\n]*(\n.*\n)```\s*", re.DOTALL)
 _PAGES = tuple(f"cp125{digit}" for digit in range(9))
 _SAVE = (
-    "Save the file as UTF-8 (Excel: `CSV UTF-8`; editors: `Save as`, then the encoding), or name "
-    "its code page in the first line, as in `# coding: cp1252`."
+    "Save the file as UTF-8 (Excel: `CSV UTF-8`; editors: `Save as`, then the encoding), or "
+    "declare its encoding in the first line, as in `# coding: cp1252`."
 )
 
 
@@ -101,8 +101,10 @@ def _strictly(raw: bytes, name: str) -> str:
     except UnicodeDecodeError as error:
         line = raw[: error.start].decode(name, "replace").count("\n") + 1
         said = name.upper().replace("_", "-")
-        message = f"the text is said to be {said}, and byte {error.start + 1} is not"
-        raise TextError(message, "Save the file anew as UTF-8.", line) from None
+        message = (
+            f"the file declares the encoding {said}, but byte {error.start + 1} is not valid in it"
+        )
+        raise TextError(message, "Save the file again as UTF-8.", line) from None
 
 
 def _from_page(raw: bytes, start: int) -> str:
@@ -119,9 +121,9 @@ def _from_page(raw: bytes, start: int) -> str:
             return re.sub(r"\A(\s*)#[^\n]*coding[:=][^\n]*", r"\1", _strictly(raw, known))
     line = raw.count(b"\n", 0, start) + 1
     if b"\0" in raw:
-        message = f"byte {start + 1} belongs to no text; this looks like a binary file"
+        message = f"byte {start + 1} is not text; this looks like a binary file"
         raise TextError(message, "Give a text file; arrays in binary form go into `.npz`.", line)
     if _UNCLEAR.search(raw) is None:
         return raw.decode(_PAGES[0])
-    message = f"byte {start + 1} is not UTF-8 text; the file has a code page that it does not name"
+    message = f"byte {start + 1} is not UTF-8 text, and the file declares no other encoding"
     raise TextError(message, _SAVE, line)

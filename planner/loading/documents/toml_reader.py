@@ -10,9 +10,9 @@ from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
     "toml-syntax": (
-        "The text is not TOML.",
+        "The text is not valid TOML.",
         "`link_rate = 400 Gbit/s`",
-        "Put texts in double quotes.",
+        "Put strings in double quotes.",
     ),
 }
 
@@ -25,8 +25,10 @@ def read_toml(text: str) -> Reading:
     Raises `InputError` (`toml-syntax`, `duplicate-key`, `too-deep`, `too-many-values`).
     """
     if text.count(",") + text.count("=") >= VALUES:
-        message = f"the file holds more than {VALUES:,} values"
-        fix = "Move large tables into `.npz` or `.csv` side-cars and name them in the instance."
+        message = f"the file contains more than {VALUES:,} values"
+        fix = (
+            "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
+        )
         raise InputError([Finding(code="too-many-values", message=message, fix=fix)])
     try:
         data = tomllib.loads(text)
@@ -60,7 +62,7 @@ def _explain(said: str, text: str) -> Finding:
     return Finding(
         code="toml-syntax",
         message=message,
-        fix='Write `key = value`, texts in double quotes (`link_rate = "400 Gbit/s"`).',
+        fix='Write `key = value`, with strings in double quotes (`link_rate = "400 Gbit/s"`).',
         line=line,
         column=column,
     )

@@ -16,16 +16,16 @@ from planner.models.base.errors import InputError, Issue, refuse
 
 FAULTS = {
     "key-not-text": (
-        "A key is a number with a sign or a point, a truth value, null or a list.",
+        "A key is a signed or decimal number, a boolean, null or a list.",
         "`0.5: [host0]`",
         'Put it in quotes: `"0.5"`.',
     ),
     "not-finite": (
-        "A number is NaN, infinite, or beyond what a number can hold.",
+        "A number is NaN, infinite or too large.",
         "`size: .nan`",
         "Write a finite number, or leave the field out.",
     ),
-    "value-type": ("A value is of a type that no field has.", "a TOML date", "Put it in quotes."),
+    "value-type": ("A value has an unsupported type.", "a TOML date", "Put it in quotes."),
 }
 
 _TOO_LARGE = 10**DIGITS
@@ -92,7 +92,7 @@ def _scalar_issue(value: object, path: Path) -> Issue | None:
     return Issue(
         code="value-type",
         loc=path,
-        message=f"{show(value)} is not a value of a document",
+        message=f"{show(value)} is not a supported value",
         fix="Give text, numbers, true or false, lists and mappings; put dates in quotes.",
     )
 
@@ -115,8 +115,8 @@ class _Copier:
     def copy(self, value: object, path: Path) -> Any:
         self._left -= value.size if isinstance(value, np.ndarray) else 1
         if self._left < 0:
-            message = f"the data hold more than {VALUES:,} values"
-            raise refuse("too-many-values", message, "Move large tables into side-cars.")
+            message = f"the data contain more than {VALUES:,} values"
+            raise refuse("too-many-values", message, "Move large tables into data files.")
         if type(value) in (str, float, int):
             return value
         if isinstance(value, np.ndarray | np.generic):
@@ -143,7 +143,9 @@ class _Copier:
             is_digits = is_whole and 0 <= key < 2**63 and str(key) not in value
             if not (isinstance(key, str) or is_digits):
                 message = f"the key {show(key)} is not text"
-                raise refuse("key-not-text", message, "Give text as key.", path=format_path(path))
+                raise refuse(
+                    "key-not-text", message, "Use a string as the key.", path=format_path(path)
+                )
             copied[str(key)] = self.copy(item, (*path, str(key)))
         return copied
 
@@ -169,7 +171,7 @@ def _bad_text(path: Path) -> Issue:
     return Issue(
         code="text-invalid",
         loc=path,
-        message="the text holds half of a surrogate pair",
+        message="the text contains an unpaired surrogate",
         fix="Write the character itself instead of `\\ud...`.",
     )
 

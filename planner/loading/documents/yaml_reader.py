@@ -15,12 +15,12 @@ from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
     "yaml-documents": (
-        "A second document begins.",
+        "The file contains a second YAML document.",
         "`---` in the middle",
         "Keep one instance per file.",
     ),
     "yaml-alias": (
-        "An alias stands for nothing, or inside what it names.",
+        "A YAML alias is undefined or recursive.",
         "`spines: &s [*s]`",
         "Define the anchor first, or write the value out.",
     ),
@@ -30,15 +30,15 @@ FAULTS = {
         "Write the keys out.",
     ),
     "yaml-tag": (
-        "Tags are refused: they could ask for code to run.",
+        "YAML tags are not allowed, because they could execute code.",
         "`!!python/object:...`",
         "Remove the tag.",
     ),
 }
 
 _Parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_MANY = f"the file holds more than {VALUES:,} values, aliases written out"
-_SIDECARS = "Move large tables into `.npz` or `.csv` side-cars and name them in the instance."
+_MANY = f"the file contains more than {VALUES:,} values after expanding aliases"
+_SIDECARS = "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
 _COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
 _DASH = re.compile(r"^ *- ", re.MULTILINE)
 _HERE = Place(1, 1)
@@ -168,7 +168,7 @@ class _Composer:
             key = self._key(event)
             self._path.append("?" if key is None else key)
             if key is not None and key in values:
-                message = f"the key `{key[:60]}` stands here twice"
+                message = f"the key `{key[:60]}` occurs twice"
                 self._note("duplicate-key", message, "Keep one of the two.", event)
                 key = None
             value, inner = self._node(self._parser.get_event())
@@ -191,8 +191,8 @@ class _Composer:
                 return None
             return value
         if event.implicit[0] and event.value == "<<":
-            fix = "Write the keys out; `*name` may still stand for a whole value."
-            self._note("yaml-merge", "merge keys (`<<`) are not read", fix, event)
+            fix = "Write the keys out; an alias `*name` is still allowed for a whole value."
+            self._note("yaml-merge", "merge keys (`<<`) are not supported", fix, event)
             return None
         key: str = event.value
         if key.isdigit() and self._is_cut_off(event):
@@ -216,13 +216,15 @@ class _Composer:
             return False
         if before[0] != "," or not before[1:-1].isdigit():
             fix = "Write the number without commas: `1.5`, `2000000` or `2_000_000`."
-            self._note("number-ambiguous", "commas cut this number into pieces", fix, event)
+            self._note(
+                "number-ambiguous", "commas split this number into several values", fix, event
+            )
         return True
 
     def _alias(self, event: Any) -> tuple[Any, Spot]:
         anchor = self._anchors.get(event.anchor)
         if anchor is None or anchor.is_open:
-            what = "is not defined above" if anchor is None else "stands inside what it names"
+            what = "is not defined above" if anchor is None else "refers to itself"
             message = f"the alias `*{event.anchor[:60]}` {what}"
             fix = "Write the value out, or define it with `&name` before its first use."
             self._note("yaml-alias", message, fix, event)

@@ -9,9 +9,9 @@ from planner.models.base.errors import Finding
 
 FAULTS = {
     "yaml-syntax": (
-        "The text is not YAML.",
+        "The text is not valid YAML.",
         "a tab in the indentation",
-        "Mend the line; the message says what the parser met.",
+        "Correct the line; the message says what the parser found.",
     ),
 }
 
@@ -21,12 +21,12 @@ _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\
 _MEANINGS = (
     (
         "mapping values are not allowed",
-        "a `:` stands where no key can be",
-        "Check the indentation, and put values that hold `: ` in quotes.",
+        "a `:` is not allowed here",
+        "Check the indentation, and quote values that contain `: `.",
     ),
     (
         "found unexpected end of stream",
-        "a quoted text is not closed",
+        "a quoted string is not closed",
         "Close the quotation mark.",
     ),
     (
@@ -41,18 +41,18 @@ _MEANINGS = (
     ),
     (
         "did not find expected '-' indicator",
-        "a list goes on without a `-`",
-        "Indent the entries of a list alike, each with its `- `.",
+        "a list entry has no `-`",
+        "Indent all entries of a list equally, each with `- `.",
     ),
     (
         "did not find expected key",
-        "a line fits neither the lines above nor a new key",
-        "Indent the keys of a mapping alike, with blanks.",
+        "this line neither continues the previous value nor starts a new key",
+        "Indent all keys of a mapping equally, with spaces.",
     ),
     (
         "could not find expected ':'",
         "a key has no `:`",
-        "Write `key: value`, with a blank after the colon.",
+        "Write `key: value`, with a space after the colon.",
     ),
     (
         "found undefined tag handle",
@@ -86,10 +86,10 @@ def _place(error: yaml.YAMLError, text: str) -> Place | None:
 def _meaning(error: yaml.YAMLError, text: str, place: Place | None) -> tuple[str, str]:
     if not isinstance(error, yaml.MarkedYAMLError):
         return (
-            "a control character stands here; this is not a text file",
-            "Remove the character; arrays in binary form go into a side-car.",
+            "there is a control character here; this is not a text file",
+            "Remove the character; put binary arrays into a data file.",
         )
-    problem = error.problem or "the text is not YAML"
+    problem = error.problem or "the text is not valid YAML"
     for said, message, fix in _MEANINGS:
         if said in problem:
             return message, fix
@@ -98,6 +98,6 @@ def _meaning(error: yaml.YAMLError, text: str, place: Place | None) -> tuple[str
         line = lines[place.line - 1] if place.line <= len(lines) else ""
         char = line[place.column - 1 : place.column]
         if char == "\t":
-            return "a tab stands in the indentation", "Indent with blanks."
+            return "the indentation contains a tab", "Indent with spaces."
         return f"a value cannot begin with `{char}`", "Put the value in quotes."
-    return problem, "Mend the line; YAML needs `key: value` pairs and even indentation."
+    return problem, "Correct the line; YAML needs `key: value` pairs and consistent indentation."

@@ -112,7 +112,7 @@ def _validated(document: Document, keys: set[str]) -> Descriptions:
             message = f"both `cluster` and `{format_path(path)}` describe the machines"
             raise document.error("one-of", path, message, "Keep one of them.")
     if document.data.get("units") == "normalised":
-        message = "the figures of a `cluster` have units"
+        message = "the values of a `cluster` have units"
         raise document.error("one-of", ("units",), message, "Leave out `units: normalised`.")
     return described
 
@@ -162,7 +162,7 @@ def _beyond_positions(described: Descriptions) -> Iterator[str]:
 def _overruled(replaced: list[Path]) -> Iterator[str]:
     if replaced:
         fields = choices(format_path(path) for path in replaced)
-        yield f"Given directly, and so not taken from `cluster`, `model` or `job`: {fields}."
+        yield f"Set explicitly, so not derived from `cluster`, `model` or `job`: {fields}."
 
 
 def _unused(described: Descriptions, expansion: Expansion, problem: Problem) -> Iterator[str]:

@@ -30,7 +30,7 @@ from planner.models.descriptions.transformer import Transformer, model_fields_of
 
 FAULTS = {
     "description-kind": (
-        "A file does not hold the description that is asked for.",
+        "The file is not a description of the expected kind.",
         "`cluster: {file: llama.yaml}`",
         "Name a file with `kind: cluster`, `kind: transformer`, or a `config.json`.",
     ),
@@ -43,7 +43,7 @@ def _with_base(value: Any, fields_of: Callable[[object], dict[str, Any]]) -> Any
     """Return the fields of a catalog entry under the user's own."""
     if isinstance(value, str):
         if is_document(value):
-            message = f"{quote(value)} is a file, not a name of the catalog"
+            message = f"{quote(value)} is a file, not a catalog name"
             raise fault("wrong-type", message, f"Write `{{file: {value[:200]}}}`.")
         value = {"base": value}
     if not isinstance(value, Mapping) or value.get("base") is None:
@@ -97,7 +97,7 @@ class Descriptions(Record):
     model: ModelSource | None = None
     """The model."""
     job: Job | None = None
-    """What is done with the model."""
+    """The training or serving job."""
     models: tuple[_ListedModel, ...] = ()
 
 
@@ -117,7 +117,7 @@ def read_description(document: Document, record: type[Description]) -> tuple[Doc
         # Findings such as `Infinity` are in keys that were not read.
         document = Document(data={"kind": kind, **fields}, file=document.file, notes=tuple(notes))
     elif not isinstance(data, dict) or "problem" in data or description_kind(data) == other:
-        holds = f"describes a {other}" if description_kind(data) else "is no description"
+        holds = f"describes a {other}" if description_kind(data) else "is not a description"
         fix = f"Name a file with `kind: {kind}`."
         raise document.error("description-kind", (), f"the file {holds}", fix)
     if "kind" not in document.data:
@@ -214,8 +214,8 @@ def _read(file: str, sidecars: SidecarReader | None) -> Document:
         fix = "Pass `folder=`, or pass `Cluster.load(path)` or `Transformer.load(path)` itself."
         raise fault("sidecar-folder", message, fix)
     if not is_document(file):
-        message = f"{quote(file)} is no YAML, JSON or TOML file"
-        raise fault("description-kind", message, "Name the file itself, with its suffix.")
+        message = f"{quote(file)} is not a YAML, JSON or TOML file"
+        raise fault("description-kind", message, "Give the file name with its extension.")
     try:
         return from_text(decode(sidecars(file).document or b""), file)
     except TextError as error:

@@ -99,7 +99,9 @@ def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[di
         return _links(network, entry, reading)
     field = next((name for name in ("successors", "after", "inputs") if name in entry.fields), None)
     if field is None or (field == "inputs" and not entry.at(field).is_free):
-        raise ShapeError("this field takes no graph", "Give a list of mappings or a DataFrame.")
+        raise ShapeError(
+            "this field does not accept a graph", "Give a list of mappings or a DataFrame."
+        )
     if not network["directed"]:
         raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
     rows = _used(network["nodes"], entry, reading, "node attribute", ("id",))
@@ -146,7 +148,7 @@ def _links(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[
     is_two_way = entry.ends == ("a", "b")
     if network["directed"] and is_two_way:
         fix = "Give an undirected graph, for example `graph.to_undirected()`."
-        raise ShapeError("the graph is directed, but these links work both ways", fix)
+        raise ShapeError("the graph is directed, but these links are bidirectional", fix)
     if not network["directed"] and not is_two_way:
         fix = "Give a `networkx.DiGraph`; `graph.to_directed()` has both directions."
         raise ShapeError("the graph is undirected, but these entries have a direction", fix)

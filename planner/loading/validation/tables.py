@@ -68,8 +68,8 @@ def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
         return dict(zip(names, _records(table, form.at(""), reading, has_index=False), strict=True))
     if "file" in form.fields:
         fix = 'Save it with `to_csv("table.csv", index=False)` and give `{"file": "table.csv"}`.'
-        raise ShapeError("this field takes a data file, not a table in memory", fix)
-    raise ShapeError("this field takes no table", "Give the value as in `planner new`.")
+        raise ShapeError("this field needs a data file, not an in-memory table", fix)
+    raise ShapeError("this field does not accept a table", "Give the value as in `planner new`.")
 
 
 def read_nodes(table: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:

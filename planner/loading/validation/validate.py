@@ -25,7 +25,7 @@ from planner.models.descriptions.tables import Edition, reading
 
 FAULTS = {
     "text-invalid": (
-        "A text holds half of a surrogate pair.",
+        "A string contains an unpaired surrogate.",
         '`"\\ud800"` in JSON',
         "Write the character itself.",
     ),
@@ -108,7 +108,7 @@ def _require_figures(document: Document, instance: Instance) -> None:
     try:
         instance._named_figures()
     except (KeyError, PydanticCustomError):
-        message = "the figures behind a name or a default are missing"
+        message = "the values behind a catalog name or a default are missing"
         raise document.error("missing-key", (), message, "Solve the instance again.") from None
 
 

@@ -15,22 +15,22 @@ FAULTS = {
     "problem-unknown": (
         "No problem of that name is installed.",
         "`problem: flow_spliting`",
-        "Take a name from `planner problems`.",
+        "Use a name from `planner problems`.",
     ),
     "schema-version-new": (
-        "The file was written for a newer planner.",
+        "The file was written for a newer version of topoplan.",
         "`schema_version: 9`",
         "Upgrade topoplan.",
     ),
     "schema-version-old": (
-        "The version is older than what can be brought up to date.",
+        "The schema version is too old to be migrated.",
         "`schema_version: 0`",
-        "Write it anew with `planner new`.",
+        "Rewrite the instance, starting from `planner new`.",
     ),
     "schema-migration": (
-        "Bringing an old file up to date failed.",
+        "Migration from an older schema version failed.",
         "a field of version 1 is missing",
-        "Mend the file for its own version.",
+        "Make the file valid for its own schema version.",
     ),
 }
 
@@ -56,10 +56,10 @@ def problem_of(document: Document) -> Problem:
         issue = Issue(
             code="wrong-type",
             loc=(),
-            message=f"this is no instance but {show(data)}",
+            message=f"this is not an instance but {show(data)}",
             fix=(
-                "Write `key: value` lines, as `planner new` does. `planner import` turns files of "
-                "other programs into instances."
+                "Write `key: value` lines, as `planner new` does. `planner import` converts "
+                "files of other tools into instances."
             ),
         )
     elif (kind := description_kind(data)) is not None:
@@ -67,8 +67,8 @@ def problem_of(document: Document) -> Problem:
         issue = Issue(
             code="description-kind",
             loc=(),
-            message=f"this describes a {key}, and is no instance of a problem",
-            fix=f"Name it in an instance: `{key}: {{file: ...}}`. `planner new` writes one.",
+            message=f"this describes a {key}, not an instance of a problem",
+            fix=f"Refer to it from an instance: `{key}: {{file: ...}}`. `planner new` writes one.",
         )
     elif "problem" not in data:
         issue = missing_key(("problem",), data, f"one of {choices(names())}.")
@@ -121,7 +121,7 @@ def migrate(document: Document, problem: Problem) -> Document:
         version = int(version)  # Programs write whole numbers as text, or as `1.0`.
         document = document.changed({**document.data, "schema_version": version})
     if isinstance(version, bool) or not isinstance(version, int):
-        raise _stop(document, wrong_type(("schema_version",), version, "a whole number"))
+        raise _stop(document, wrong_type(("schema_version",), version, "an integer"))
     if version > problem.schema_version:
         raise _stop(document, _too_new(version, problem))
     data = document.data
@@ -133,14 +133,17 @@ def migrate(document: Document, problem: Problem) -> Document:
 def _step(document: Document, problem: Problem, number: int, data: Any) -> Any:
     if number not in problem.migrations:
         message = f"schema version {number} of `{problem.name}` can no longer be read"
-        fix = f"Write the instance anew for version {problem.schema_version}: `planner new`."
+        fix = (
+            f"Rewrite the instance for version {problem.schema_version}, starting from "
+            "`planner new`."
+        )
         issue = Issue(code="schema-version-old", loc=("schema_version",), message=message, fix=fix)
         raise _stop(document, issue)
     try:
         moved = resolve(problem.migrations[number])(copy.deepcopy(data))
     except (LookupError, TypeError, ValueError, AttributeError) as error:
-        message = f"the step from schema version {number} to {number + 1} failed: {error!r}"
-        fix = "Mend the instance for its own version, or write it anew with `planner new`."
+        message = f"the migration from schema version {number} to {number + 1} failed: {error!r}"
+        fix = "Make the instance valid for its own version, or start again from `planner new`."
         issue = Issue(code="schema-migration", loc=("schema_version",), message=message, fix=fix)
         raise _stop(document, issue) from None
     return {**moved, "schema_version": number + 1}

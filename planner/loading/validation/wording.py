@@ -21,32 +21,32 @@ FAULTS = {
     "unknown-key": (
         "There is no such field.",
         "`leafs: 4`",
-        "Take the field that the message suggests.",
+        "Use the field that the message suggests.",
     ),
     "wrong-type": (
-        "The value is text, a number, a list or a mapping where another is asked for.",
+        "The value has the wrong type: a string, a number, a list or a mapping.",
         "`leaves: many`",
-        "Write what the message asks for; names such as `1.5` or `true` go in quotes.",
+        "Use the type that the message names; quote names such as `1.5` or `true`.",
     ),
     "not-one-of": (
-        "The value is none of a short list.",
+        "The value is not one of the allowed choices.",
         "`splitting: half`",
-        "Choose one of the list.",
+        "Use one of the listed values.",
     ),
     "text-pattern": (
-        "A text is not written as it should be; a name holds blanks, commas or semicolons.",
+        "A string has the wrong format, or a name contains spaces, commas or semicolons.",
         '`from: "host 0"`',
         "Write the name without them.",
     ),
     "invalid-value": (
-        "A field's own check refuses the value.",
+        "The value fails a check specific to this field.",
         "depends on the problem",
         "See the message.",
     ),
 }
 
 _EXPECTED = {
-    **dict.fromkeys(("int_type", "int_parsing", "int_from_float"), "a whole number"),
+    **dict.fromkeys(("int_type", "int_parsing", "int_from_float"), "an integer"),
     **dict.fromkeys(("float_type", "float_parsing"), "a number"),
     **dict.fromkeys(("bool_type", "bool_parsing"), "true or false"),
     **dict.fromkeys(("string_type",), "text"),
@@ -54,19 +54,19 @@ _EXPECTED = {
     **dict.fromkeys(("model_type", "model_attributes_type", "dict_type"), "a mapping"),
     **dict.fromkeys(("none_required",), "nothing (null)"),
 }
-_SCALARS = {int: "a whole number", float: "a number", str: "text", bool: "true or false"}
+_SCALARS = {int: "an integer", float: "a number", str: "text", bool: "true or false"}
 _BOUNDS = {
     "greater_than": ("gt", "{value} is not above {bound}", "Give a value above {bound}."),
     "greater_than_equal": ("ge", "{value} is below {bound}", "Give at least {bound}."),
     "less_than": ("lt", "{value} is not below {bound}", "Give a value below {bound}."),
     "less_than_equal": ("le", "{value} is above {bound}", "Give at most {bound}."),
-    "multiple_of": ("multiple_of", "{value} is no multiple of {bound}", "Round the value."),
+    "multiple_of": ("multiple_of", "{value} is not a multiple of {bound}", "Round the value."),
     "too_short": ("min_length", "{value} is too short", "Give at least {bound} entries."),
     "too_long": ("max_length", "{value} is too long", "Give at most {bound} entries."),
     "string_too_short": ("min_length", "{value} is too short", "Give at least {bound} characters."),
     "string_too_long": ("max_length", "{value} is too long", "Give at most {bound} characters."),
 }
-_UNQUOTED = {"a whole number": r"-?\d+", "a number": r"-?\d+(\.\d+)?"}
+_UNQUOTED = {"an integer": r"-?\d+", "a number": r"-?\d+(\.\d+)?"}
 """Texts that only have to lose their quotes."""
 _NAME_PATTERN = r"^[^\s,;]+$"
 
@@ -88,7 +88,11 @@ def missing_key(path: Path, data: object, what: str = "") -> Issue:
     key = str(path[-1])
     around = at(data, path[:-1])
     meant = nearest(key, around) if isinstance(around, dict) else None
-    fix = f"Did you mean it by `{meant}`?" if meant else f"Add `{key}`{what and ': '}{what or '.'}"
+    fix = (
+        f"Is `{meant}` a misspelling of it?"
+        if meant
+        else f"Add `{key}`{what and ': '}{what or '.'}"
+    )
     return Issue(code="missing-key", loc=path, message=f"`{key}` is missing", fix=fix)
 
 
@@ -106,10 +110,10 @@ def wrong_type(path: Path, value: object, expected: str, sample: str = "") -> Is
 def not_one_of(path: Path, value: object, options: list[str]) -> Issue:
     """Return the issue of a value outside a short list of options."""
     if isinstance(value, str) and value in options and value.isdecimal():
-        return wrong_type(path, value, "a whole number")
+        return wrong_type(path, value, "an integer")
     meant = nearest(value, options) if isinstance(value, str) else None
     fix = f"Did you mean `{meant}`?" if meant else "Choose one of them."
-    message = f"{quote(value)} is none of {choices(options)}"
+    message = f"{quote(value)} is not one of {choices(options)}"
     return Issue(code="not-one-of", loc=path, message=message, fix=fix)
 
 
@@ -200,10 +204,10 @@ def _pattern(fault: Fault, model: type[BaseModel], data: object) -> Issue:
     value = fault.path[-1] if fault.at_key else at(data, fault.path)
     pattern = str(fault.context.get("pattern", ""))
     if pattern == _NAME_PATTERN:
-        message = f"the name {quote(value)} holds a blank, a comma or a semicolon"
+        message = f"the name {quote(value)} contains a space, a comma or a semicolon"
         fix = "Write the name without them, for example with `_` instead."
     else:
-        message = f"{quote(value)} is not written as it should be"
+        message = f"{quote(value)} has the wrong format"
         fix = f"Write text that matches the pattern `{pattern}`."
     return Issue(code="text-pattern", loc=fault.path, message=message, fix=fix)
 

@@ -83,7 +83,8 @@ def test_failed_link_moves_its_flows(fabric: dict[str, Any]) -> None:
     assert isinstance(moved, int)
     assert int((old.plan.spine == 0).sum()) <= moved <= 6
     assert new.provenance.notes[-1] == (
-        f"The previous plan no longer holds (link-absent). The plan is new; {moved} parts changed."
+        "The previous plan is no longer feasible (link-absent). "
+        f"The plan is new; {moved} parts changed."
     )
     assert pl.verify(new)
 
