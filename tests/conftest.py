@@ -20,6 +20,8 @@ DUMMY = Path(__file__).parent / "dummy_problem"
 
 # There is a test process per core; idle threads of OpenBLAS would spin on those of the others.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+# Output is wrapped to COLUMNS even in a pipe, and importing readline sets it for child processes.
+os.environ["COLUMNS"] = ""
 
 # The same examples in every run; `--hypothesis-profile default` draws new ones.
 settings.register_profile("seeded", derandomize=True)

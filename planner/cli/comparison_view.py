@@ -33,8 +33,10 @@ def comparison(found: "Comparison") -> None:
     warnings(found.warning_lines())
     show.line()
     name = "objective" if first is None else shown.label(first.name)
-    columns = ("method", "proves", "status", name, "/ bound", "verified", "time")
-    show.table(columns, [_row(row, found.problem) for row in found.rows], right=(3, 4, 6))
+    columns = ("method", "type", "status", name, "/ bound", "verified", "time")
+    rows = [_row(row, found.problem) for row in found.rows]
+    least_important = [columns.index(each) for each in ("type", "verified", "time", "/ bound")]
+    show.table(columns, rows, right=(3, 4, 6), drop=least_important)
     _differences(found)
     remarks = list(_remarks(found))
     if remarks:
@@ -78,10 +80,7 @@ def _differences(found: "Comparison") -> None:
         show.line()
         headings = ["method", *told]
         rows = [[method, *(row.get(name, "-") for name in told)] for method, row in cells.items()]
-        columns = show.fitting(headings, rows)
-        show.table(headings[:columns], [row[:columns] for row in rows], right=range(1, columns))
-        if columns < len(headings):
-            show.line(f"... a wider window shows {', '.join(headings[columns:])} as well")
+        show.table(headings, rows, right=range(1, len(headings)))
 
 
 def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
@@ -123,8 +122,8 @@ def _remarks(found: "Comparison") -> Iterator[str]:
             value = shown.judged(result.solver_bound, found.problem, result.objective)
             yield f"{row.method}: tighter bound {value} ({word_of(result.solver_bound_by)})"
         if any(name.endswith("_draws") for name in row.metrics):
-            text = "brackets hold the 5th and 95th percentile of the draws, before them is the mean"
-            yield f"{row.method}: {text}; figures without brackets are those of its plan"
+            text = "mean [5th to 95th percentile] over random samples"
+            yield f"{row.method}: {text}; values without brackets are those of one sample"
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
 
@@ -139,4 +138,4 @@ def _other_bounds(found: "Comparison") -> Iterator[str]:
     for bound, names in methods.items():
         whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")
         text = f"{whose} not among the {plans_with(found.bound_scope)}"
-        yield f"{', '.join(names)}: {text}; the best bound on {it} is {bound}"
+        yield f"{', '.join(names)}: {text}; the best bound that is valid for {it} is {bound}"

@@ -16,27 +16,27 @@ from planner.cli import show
 
 FAULTS = {
     "output": (
-        "stdout takes no more, or is closed (exit code 1).",
+        "stdout is full or closed (exit code 1).",
         "`planner problems > /dev/full`",
-        "Make room, or send it elsewhere.",
+        "Free disk space, or redirect the output.",
     ),
 }
 
 ENDS = {
-    "usage": ("The command line is not understood.", "", "Exit code 2."),
+    "usage": ("The command line is invalid.", "", "Exit code 2."),
     "capability": (
-        "The method or format cannot take this instance; the message names one that can.",
+        "The method or format does not support this instance; the message names one that does.",
         "",
         "Exit code 2.",
     ),
-    "verification": ("A stored result does not stand up to its re-check.", "", "Exit code 5."),
+    "verification": ("A stored result failed verification.", "", "Exit code 5."),
     "backend": (
-        "A solver library crashed, refused an option or answered nonsense.",
+        "A solver library crashed, rejected an option or returned an invalid solution.",
         "",
         "Exit code 1.",
     ),
-    "interrupted": ("Ctrl-C before there was anything to keep.", "", "Exit code 130."),
-    "internal": ("A defect of planner itself; please report it.", "", "Exit code 1."),
+    "interrupted": ("Interrupted before there was a plan to save.", "", "Exit code 130."),
+    "internal": ("A bug in planner; please report it.", "", "Exit code 1."),
 }
 
 UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EBADF)
@@ -98,13 +98,13 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
         return Exit.INPUT, [_entry("usage", error.format_message())]
     if isinstance(error, click.Abort | KeyboardInterrupt):
         told = str(error.__cause__ if isinstance(error, click.Abort) else error)
-        return Exit.INTERRUPTED, [_entry("interrupted", told or "Interrupted; nothing was kept.")]
+        return Exit.INTERRUPTED, [_entry("interrupted", told or "Interrupted; nothing was saved.")]
     if isinstance(error, OSError) and error.errno in UNWRITABLE:
         _silence_stdout()
         message = f"the output cannot be written: {error.strerror}."
         return Exit.INTERNAL, [_entry("output", message)]
     summary = f"{type(error).__name__}: {' '.join(str(error).split()) or 'no message'}"
-    advice = "This is a defect of planner; run again with --debug for the traceback"
+    advice = "This is a bug in planner; run again with --debug for the traceback"
     return Exit.INTERNAL, [_entry("internal", f"{summary}. {advice}.")]
 
 

@@ -39,18 +39,18 @@ def check_output(path: Path | None, inputs: Sequence[Path] = (), *, with_npz: bo
     if is_stream(path):
         return
     if path.exists() and not path.is_file():
-        message = f"`{path}` is no regular file"
+        message = f"`{path}` is not a regular file"
         raise refuse("file-unwritable", message, "Choose another name.", path=str(path))
     if path.exists() and not os.access(path, os.W_OK):
         fix = "Choose another name, or make it writable."
         raise refuse("file-unwritable", f"`{path}` is read-only", fix, path=str(path))
     folder = Path(os.path.realpath(path)).parent
     if not folder.is_dir():
-        fix = f"Make the folder first: mkdir -p {folder}"
+        fix = f"Create the folder first: mkdir -p {folder}"
         raise refuse("file-unwritable", f"there is no folder `{folder}`", fix, path=str(path))
     if not os.access(folder, os.W_OK):
-        message = f"the folder `{folder.absolute()}` cannot be written to"
-        raise refuse("file-unwritable", message, "Choose another place.", path=str(path))
+        message = f"the folder `{folder.absolute()}` is not writable"
+        raise refuse("file-unwritable", message, "Choose another folder.", path=str(path))
 
 
 def check_new(path: Path) -> None:
@@ -59,8 +59,8 @@ def check_new(path: Path) -> None:
 
     check_output(path)
     if path.exists() and not is_stream(path):
-        fix = "Choose another name, or give --force to replace it."
-        raise refuse("file-exists", f"`{path}` exists already", fix, path=str(path))
+        fix = "Choose another name, or pass --force to overwrite it."
+        raise refuse("file-exists", f"`{path}` already exists", fix, path=str(path))
 
 
 def hand_over(

@@ -11,9 +11,9 @@ from planner.models.base.errors import Finding, InputError, refuse
 
 FAULTS = {
     "file-kind": (
-        "An instance stands where a result belongs, or the reverse.",
+        "An instance was given where a result is expected, or the reverse.",
         "`planner verify fabric.yaml`",
-        "Give the other file, as the message says.",
+        "Pass the kind of file that the message names.",
     ),
 }
 
@@ -43,16 +43,16 @@ def noticed(
         for path in instances:
             head = _head(path)
             if _STUDY.search(head):
-                fix = f"Give an instance; `{show.command('study', 'run', path)}` takes a study."
+                fix = f"Pass an instance; `{show.command('study', 'run', path)}` takes a study."
                 raise refuse("file-kind", f"`{path}` is a study", fix) from None
             if _RESULT.search(head):
                 verify = show.command("verify", path)
-                fix = f"Give the instance it was made from; `{verify}` takes a result."
+                fix = f"Pass the instance that was solved; `{verify}` takes a result."
                 raise refuse("file-kind", f"`{path}` is a result", fix) from None
         for path in filter(None, results):
             head = _head(path)
             if _INSTANCE.search(head) and not (_RESULT.search(head) or _STUDY.search(head)):
-                fix = f"Give a result; `{show.command('solve', path)}` makes one."
+                fix = f"Pass a result; `{show.command('solve', path)}` writes one."
                 raise refuse("file-kind", f"`{path}` is an instance", fix) from None
         if with_data:
             raise InputError(map(_with_data, error.findings)) from None
@@ -62,8 +62,8 @@ def noticed(
 def _with_data(finding: Finding) -> Finding:
     if finding.code != "sidecar-missing":
         return finding
-    message = f"{finding.message}: not found beside the result"
-    return replace(finding, message=message, fix="Give the folder it is in: --data DIR.")
+    message = f"{finding.message}: not found next to the result"
+    return replace(finding, message=message, fix="Pass its folder with --data DIR.")
 
 
 def _head(path: Path) -> bytes:

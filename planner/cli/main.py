@@ -20,29 +20,29 @@ from planner.cli.options import CONTEXT, say_more
 
 VERBS = {
     "train": ("train", "Find the fastest way to train a model on your GPUs."),
-    "new": ("new", "Write a commented template instance."),
+    "new": ("new", "Write a commented instance file to start from."),
     "examples": ("examples", "List the example instances and studies, or copy one."),
-    "check": ("check", "Check an instance file and count what is in it."),
-    "solve": ("solve", "Find a plan and prove how good it is."),
-    "explain": ("explain", "Say what binds a plan, or why there is none."),
+    "check": ("check", "Validate an instance file and summarise it."),
+    "solve": ("solve", "Find a plan, with a bound on its optimality gap."),
+    "explain": ("explain", "Show a plan's bottlenecks, or why no plan exists."),
     "compare": ("compare", "Run several methods on one instance, side by side."),
-    "evaluate": ("evaluate", "Recompute what a plan is worth, whoever made it."),
-    "verify": ("verify", "Re-check a result file and its proof without a solver."),
-    "recertify": ("recertify", "Ask whether an old plan or proof holds for a changed instance."),
-    "study": ("study", "Solve many variants of an instance, and compare them."),
-    "plot": ("plot", "Draw a picture of a result or a study."),
-    "report": ("report", "Write a result or a study as one HTML page with pictures."),
-    "serve": ("serve", "Serve a page and an HTTP API that check, solve and compare."),
+    "evaluate": ("evaluate", "Compute the objective and metrics of a given plan."),
+    "verify": ("verify", "Verify a result file and its bound without a solver."),
+    "recertify": ("recertify", "Check an earlier plan and bound against a changed instance."),
+    "study": ("study", "Run a what-if study: solve and compare many variants."),
+    "plot": ("plot", "Plot a result or a study as SVG, PNG or PDF."),
+    "report": ("report", "Write an HTML report of a result or a study."),
+    "serve": ("serve", "Start the web interface and the HTTP API."),
     "import": ("import_", "Turn a file of another tool into an instance."),
     "export": ("export", "Turn a result into files that other systems load."),
-    "problems": ("problems", "List the problems."),
-    "methods": ("methods", "List the methods of a problem and what they prove."),
-    "schema": ("schema", "Print the JSON Schema of a document, or list the kinds."),
+    "problems": ("problems", "List the problems that can be planned."),
+    "methods": ("methods", "List a problem's methods, their guarantees and options."),
+    "schema": ("schema", "Print a JSON Schema, or list the schemas."),
 }
 """Verb -> (module in `planner.cli.verbs`, one-line help), in the order of the help page."""
 
 EPILOG = (
-    "Exit codes: 0 a plan, or nothing wrong; 1 internal error; 2 bad input or usage; "
+    "Exit codes: 0 success; 1 internal error; 2 invalid input or usage; "
     "3 proved infeasible; 4 stopped without a plan; 5 verification failed; 130 interrupted, "
     "143 terminated."
 )
@@ -72,13 +72,13 @@ class VerbGroup(click.Group):
             from difflib import get_close_matches
 
             near = get_close_matches(name, VERBS, n=1, cutoff=0.5)
-            hint = f"Did you mean `{near[0]}`?" if near else f"The verbs are {', '.join(VERBS)}."
-            raise click.UsageError(f"There is no verb `{name}`. {hint}", ctx)
+            hint = f"Did you mean `{near[0]}`?" if near else f"Choose from {', '.join(VERBS)}."
+            raise click.UsageError(f"There is no subcommand `{name}`. {hint}", ctx)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of verbs without importing any."""
-        with formatter.section("Verbs"):
+        with formatter.section("Subcommands"):
             formatter.write_dl([(verb, line) for verb, (_, line) in VERBS.items()])
 
     def main(self, *args: Any, **settings: Any) -> Any:
@@ -135,17 +135,21 @@ def _versions(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
     epilog=EPILOG,
     context_settings=CONTEXT,
     invoke_without_command=True,
-    subcommand_metavar="VERB ...",
+    subcommand_metavar="SUBCOMMAND ...",
 )
 @click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_version,
               help="Print the version and exit.")  # fmt: skip
 @click.option("--versions", is_flag=True, is_eager=True, expose_value=False, callback=_versions,
-              help="Print the versions of everything that computes, and exit.")  # fmt: skip
+              help="Print the versions of solvers and libraries, and exit.")  # fmt: skip
 @click.pass_context
 def main(ctx: click.Context) -> None:
-    """Plan AI clusters and quantum networks, with a proof beside every plan.
+    """Optimisation planner for AI clusters and quantum networks.
 
-    Results go to stdout (`--json` for machines), progress and logs to stderr.
+    It chooses parallelism and sharding for LLM training, places MoE experts and models for
+    serving, routes collective traffic, and schedules jobs, projects and entanglement. It reports
+    how far a plan can be from the optimum. Start with `planner train` or `planner examples`.
+
+    Results go to stdout (as JSON with --json), progress and logs to stderr.
     """
     if os.environ.get("NO_COLOR"):
         ctx.color = False

@@ -88,14 +88,14 @@ def say_more() -> list[click.Option]:
 
 def set_option(function: Function) -> Function:
     """Add `--set`, passed as the tuple `overrides`."""
-    text = "Change a value of the instance, for example workload.splitting=whole; repeatable."
+    text = "Override a field of the instance, such as workload.splitting=whole; repeatable."
     option = click.option("--set", "overrides", multiple=True, metavar="PATH=VALUE", help=text)
     return option(function)
 
 
 def own_options(owner: str) -> Callable[[Function], Function]:
     """Return a decorator that adds `--option`, passed as the tuple `options`."""
-    text = f"An option of the {owner} itself; repeatable."
+    text = f"Set an option of the {owner}; repeatable."
     return click.option("--option", "options", multiple=True, metavar="NAME=VALUE", help=text)
 
 
@@ -108,13 +108,13 @@ def budget_options(function: Function) -> Function:
             metavar="N",
             default=0,
             show_default=True,
-            help="Seed of everything random.",
+            help="Random seed.",
         ),
         click.option(
             "--workers",
             type=click.IntRange(1),
             metavar="N",
-            help="Threads of a solver; each engine has its own default.",
+            help="Solver threads; the default depends on the solver.",
         ),
         click.option(
             "--gap",
@@ -122,13 +122,15 @@ def budget_options(function: Function) -> Function:
             metavar="G",
             default=1e-6,
             show_default=True,
-            help="Relative gap at which a plan counts as optimal, up to 1e-4.",
+            help="Stop at this relative optimality gap, such as 1%. The status `optimal` also "
+            "needs a gap of at most 1e-4.",
         ),
         click.option(
             "--time-limit",
             type=Limit("time"),
             metavar="S",
-            help="Stop after S seconds, loading and re-checking included; no limit by default.",
+            help="Time limit in seconds or with a unit (10m), including loading and "
+            "verification; none by default.",
         ),
     ):
         function = option(function)
@@ -138,7 +140,7 @@ def budget_options(function: Function) -> Function:
 def progress_option(function: Function) -> Function:
     """Add `--progress`; `auto` is a line where stderr is a terminal, and `none` elsewhere."""
     kinds = click.Choice(["auto", "line", "json", "none"])
-    text = "How far the run is, on stderr: a live line, or JSON lines."
+    text = "Progress on stderr: a live line or JSON lines; auto is a line on a terminal."
     return click.option("--progress", type=kinds, default="auto", show_default=True, help=text)(
         function
     )
@@ -151,13 +153,13 @@ def output_option(text: str) -> Callable[[Function], Function]:
 
 def force_option(function: Function) -> Function:
     """Add `--force`, which allows to replace a file."""
-    return click.option("--force", is_flag=True, help="Replace the file if there is one.")(function)
+    return click.option("--force", is_flag=True, help="Overwrite an existing file.")(function)
 
 
 def data_option(function: Function) -> Function:
-    """Add `--data`, the folder of side-car files."""
+    """Add `--data`, the folder of the data files."""
     folder = click.Path(path_type=Path, file_okay=False)
-    text = "Folder of the side-car files; by default that of the result."
+    text = "Folder of the instance's data files; by default the result's folder."
     return click.option("--data", type=folder, metavar="DIR", help=text)(function)
 
 

@@ -140,9 +140,8 @@ def _plan(found: "Result", file: Path | None) -> None:
     # No table ends with a line that says that one row is missing.
     head = table.head(PLAN_ROWS if len(table) > PLAN_ROWS + 2 else PLAN_ROWS + 2)
     headings, rows, numeric = cells(head)
-    columns = show.fitting(headings, rows)
     show.line()
-    show.table(headings[:columns], [row[:columns] for row in rows], right=numeric)
+    columns = len(headings) - len(show.table(headings, rows, right=numeric))
     missing = []
     if len(head) < len(table):
         missing.append(f"{len(head)} of {len(table):,} {table.entity}")

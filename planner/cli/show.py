@@ -1,22 +1,28 @@
 """How results look on stdout: facts, tables, numbers and JSON."""
 
 import json
+import os
+import re
 import shlex
 import shutil
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, TextIO
+from typing import Any, NamedTuple, TextIO
 
 import click
 
 LONG = 1_000
 """Entries from which on a list is long."""
 GAP = 3
-"""Blanks between two columns of a table."""
+"""Spaces between two columns of a table; one fewer where it has to be squeezed."""
 NARROW = 20
 """Width that is enough for a column of long texts."""
-_ROOM = 10_000
+MOST_NAMED = 8
+"""Hidden columns that are named below a table."""
+_UNLIMITED = 1_000_000
+_BEFORE_UNIT = re.compile(r"(?<![\w.])(\d[\d.,]*(?:e[-+]?\d+)?) (?=[A-Za-z%])")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
 def line(text: str = "") -> None:
@@ -79,79 +85,156 @@ def plain(text: str) -> str:
 def facts(pairs: Iterable[tuple[str, str]]) -> None:
     """Write labelled values, the labels in one column; see `wrapped`."""
     rows = list(pairs)
-    width = max((len(label) for label, _ in rows), default=0)
+    longest = max((len(label) for label, _ in rows), default=0)
+    width = min(longest, _width(sys.stdout) * 5 // 8)
     for label, value in rows:
-        wrapped(value, f"{label:<{width}}  ")
+        wrapped(value, f"{label:<{width}}  ", indent=width + 2)
 
 
-def wrapped(text: str, start: str = "", indent: int | None = None) -> None:
-    """Write a text behind `start`: one line in a pipe, on a terminal as many as it takes.
+def wrapped(
+    text: str, start: str = "", indent: int | None = None, *, colour: str | None = None
+) -> None:
+    """Write a text after `start`, in as many lines as the width of the output requires.
 
     `indent` is where further lines begin, below the text if not given.
     """
     below = len(start) if indent is None else indent
-    click.echo(fitted(start + plain(text), sys.stdout, below).rstrip())
+    lines = fitted(start + plain(text), sys.stdout, below).rstrip()
+    click.echo(lines if colour is None else click.style(lines, fg=colour, bold=True))
 
 
 def fitted(line: str, stream: TextIO, indent: int = 0) -> str:
-    """Return a line broken between words where the stream is a terminal, else as it is."""
-    if not stream.isatty():
+    """Return a line wrapped to the width of the stream, never inside a word or a quantity."""
+    width = _width(stream)
+    if len(line) <= width:
         return line
-    width = shutil.get_terminal_size().columns
-    return textwrap.fill(
-        line,
-        max(width, 2 * indent),
+    longest = max(map(len, _wrap(line, 1)), default=0)
+    return "\n".join(_wrap(line, width, max(0, min(indent, width - longest))))
+
+
+def fits(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
+    """Return whether `table` would show every column."""
+    return _is_within_width([_Column.of(headings, rows, place) for place in range(len(headings))])
+
+
+def table(
+    headings: Sequence[str],
+    rows: Iterable[Sequence[str]],
+    right: Sequence[int] = (),
+    *,
+    drop: Sequence[int] | None = None,
+) -> list[str]:
+    """Write a table that fits the width of the output; return the headings of hidden columns.
+
+    Headings and long texts wrap. If that is not enough, columns are hidden, and a line below the
+    table names them. No word, number or unit is ever cut.
+
+    Args:
+        headings: The names of the columns.
+        rows: The cells, one for each column.
+        right: The positions of the columns that are aligned right.
+        drop: The positions of the columns that may be hidden, the least important first. By
+            default all but the first, from the right.
+    """
+    body = [[plain(cell) for cell in row] for row in rows]
+    shown = {place: _Column.of(headings, body, place) for place in range(len(headings))}
+    for place in range(len(headings) - 1, 0, -1) if drop is None else drop:
+        if not _is_within_width(list(shown.values())):
+            del shown[place]
+    widths, gap = _column_widths(list(shown.values()))
+
+    def lines(row: Sequence[str], *, is_heading: bool = False) -> Iterator[str]:
+        cells = [_wrap(row[place], width) for place, width in zip(shown, widths, strict=True)]
+        height = max([1, *map(len, cells)])
+        columns = []
+        for place, width, cell in zip(shown, widths, cells, strict=True):
+            blank = [""] * (height - len(cell))
+            align = str.rjust if place in right else str.ljust
+            columns.append(
+                [
+                    align(text, width + len(text) - _length(text))
+                    for text in (blank + cell if is_heading else cell + blank)
+                ]
+            )
+        return ((" " * gap).join(texts).rstrip() for texts in zip(*columns, strict=True))
+
+    for text in lines([plain(heading) for heading in headings], is_heading=True):
+        click.secho(text, bold=True)
+    click.echo("─" * (sum(widths) + gap * (len(widths) - 1)))
+    for row in body:
+        click.echo("\n".join(lines(row)))
+    hidden = [heading for place, heading in enumerate(headings) if place not in shown]
+    if hidden:
+        more = f" and {len(hidden) - MOST_NAMED} more" if len(hidden) > MOST_NAMED else ""
+        wrapped(f"Not shown at this width: {', '.join(hidden[:MOST_NAMED])}{more}.", indent=2)
+    return hidden
+
+
+class _Column(NamedTuple):
+    """The widths of a table column: the least, and those at which nothing wraps."""
+
+    least: int
+    cells: int
+    heading: int
+
+    @classmethod
+    def of(cls, headings: Sequence[str], rows: Sequence[Sequence[str]], place: int) -> "_Column":
+        texts = [row[place] for row in rows]
+        longest = max(map(_length, texts), default=0)
+        wrappable = [headings[place], *(text for text in texts if _length(text) > NARROW)]
+        unbreakable = [_length(part) for text in wrappable for part in _wrap(text, 1)]
+        return cls(max([1, min(longest, NARROW), *unbreakable]), longest, _length(headings[place]))
+
+
+def _is_within_width(columns: Sequence[_Column]) -> bool:
+    least = sum(column.least for column in columns)
+    return least + (GAP - 1) * (len(columns) - 1) <= _width(sys.stdout)
+
+
+def _column_widths(columns: Sequence[_Column]) -> tuple[list[int], int]:
+    """Return the width of each column, and the gap: spare space goes to cells, then to headings."""
+    available, gaps = _width(sys.stdout), len(columns) - 1
+    full = [max(column) for column in columns]
+    if sum(full) + GAP * gaps <= available:
+        return full, GAP
+    widths = [column.least for column in columns]
+    spare = available - sum(widths) - (GAP - 1) * gaps
+    while spare > 0 and (short := [at for at, one in enumerate(columns) if widths[at] < one.cells]):
+        widths[min(short, key=widths.__getitem__)] += 1
+        spare -= 1
+    for place, width in enumerate(full):
+        if width - widths[place] <= spare:
+            spare -= width - widths[place]
+            widths[place] = width
+    return widths, GAP - 1
+
+
+def _wrap(text: str, width: int, indent: int = 0) -> list[str]:
+    """Return the lines of a text, broken between words, but not between a number and its unit."""
+    if len(text) <= width:
+        return [text]
+    lines = textwrap.wrap(
+        _BEFORE_UNIT.sub(rf"\1{_NO_BREAK}", text),
+        width,
         subsequent_indent=" " * indent,
         break_long_words=False,
         break_on_hyphens=False,
     )
+    return [each.replace(_NO_BREAK, " ") for each in lines]
 
 
-def fitting(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> int:
-    """Return how many columns of a table fit the terminal, at least one; in a pipe all do."""
-    room = _width() + GAP
-    for place, heading in enumerate(headings):
-        room -= max(min(_longest(rows, place), NARROW), *map(len, heading.split())) + GAP
-        if room < 0:
-            return max(1, place)
-    return len(headings)
+def _length(text: str) -> int:
+    """Return the terminal columns that a text takes; East Asian characters take two."""
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len
+
+    return cell_len(text)
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[int] = ()) -> None:
-    """Write a table; the columns numbered in `right` are set flush right.
-
-    On a terminal that is too narrow headings break between words, and long texts; in a pipe every
-    row is one line.
-    """
-    from rich import box
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
-    body = [[plain(cell) for cell in row] for row in rows]
-    widths = [max(len(name), _longest(body, place)) for place, name in enumerate(columns)]
-    is_tight = sum(widths) + GAP * (len(widths) - 1) > _width()
-    drawn = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
-    for place, name in enumerate(columns):
-        is_narrow = place == 0 or _longest(body, place) <= NARROW
-        drawn.add_column(
-            Text(name.replace(" ", "\n") if is_tight and is_narrow else name),
-            justify="right" if place in right else "left",
-            no_wrap=is_narrow,
-        )
-    for row in body:
-        drawn.add_row(*map(Text, row))
-    console = Console(width=_width())
-    with console.capture() as capture:
-        console.print(drawn, soft_wrap=not sys.stdout.isatty())
-    for text in capture.get().splitlines():
-        click.echo(text.rstrip())
-
-
-def _width() -> int:
-    """Return the columns of the terminal; in a pipe there is always room."""
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else _ROOM
-
-
-def _longest(rows: Sequence[Sequence[str]], place: int) -> int:
-    return max((len(row[place]) for row in rows), default=0)
+def _width(stream: TextIO) -> int:
+    """Return `COLUMNS` if it is set, else the width of the terminal; a pipe has no limit."""
+    asked = os.environ.get("COLUMNS", "")
+    if asked.isdecimal() and int(asked) > 0:
+        return int(asked)
+    return shutil.get_terminal_size().columns if stream.isatty() else _UNLIMITED

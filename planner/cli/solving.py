@@ -40,14 +40,13 @@ def solve_options(function: Function) -> Function:
     for option in (
         progress_option,
         output_option(
-            "Where the result goes; by default to NAME.result.json here, with --json to stdout "
-            "alone."
+            "Result file; by default NAME.result.json in the current folder, or none with --json."
         ),
         click.option(
             "--previous",
             type=FILE,
             metavar="RESULT",
-            help="Earlier result to start from; it is kept unless a better plan is found.",
+            help="Warm start from this result; its plan is kept unless a better one is found.",
         ),
         own_options("method"),
         set_option,
@@ -59,7 +58,7 @@ def solve_options(function: Function) -> Function:
             default="auto",
             show_default=True,
             shell_complete=complete.methods,
-            help="Method to use; see `planner methods`.",
+            help="Solution method; `planner methods PROBLEM` lists them.",
         ),
     ):
         function = option(function)

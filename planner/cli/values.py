@@ -19,7 +19,12 @@ def named_values(texts: Sequence[str]) -> dict[str, Any]:
     for path, value in parse_overrides(list(texts), label="--option"):
         if len(path) != 1:
             fix = "Write one name and its value, as in `--option draws=500`."
-            raise refuse("option-name", f"`{path[0]}` is not the whole name", fix, "--option")
+            raise refuse(
+                "option-name",
+                f"`{path[0]}` is followed by a path, but options have plain names",
+                fix,
+                "--option",
+            )
         found[str(path[0])] = value
     return found
 

@@ -69,7 +69,7 @@ def test_more_is_better_where_the_problem_says_so(tmp_path):
 
 def test_the_command_line_from_check_to_a_verified_case(write, tmp_path):
     path = write([*range(45), 1004], axes={"who": {"=SUM(1)": {}}})
-    assert "46 cases, no faults" in planner("study", "check", path).stdout
+    assert "46 cases, no errors" in planner("study", "check", path).stdout
     assert "46 not run" in planner("study", "show", path).stdout
     done = planner("study", "run", path, "-j", 1, "--progress", "json")
     assert (done.exit_code, "6 of 46 rows are left out" in done.stdout) == (4, True)

@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 @click.option(
     "--expanded",
     is_flag=True,
-    help="Print the instance in the problem's own fields, with the figures behind every name.",
+    help="Print the instance with GPU, cluster and model names expanded to their values.",
 )
 def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: bool) -> None:
-    """Check an instance file and count what is in it.
+    """Validate an instance file and summarise it.
 
-    FILE may also describe a cluster or a model, or be a Hugging Face config.json. Every error is
-    listed at once, with its code, file, line and a fix; quantities are shown as they were
-    understood. Nothing is solved.
+    FILE may also describe a cluster or a model, or be a Hugging Face config.json. All errors are
+    listed at once, each with its code, location and a suggested fix. Quantities are shown as they
+    were parsed. Nothing is solved.
     """
     from planner.api.check import checked
     from planner.models.base.instance import Instance
@@ -66,7 +66,7 @@ def _print_description(found: "Cluster | Transformer", *, as_json: bool) -> None
         sizes = {name: getattr(found, name) for name in counts}
         show.document(head | sizes | {"quantities": figures(found)})
     else:
-        show.line(f"ok: {show.plain(found.summary())}")
+        show.wrapped(found.summary(), "ok: ")
         show.facts(figures(found).items())
 
 
@@ -88,5 +88,5 @@ def _print_instance(instance: "Instance", *, as_json: bool) -> None:
             }
         )
     else:
-        show.line(f"ok: {show.plain(summary)}")
+        show.wrapped(summary, "ok: ")
         show.facts(figures(instance).items())

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     "--methods",
     metavar="A,B,C",
     shell_complete=complete.methods,
-    help="Methods to run; by default every one that takes the instance.",
+    help="Methods to run; by default all that support the instance.",
 )
 @budget_options
 @set_option
@@ -50,14 +50,14 @@ def command(
 ) -> int:
     """Run several methods on one instance, side by side.
 
-    Each has the same limits. Every plan is measured against the best bound that any of the methods
-    proved. Stochastic methods show the mean over their draws, and the 5th and 95th percentile.
+    Each method gets the same limits, and each plan is compared with the best bound that any of them
+    proved. Randomised methods show the mean and the 5th and 95th percentiles of their samples.
     """
     import planner as pl
     from planner.cli.progress import progress as reporting
 
     if methods is not None and not names(methods):
-        fix = "Name some, as in `--methods auto,ecmp`, or leave it out for all that take it."
+        fix = "List some, as in `--methods auto,ecmp`, or omit the option to run all."
         raise click.UsageError(f"`--methods` names no method. {fix}")
     with noticed(instances=[file]), reporting(progress) as listener:
         found = pl.compare(

@@ -18,10 +18,10 @@ from planner.cli.options import FILE, set_option, verb
 @click.argument("plan", type=FILE)
 @set_option
 def command(*, file: Path, plan: Path, overrides: tuple[str, ...], as_json: bool) -> int:
-    """Recompute what a plan is worth, whoever made it.
+    """Compute the objective and metrics of a given plan.
 
-    PLAN is a plan as JSON, YAML or TOML, or a result file. The exit code is 5 where the plan breaks
-    limits of the instance; each is named.
+    PLAN is a plan as JSON, YAML or TOML, or a result file. The exit code is 5 if the plan violates
+    constraints; each violation is listed.
     """
     import planner as pl
     from planner.cli import result_view

@@ -48,12 +48,12 @@ def _list(group: str, *, as_json: bool) -> None:
         return
     if group:
         rows = [(each.path.stem, each.summary()) for each in found[group]]
-        show.table(("example", "description"), rows)
+        show.table(("example", "description"), rows, drop=())
     else:
         rows = [
             (key, ", ".join(each.path.stem for each in listed)) for key, listed in found.items()
         ]
-        show.table(("problem", "examples"), rows)
+        show.table(("problem", "examples"), rows, drop=())
     show.line()
     if not group:
         show.line(f"describe them: {show.command('examples', 'PROBLEM')}")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     "--time-limit",
     type=Limit("time"),
     metavar="S",
-    help="For an instance, which is solved first: stop after S seconds.",
+    help="Time limit for solving, if FILE is an instance.",
 )
 def command(
     *,
@@ -32,10 +32,10 @@ def command(
     time_limit: float | None,
     as_json: bool,
 ) -> int:
-    """Say what binds a plan, or why there is none.
+    """Show a plan's bottlenecks, or why no plan exists.
 
-    Takes a result file, or an instance, which is solved first. An infeasible instance is explained
-    in its own field names, with the smallest change that would help where it is known.
+    Takes a result file, or an instance, which is solved first. For an infeasible instance it names
+    the conflicting fields and, if known, the smallest change that resolves the conflict.
     """
     import planner as pl
 
@@ -66,5 +66,7 @@ def _source(file: Path, overrides: tuple[str, ...], time_limit: float | None) ->
         with progress("auto") as listener:
             return pl.solve(file, time_limit=time_limit, overrides=overrides, progress=listener)
     if overrides or time_limit is not None:
-        raise click.UsageError("--set and --time-limit are for an instance; this is a result file.")
+        raise click.UsageError(
+            "--set and --time-limit apply only to an instance; this is a result file."
+        )
     return file

@@ -7,10 +7,10 @@ from planner.cli.options import problem_argument, verb
 @verb("methods", "flow_splitting")
 @problem_argument
 def command(*, problem: str, as_json: bool) -> None:
-    """List the methods of a problem and what they prove.
+    """List a problem's methods, their guarantees and options.
 
-    `exact` closes the gap, given time; `bounded` brings a bound; `heuristic` and `baseline` bring a
-    plan only. `auto` picks one of them by size and structure.
+    An `exact` method proves optimality, given enough time. A `bounded` method also returns a bound;
+    a `heuristic` or `baseline` returns only a plan. `auto` chooses by size and structure.
     """
     import planner as pl
     from planner.catalog import get
@@ -30,13 +30,13 @@ def command(*, problem: str, as_json: bool) -> None:
         )
     else:
         rows = [(each.name, each.proves, each.summary) for each in found]
-        show.table(("method", "proves", "how it works"), rows)
+        show.table(("method", "type", "how it works"), rows, drop=())
         options = [
             (each.name, name, meaning) for each in found for name, meaning in each.options.items()
         ]
         if options:
             show.line()
-            show.table(("method", "--option", "what it means"), options)
+            show.table(("method", "--option", "what it means"), options, drop=())
         if scenarios := get(problem).scenario_summaries():
             show.line()
-            show.table(("scenario of a study", "arguments", "cases"), scenarios)
+            show.table(("study scenario", "arguments", "cases"), scenarios, drop=())

@@ -8,13 +8,13 @@ from planner.cli.options import force_option, output_option, problem_argument, v
 
 @verb("new", "flow_splitting -o fabric.yaml")
 @problem_argument
-@output_option("Where the instance goes; by default to stdout.")
+@output_option("Instance file to write; by default stdout.")
 @force_option
 def command(*, problem: str, output: Path | None, force: bool, as_json: bool) -> None:
-    """Write a commented template instance.
+    """Write a commented instance file to start from.
 
-    It solves as it is; change it to what you have. A YAML file gets its JSON Schema beside it, so
-    that editors complete the fields.
+    The template can be solved unchanged; edit it to describe your system. Its JSON Schema is
+    written next to a YAML file, for completion in editors.
     """
     import planner as pl
     from planner.api.catalogue import with_schema_line

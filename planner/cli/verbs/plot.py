@@ -13,7 +13,7 @@ from planner.cli.verbs.study import store_option
 @verb("plot", "fabric.result.json", "fabric.result.json loads -o loads.svg", "study.yaml -o a.png")
 @click.argument("file", type=FILE, metavar="RESULT|STUDY")
 @click.argument("name", required=False)
-@output_option("The .svg, .png or .pdf to write; `-` is SVG on stdout.")
+@output_option("The .svg, .png or .pdf file to write; `-` writes SVG to stdout.")
 @data_option
 @store_option
 def command(
@@ -25,9 +25,9 @@ def command(
     store: Path | None,
     as_json: bool,
 ) -> None:
-    """Draw a picture of a result or a study.
+    """Plot a result or a study as SVG, PNG or PDF.
 
-    Without -o the pictures are listed; without NAME the first is drawn.
+    Without -o, lists the available plots. Without NAME, draws the first.
     """
     from planner.studies.present import drawn, opened, plot
 

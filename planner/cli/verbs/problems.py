@@ -6,7 +6,7 @@ from planner.cli.options import verb
 
 @verb("problems", "")
 def command(*, as_json: bool) -> None:
-    """List the problems."""
+    """List the problems that can be planned."""
     import planner as pl
 
     found = pl.problems()
@@ -14,4 +14,5 @@ def command(*, as_json: bool) -> None:
         shown = ("name", "title", "summary", "schema_version")
         show.document([{key: getattr(each, key) for key in shown} for each in found])
     else:
-        show.table(("problem", "what it plans"), [(each.name, each.summary) for each in found])
+        rows = [(each.name, each.summary) for each in found]
+        show.table(("problem", "what it plans"), rows, drop=())

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 @click.argument("result", type=FILE)
 @set_option
 def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bool) -> int:
-    """Ask whether an old plan or proof holds for a changed instance.
+    """Check an earlier plan and bound against a changed instance.
 
     Nothing is solved: the plan is evaluated and the certificate checked on the instance in FILE.
-    The exit code is 5 where the plan breaks a limit, or the certificate proves less than before.
+    The exit code is 5 if the plan violates a constraint, or the certificate proves a weaker bound.
     """
     import planner as pl
 
@@ -41,10 +41,10 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
 
         changed = "the same instance" if found.is_same_instance else "a changed instance"
         status = status_words(found.status, found.bound_scope)
-        show.line(f"{show.plain(found.name)}: {changed}, {status}")
+        show.wrapped(f"{found.name}: {changed}, {status}", indent=2)
         result_view.warnings(found.warnings)
         show.facts(_facts(found))
-        result_view.violations(found.violations, "The plan breaks:")
+        result_view.violations(found.violations, "The plan violates:")
         if found.bound_holds is False and found.bound is None:
             result_view.violations(found.refuted, "The certificate does not hold:")
         result_view.reasons(found.why)

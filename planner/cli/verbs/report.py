@@ -18,16 +18,16 @@ from planner.cli.verbs.study import store_option
 def command(
     *, file: Path, output: Path | None, data: Path | None, store: Path | None, as_json: bool
 ) -> None:
-    """Write a result or a study as one HTML page with pictures.
+    """Write an HTML report of a result or a study.
 
-    The page has no script and loads nothing; a browser prints it on A4 or to PDF.
+    The report is one self-contained file with plots; print it from a browser to get a PDF.
     """
     from planner.studies.present import opened, report
 
     output = output or Path(f"{file.stem.removesuffix('.result')}.report.html")
     if output.suffix.lower() in (".pdf", ".png", ".svg"):
         raise click.UsageError(
-            "A report is HTML, which a browser prints to PDF; give -o NAME.html."
+            "A report is HTML: pass -o NAME.html, and print it from a browser to get a PDF."
         )
     files.check_output(output, [file])
     with noticed(results=[file], with_data=True):

@@ -9,7 +9,7 @@ from planner.cli.options import verb
 @verb("schema", "", "flow_splitting", "result", "flow_splitting/plan")
 @click.argument("kind", required=False, shell_complete=complete.schemas)
 def command(*, kind: str | None, as_json: bool) -> None:
-    """Print the JSON Schema of a document, or list the kinds.
+    """Print a JSON Schema, or list the schemas.
 
     KIND is `result`, the name of a problem (its instances), `PROBLEM/plan` or
     `PROBLEM/certificate`. A schema is JSON with or without --json.

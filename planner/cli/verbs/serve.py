@@ -18,42 +18,46 @@ from planner.cli.options import FILE, Limit, verb
     "--port",
     type=click.IntRange(0, 65535),
     metavar="N",
-    help="Port to listen on; 8650 if not given, 0 for any that is free.",
+    help="Port to listen on; 8650 by default, 0 for any free port.",
 )
 @click.option(
     "--data",
     type=FILE,
     metavar="DIR",
-    help="Where jobs are kept; ~/.local/share/topoplan if not given.",
+    help="Job folder; by default topoplan in $XDG_DATA_HOME or ~/.local/share.",
 )
-@click.option("--host", metavar="ADDRESS", help="Listen there, not on 127.0.0.1; needs a token.")
-@click.option("--token-file", type=FILE, help="File with the token that every request must bring.")
+@click.option(
+    "--host",
+    metavar="ADDRESS",
+    help="Address to listen on; any but the default 127.0.0.1 needs a token.",
+)
+@click.option("--token-file", type=FILE, help="File with the token that every request must send.")
 @click.option(
     "--allow-host",
     "names",
     multiple=True,
     metavar="NAME",
-    help="A further name of the server, such as that of a reverse proxy.",
+    help="Also accept this host name, such as a reverse proxy's; repeatable.",
 )
 @click.option(
     "--max-time",
     type=Limit("time"),
     metavar="TIME",
-    help="Longest time limit of a solve or a case; 1 h if not given.",
+    help="Maximum time limit of a solve or study case; 1 h by default.",
 )
 @click.option(
     "-j",
     "--workers",
     type=click.IntRange(1, 1024),
     metavar="N",
-    help="Solves at once; half of the cores if not given.",
+    help="Concurrent solves; by default half the number of cores.",
 )
 def command(
     *, opens: bool, data: Path | None, token_file: Path | None, as_json: bool, **more: Any
 ) -> None:
-    """Serve a page and an HTTP API that check, solve and compare.
+    """Start the web interface and the HTTP API.
 
-    Ctrl-C ends it. Jobs are kept: those that have not ended go on after the next start.
+    Ctrl-C stops the server. Jobs are stored, and unfinished ones resume at the next start.
     """
     import webbrowser
 
@@ -71,9 +75,9 @@ def command(
             show.document({"url": server.url, "data": str(data)})
         else:
             show.line(f"topoplan is at {server.url}")
-            show.note(f"Jobs are kept in {data}. Ctrl-C ends the server.")
+            show.note(f"Jobs are stored in {data}. Ctrl-C stops the server.")
             if token is not None:
-                show.note("In a browser give any user name, and the token as the password.")
+                show.note("In a browser, enter any user name, and the token as the password.")
         if opens:
             threading.Thread(target=webbrowser.open, args=(server.url,), daemon=True).start()
         server.answer()

@@ -18,10 +18,10 @@ from planner.cli.options import FILE, verb
 @click.argument("file", type=FILE)
 @solving.solve_options
 def command(*, file: Path, **options: Any) -> int:
-    """Find a plan and prove how good it is.
+    """Find a plan, with a bound on its optimality gap.
 
-    The plan and its proof are re-checked before anything is printed, and saved as a result file
-    that `planner verify` re-checks elsewhere. Ctrl-C keeps the best plan so far.
+    The plan and its certificate are verified, printed, and saved as a result file that
+    `planner verify` can check on any machine. Ctrl-C saves the best plan found so far.
     """
     import planner as pl
 

@@ -24,7 +24,7 @@ store_option = click.option(
     "--store",
     type=OUTPUT,
     metavar="PATH",
-    help="File of the results, which studies may share; by default NAME.results.db beside FILE.",
+    help="Results database, which studies may share; by default NAME.results.db next to the study.",
 )
 
 
@@ -32,7 +32,7 @@ store_option = click.option(
 @click.argument("file", type=FILE)
 @click.option("--try", "is_tried", is_flag=True, help="Solve three cases to estimate the time.")
 def check(*, file: Path, is_tried: bool, as_json: bool) -> None:
-    """Count the cases and find every fault, without solving."""
+    """Validate every case of a study, without solving."""
     import planner as pl
     from planner.loading.words import choices
     from planner.models.base.readable import counted
@@ -46,7 +46,7 @@ def check(*, file: Path, is_tried: bool, as_json: bool) -> None:
         axes = {name: len(labels) for name, labels in study.axes.items()}
         show.document({"name": study.name, "cases": len(study), "axes": axes, "seconds": seconds})
         return
-    show.wrapped(f"{study.name}: {counted(len(study), 'case')}, no faults")
+    show.wrapped(f"{study.name}: {counted(len(study), 'case')}, no errors")
     show.facts(
         (show.plain(name), f"{len(labels):,}: {choices(labels, 6)}")
         for name, labels in study.axes.items()
@@ -63,21 +63,20 @@ def check(*, file: Path, is_tried: bool, as_json: bool) -> None:
     "--jobs",
     type=click.IntRange(1),
     metavar="N",
-    help="Cases at a time; by default the cores over limits.threads.",
+    help="Cases to solve in parallel; by default cores / limits.threads.",
 )
 @click.option("--cluster", metavar="ADDRESS", help="Run on this dask.distributed scheduler.")
 @store_option
 @click.option("--fresh", is_flag=True, help="Solve every case again.")
-@click.option("--no-offers", is_flag=True, help="Try no plan and proof of another case.")
-@click.option("--retry-failed", is_flag=True, help="Run the cases without an answer again.")
+@click.option("--no-offers", is_flag=True, help="Do not reuse plans and bounds between cases.")
+@click.option("--retry-failed", is_flag=True, help="Run the failed cases again.")
 @progress_option
 def run(
     *, file: Path, jobs: int | None, no_offers: bool, progress: str, as_json: bool, **more: Any
 ) -> int:
     """Solve the cases that are not stored yet, and show the table.
 
-    Run it again after a stop of any kind: it goes on where it was. The exit code is 4 where a
-    case has no answer.
+    An interrupted study resumes where it stopped. The exit code is 4 if a case has no result.
     """
     import planner as pl
     from planner.studies import views
@@ -91,7 +90,7 @@ def run(
     assert tally is not None
     again = [file, *(["--store", more["store"]] if more["store"] else [])]
     if tally.stopped_by:
-        show.note(f"stopped by {tally.stopped_by}; go on: {show.command('study', 'run', *again)}")
+        show.note(f"stopped by {tally.stopped_by}; resume: {show.command('study', 'run', *again)}")
     elif not as_json:
         words = ("study", "show", *again, "--failed") if tally.failed else ("report", *again)
         show.note(f"next: {show.command(*words)}")
@@ -106,21 +105,21 @@ def run(
     "failures.yaml --against failure=none",
 )
 @click.argument("file", type=FILE)
-@click.option("--rows", metavar="AXIS", help="Axis down the side of a pivot table.")
-@click.option("--columns", metavar="AXIS", help="Axis along its top.")
-@click.option("--value", metavar="METRIC", help="What to compare; by default the objective.")
-@click.option("--best", metavar="AXIS", help="The best case for each value of this axis.")
-@click.option("--pareto", metavar="X,Y", help="Cases that no other beats in both metrics.")
+@click.option("--rows", metavar="AXIS", help="Axis for the rows of a pivot table.")
+@click.option("--columns", metavar="AXIS", help="Axis for the columns of a pivot table.")
+@click.option("--value", metavar="METRIC", help="Metric to compare; by default the objective.")
+@click.option("--best", metavar="AXIS", help="Show the best case for each value of this axis.")
+@click.option("--pareto", metavar="X,Y", help="Show the Pareto front of two metrics.")
 @click.option(
-    "--against", metavar="CASE", help="Differences to a case: a number, or AXIS=VALUE,..."
+    "--against", metavar="CASE", help="Show differences from a case: its number, or AXIS=VALUE,..."
 )
-@click.option("--failed", is_flag=True, help="The cases without an answer, and why.")
-@click.option("--cases", is_flag=True, help="The cases in their order.")
+@click.option("--failed", is_flag=True, help="List the failed cases with their errors.")
+@click.option("--cases", is_flag=True, help="List all cases in order.")
 @store_option
 def show_(
     *, file: Path, value: str | None, store: Path | None, as_json: bool, **asked: Any
 ) -> None:
-    """Show what is stored of a study, also while it runs."""
+    """Show the stored results of a study, even while it runs."""
     import planner as pl
     from planner.studies import views
 
@@ -147,7 +146,12 @@ def show_(
 @verb("study export", "failures.yaml -o failures.csv", "failures.yaml --case 12 -o 12.result.json")
 @click.argument("file", type=FILE)
 @click.option(
-    "-o", "--output", type=OUTPUT, metavar="FILE", required=True, help=".csv, .json or .parquet."
+    "-o",
+    "--output",
+    type=OUTPUT,
+    metavar="FILE",
+    required=True,
+    help="The .csv, .json or .parquet file to write.",
 )
 @click.option(
     "--case",
@@ -159,7 +163,7 @@ def show_(
 def export(
     *, file: Path, output: Path, case: int | None, store: Path | None, as_json: bool
 ) -> None:
-    """Write every case with every figure, or the whole result of one."""
+    """Export all cases with all metrics, or the full result of one."""
     import planner as pl
 
     found = pl.study(file).results(store)
@@ -180,7 +184,7 @@ command = click.Group(
     "study",
     {"check": check, "run": run, "show": show_, "export": export},
     context_settings=CONTEXT,
-    help="Solve many variants of an instance, and compare them.\n\n"
+    help="Run a what-if study: solve and compare many variants.\n\n"
     "A study file has `study: 1`, the path of its `instance`, and `axes`: fields with values.",
     epilog="\b\nExamples:\n  planner study run failures.yaml\n  planner study show failures.yaml",
 )
@@ -223,20 +227,18 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
     elif versions:
         show.wrapped(f"stored by planner {', '.join(versions)}")
     for scope in sorted({row.bound_scope for row in found.rows if row.bound_scope}):
-        show.wrapped(f"bounds hold among {plans_with(scope)}")
+        show.wrapped(f"bounds are valid for {plans_with(scope)}")
     head, lines, left_out = sheet.text()
     show.line()
     show.wrapped(sheet.title + ("" if lines else ": none"))
+    hidden: list[str] = []
     if lines:
         head = [show.plain(name).strip() or "-" for name in head]
         head, lines = _without_constants(head, lines)
-        count = show.fitting(head, lines)
-        right = [at for at in range(count) if any(line[at][:1].isdigit() for line in lines)]
-        show.table(head[:count], [line[:count] for line in lines], right)
-        if count < len(head):
-            left_out += f" No room for: {', '.join(head[count:][:8])}."
-    if left_out:
-        show.wrapped(f"{left_out.strip()} --json and `planner study export` have all.")
+        right = [at for at in range(len(head)) if any(line[at][:1].isdigit() for line in lines)]
+        hidden = show.table(head, lines, right)
+    if left_out or hidden:
+        show.wrapped(f"{left_out} --json and `planner study export` give the full table.".strip())
 
 
 def _without_constants(
@@ -250,7 +252,7 @@ def _without_constants(
         and name in ("method", "status", "gap", "proof")
         and len({line[at] for line in lines}) == 1
     ]
-    if same and show.fitting(head, lines) < len(head):
+    if same and not show.fits(head, lines):
         show.wrapped("in each row: " + ", ".join(f"{head[at]} {lines[0][at]}" for at in same))
         head, *lines = (
             [cell for at, cell in enumerate(line) if at not in same] for line in (head, *lines)
@@ -259,8 +261,10 @@ def _without_constants(
 
 
 def _counts(tally: "Tally") -> str:
-    names = ("solved", "offered", "reused", "failed")
-    return ", ".join(f"{getattr(tally, name):,} {name}" for name in names)
+    return (
+        f"{tally.solved:,} solved, {tally.offered:,} reused from other cases, "
+        f"{tally.reused:,} cached, {tally.failed:,} failed"
+    )
 
 
 @contextmanager
@@ -289,7 +293,7 @@ def _progress(kind: str) -> "Iterator[Callable[[Tally], None] | None]":
                 rate = (tally.solved + tally.offered) / tally.seconds
                 text = (
                     f"{tally.done:,} of {tally.total:,}, {rate:.3g}/s, "
-                    f"{tally.reused:,} reused, {tally.failed:,} failed"
+                    f"{tally.reused:,} cached, {tally.failed:,} failed"
                 )
                 bar.update(task, description=text, completed=tally.done, total=tally.total)
 

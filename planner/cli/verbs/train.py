@@ -27,8 +27,7 @@ _LAUNCH_FILES = {"megatron": "launch.sh", "torchtitan": "recipe.py"}
     "--gpus",
     metavar="NAME:COUNT,...",
     multiple=True,
-    help="The GPUs, in the nodes and with the NICs that they usually have; NAME:16x4 is 16 nodes "
-    "of 4.",
+    help="GPU types and counts, with their usual nodes and NICs; NAME:16x4 is 16 nodes of 4.",
 )
 @click.option("--cluster", metavar="FILE", help="A cluster file or name, in place of --gpus.")
 @click.option(
@@ -36,31 +35,37 @@ _LAUNCH_FILES = {"megatron": "launch.sh", "torchtitan": "recipe.py"}
     type=click.IntRange(1),
     metavar="N",
     required=True,
-    help="Sequences of a step, over all GPUs.",
+    help="Global batch size, in sequences.",
 )
 @click.option(
-    "--sequence", type=click.IntRange(1), metavar="N", required=True, help="Tokens of a sequence."
+    "--sequence",
+    type=click.IntRange(1),
+    metavar="N",
+    required=True,
+    help="Sequence length, in tokens.",
 )
 @click.option(
     "--precision",
     type=click.Choice(get_args(Precision), case_sensitive=False),
     default="bf16",
     show_default=True,
-    help="Number format of the matrix products.",
+    help="Precision of the matrix multiplications.",
 )
 @click.option(
     "--framework",
     type=click.Choice(get_args(Framework), case_sensitive=False),
     default="megatron",
     show_default=True,
-    help="The software whose speed and constraints apply.",
+    help="Training framework, which sets the speed model and the constraints.",
 )
-@click.option("--tokens", metavar="N", help="Tokens of the whole run, such as 15T; gives the days.")
+@click.option(
+    "--tokens", metavar="N", help="Total training tokens, such as 15T, to estimate the duration."
+)
 @click.option(
     "--save-instance",
     type=OUTPUT,
     metavar="FILE",
-    help="Write the question as a YAML file to edit and give to `planner solve`.",
+    help="Also write the instance as YAML, to edit and pass to `planner solve`.",
 )
 @force_option
 @solving.solve_options
@@ -76,9 +81,9 @@ def command(
     """Find the fastest way to train a model on your GPUs.
 
     MODEL is a name such as llama-3-70b, a config.json or its folder, or with the extra `hub` a
-    Hugging Face repository id. Prints the layout, its predicted speed and memory, the runners-up
-    and all assumptions, and saves a result that `planner export` turns into launch files. If
-    nothing fits, it says how many GPUs would, and the exit code is 3.
+    Hugging Face repository id. Prints the parallelism, its predicted speed and memory, the
+    runners-up and all assumptions, and saves a result that `planner export` turns into launch
+    files. If the model does not fit, it says how many GPUs it needs and exits with 3.
     """
     import planner as pl
     from planner.api.training.question import model_name
@@ -110,7 +115,9 @@ def _check_instance_file(path: Path, result: Path) -> None:
     if path.suffix.lower() not in (".yaml", ".yml"):
         raise click.BadParameter("Name a .yaml file.", param_hint="--save-instance")
     if path.resolve() == result.resolve():
-        raise click.BadParameter("The result goes there too.", param_hint="--save-instance")
+        raise click.BadParameter(
+            "The result is written to the same file.", param_hint="--save-instance"
+        )
 
 
 def _following(found: "Result", file: Path) -> str:

@@ -20,12 +20,16 @@ if TYPE_CHECKING:
 @verb("verify", "fabric.result.json")
 @click.argument("result", type=FILE)
 @data_option
-@click.option("--strict", is_flag=True, help="Exit with 5 if anything is taken on trust.")
+@click.option(
+    "--strict",
+    is_flag=True,
+    help="Exit with 5 if any claim, such as a solver-reported bound, is unverified.",
+)
 def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> int:
-    """Re-check a result file and its proof without a solver.
+    """Verify a result file and its bound without a solver.
 
-    The instance is validated anew, the plan evaluated, the bound recomputed from its certificate,
-    and every figure in the file compared. The exit code is 5 where one does not hold.
+    Validates the instance, evaluates the plan, recomputes the bound from its certificate, and
+    compares every stored value. The exit code is 5 if a check fails.
     """
     import planner as pl
     from planner.cli import result_view
@@ -37,8 +41,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
         show.document(found.model_dump(mode="json"))
     else:
         colour = "red" if not found.ok else "green" if found.word_of is None else "yellow"
-        verdict = click.style(show.plain(found.verdict), fg=colour, bold=True)
-        show.line(f"{show.plain(found.name or str(result))}: {verdict}")
+        show.wrapped(f"{found.name or result}: {found.verdict}", indent=2, colour=colour)
         result_view.warnings(found.warnings)
         show.facts(_facts(found))
         result_view.violations(sorted(found.violations, key=_rank))
@@ -85,6 +88,6 @@ def _facts(found: "Verification") -> Iterator[tuple[str, str]]:
     if found.gap is not None:
         yield "gap", shown.percent(found.gap)
     if found.ok and found.status == "infeasible" and not found.taken_on_trust:
-        yield "proof", f"there is {no_plan(found.bound_scope)}, re-checked without a solver"
-    yield from show.under("on trust", found.taken_on_trust)
+        yield "proof", f"there is {no_plan(found.bound_scope)}, verified without a solver"
+    yield from show.under("not verified", found.taken_on_trust)
     yield "time", f"{found.seconds:.3f} s"
