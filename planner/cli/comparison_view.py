@@ -33,9 +33,9 @@ def comparison(found: "Comparison") -> None:
     warnings(found.warning_lines())
     show.line()
     name = "objective" if first is None else shown.label(first.name)
-    columns = ("method", "type", "status", name, "/ bound", "verified", "time")
+    columns = ("method", "type", "status", name, "vs bound", "verified", "time")
     rows = [_row(row, found.problem) for row in found.rows]
-    least_important = [columns.index(each) for each in ("type", "verified", "time", "/ bound")]
+    least_important = [columns.index(each) for each in ("type", "verified", "time", "vs bound")]
     show.table(columns, rows, right=(3, 4, 6), drop=least_important)
     _differences(found)
     remarks = list(_remarks(found))
@@ -138,4 +138,4 @@ def _other_bounds(found: "Comparison") -> Iterator[str]:
     for bound, names in methods.items():
         whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")
         text = f"{whose} not among the {plans_with(found.bound_scope)}"
-        yield f"{', '.join(names)}: {text}; the best bound that is valid for {it} is {bound}"
+        yield f"{', '.join(names)}: {text}; the best bound on {it} is {bound}"

@@ -16,8 +16,8 @@ LONG = 1_000
 """Entries from which on a list is long."""
 GAP = 3
 """Spaces between two columns of a table; one fewer where it has to be squeezed."""
-NARROW = 20
-"""Width that is enough for a column of long texts."""
+NARROW = 26
+"""Cells up to this width stay on one line; longer texts wrap to no less than this."""
 MOST_NAMED = 8
 """Hidden columns that are named below a table."""
 _UNLIMITED = 1_000_000
@@ -141,6 +141,9 @@ def table(
     for place in range(len(headings) - 1, 0, -1) if drop is None else drop:
         if not _is_within_width(list(shown.values())):
             del shown[place]
+    if not _is_within_width(list(shown.values())):
+        # Nothing else may be hidden, so short texts have to wrap too.
+        shown = {place: _Column.of(headings, body, place, narrow=0) for place in shown}
     widths, gap = _column_widths(list(shown.values()))
 
     def lines(row: Sequence[str], *, is_heading: bool = False) -> Iterator[str]:
@@ -178,12 +181,18 @@ class _Column(NamedTuple):
     heading: int
 
     @classmethod
-    def of(cls, headings: Sequence[str], rows: Sequence[Sequence[str]], place: int) -> "_Column":
+    def of(
+        cls,
+        headings: Sequence[str],
+        rows: Sequence[Sequence[str]],
+        place: int,
+        narrow: int = NARROW,
+    ) -> "_Column":
         texts = [row[place] for row in rows]
         longest = max(map(_length, texts), default=0)
-        wrappable = [headings[place], *(text for text in texts if _length(text) > NARROW)]
+        wrappable = [headings[place], *(text for text in texts if _length(text) > narrow)]
         unbreakable = [_length(part) for text in wrappable for part in _wrap(text, 1)]
-        return cls(max([1, min(longest, NARROW), *unbreakable]), longest, _length(headings[place]))
+        return cls(max([1, min(longest, narrow), *unbreakable]), longest, _length(headings[place]))
 
 
 def _is_within_width(columns: Sequence[_Column]) -> bool:

@@ -146,7 +146,7 @@ def test_plan_survives_a_late_ctrl_c(
     done = planner("solve", instance)
     assert done.exit_code == 130
     assert "saved numbers.result.json" in done.stderr
-    assert "nothing was kept" not in done.stderr
+    assert "Interrupted; nothing was saved" not in done.stderr
     assert "optimal" in done.stdout
     assert planner("verify", "numbers.result.json").exit_code == 0
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler

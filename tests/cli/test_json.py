@@ -16,6 +16,7 @@ def document(done):
 WORDS = {
     "train": ["gpt2", "--gpus", "H100:1", "--batch", "1", "--sequence", "1024"],
     "new": ["dummy"],
+    "examples": [],
     "check": ["numbers.yaml"],
     "solve": ["numbers.yaml"],
     "explain": ["numbers.yaml"],

@@ -22,8 +22,8 @@ def test_instance_in_place_of_a_result(planner, instance: Path, words: list[str]
     done = planner(*words)
     assert done.exit_code == 2
     assert done.stderr == (
-        "error: [file-kind] `numbers.yaml` is an instance. Give a result; "
-        "`planner solve numbers.yaml` makes one.\n"
+        "error: [file-kind] `numbers.yaml` is an instance. Pass a result; "
+        "`planner solve numbers.yaml` writes one.\n"
     )
 
 
@@ -54,7 +54,7 @@ def test_lost_side_car_is_2_and_names_data(planner, folder: Path, verb: str) -> 
     command = words.get(verb, [verb, "moe.json"])
     done = planner(*command)
     assert done.exit_code == 2
-    assert "not found beside the result" in done.stderr
+    assert "not found next to the result" in done.stderr
     assert "--data DIR" in done.stderr
     assert planner(*command, "--data", own).exit_code == 0
 

@@ -71,7 +71,7 @@ def test_no_verb_is_bad_usage(planner) -> None:
     done = planner()
     assert done.exit_code == 2
     assert done.stdout == ""
-    assert "Verbs" in done.stderr
+    assert "Subcommands" in done.stderr
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("sovle", "solve"), ("verfiy", "verify")])

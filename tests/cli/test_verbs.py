@@ -100,7 +100,7 @@ def test_strict_verify_takes_nothing_on_trust(planner, instance: Path, result: P
 def test_verify_rechecks_that_there_is_no_plan(planner, instance: Path) -> None:
     """The proof of infeasibility is re-checked too."""
     planner("solve", instance, "--set", "choose=5", "-o", "none.json")
-    assert "there is no plan, re-checked" in planner("verify", "none.json").stdout
+    assert "there is no plan, verified" in planner("verify", "none.json").stdout
 
 
 def test_explain_takes_results_and_instances(planner, instance: Path, result: Path) -> None:

@@ -103,7 +103,7 @@ def test_a_pivot_says_where_a_jump_may_be_the_method(write):
 
 
 def test_a_narrow_terminal_keeps_the_verdict_and_the_proof(write, monkeypatch):
-    monkeypatch.setattr("planner.cli.show._width", lambda: 60)
+    monkeypatch.setenv("COLUMNS", "60")
     done = planner("study", "run", write([10, 40], baseline={"numbers[0]": 10}), "-j", 1)
     assert "50 % worse" in done.output
     assert "status optimal, gap 0 %, proof re-checked" in " ".join(done.output.split())
