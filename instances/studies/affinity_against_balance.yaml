@@ -1,6 +1,6 @@
 study: 1
-name: How much affinity does an even load cost?
-description: A cap of 1.2 times the mean, in place of a worst layer at 1.28, costs 0.2 % more hops; no placement keeps 1.15.
+name: How much expert affinity does load balancing cost?
+description: Capping the peak load at 1.2 times the mean, down from 1.28 in the worst layer, costs 0.2 % more hops; 1.15 is infeasible.
 instance: ../expert_placement/mixtral_like.yaml
 axes:
   limits.peak_to_average: [1.1, 1.15, 1.2, 1.25, 1.3, 1.5]

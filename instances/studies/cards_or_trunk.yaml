@@ -1,6 +1,6 @@
 study: 1
-name: Faster Ethernet cards, or a faster trunk?
-description: From 15.5 s today, a trunk four times as fast gives 14.5 s and cards four times as fast 15.0 s; behind cards of 10 Gbit/s no trunk gets below 19.1 s.
+name: Faster Ethernet NICs, or a faster trunk between the clusters?
+description: The step takes 15.5 s; a trunk four times as fast gives 14.5 s, and NICs four times as fast give 15.0 s. With 10 Gbit/s NICs, no trunk gets below 19.1 s.
 instance: ../heterogeneous_training/ib_roce_7b5.yaml
 axes:
   cards:

@@ -1,6 +1,6 @@
 study: 1
-name: More executors, or another rule?
-description: On 8 executors the best rule takes 28 s per job and FIFO 44 s; on 24 the rule no longer matters.
+name: More executors, or a better scheduling policy?
+description: On 8 executors the mean job completion time is 28 s with the best policy and 44 s with FIFO; on 24 the policy no longer matters.
 instance: ../job_scheduling/dashboards.yaml
 axes:
   executors: [4, 8, 12, 16, 24]

@@ -1,6 +1,6 @@
 study: 1
 name: Is a faster trunk worth it?
-description: Three sites compute 98.7 % of the time at 2 Gbit/s, so that more buys little; without offload even 64 Gbit/s leaves four sites at 43 %.
+description: Three sites reach 98.7 % utilisation at 2 Gbit/s, so more bandwidth gains little; without offload even 64 Gbit/s leaves four sites at 43 %.
 instance: ../wan_training/three_sites.yaml
 axes:
   link.bandwidth: {from: 0.5 Gbit/s, to: 64 Gbit/s, factor: 2}

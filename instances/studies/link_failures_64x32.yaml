@@ -1,6 +1,6 @@
 study: 1
 name: What does one failed link cost on a fabric of 64 leaves and 32 spines?
-description: Any one of the 2,048 links costs 3.2 %, the share of its leaf's uplinks, and no more.
+description: Losing any one of the 2,048 links adds 3.2 % to the completion time, because its leaf has 31 uplinks instead of 32.
 instance:
   problem: flow_splitting
   schema_version: 1

@@ -1,6 +1,6 @@
 study: 1
 name: How much step time does memory buy?
-description: For 20 billion parameters, 5.7 GB per device instead of 2.0 GB save 17 % of a step, compute not counted; the next 15 % take 41 GB.
+description: For 20 billion parameters, 5.7 GB per device instead of 2.0 GB cuts the step time, excluding compute, by 17 %; another 15 % needs 41 GB.
 instance: ../hierarchical_sharding/frontier_20b.yaml
 axes:
   limits.memory: [2 GB, 4 GB, 8 GB, 16 GB, 32 GB, 64 GB]

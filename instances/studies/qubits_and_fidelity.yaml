@@ -1,5 +1,5 @@
 study: 1
-name: What does a second communication qubit bring on the H network?
+name: What does a second communication qubit gain on the H network?
 description: 20 % more throughput at a fidelity of 0.60, three times as much at 0.75, and nothing at 0.80.
 instance:
   problem: entanglement_scheduling

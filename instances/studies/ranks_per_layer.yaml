@@ -1,5 +1,5 @@
 study: 1
-name: How much does a rank per layer save over one rank for all?
+name: How much does a compression rank per layer save over a uniform rank?
 description: On the gradients of a small transformer, 20 to 23 % of the bytes at the error of ranks 3 to 8, and 12 % at that of rank 12.
 instance: ../gradient_compression/transformer.yaml
 axes:

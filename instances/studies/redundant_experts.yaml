@@ -1,6 +1,6 @@
 study: 1
-name: How many redundant experts pay?
-description: On 64 GPUs the first 64 bring the peak on held-back tokens from 1.62 to 1.17 times the mean, and 192 more only to 1.13.
+name: How many redundant experts are worthwhile?
+description: On 64 GPUs the first 64 replicas reduce the peak load on held-out tokens from 1.62 to 1.17 times the mean, and 192 more only to 1.13.
 instance: ../expert_placement/deepseek_like.yaml
 axes:
   topology.gpus: [32, 64]

@@ -1,6 +1,6 @@
 study: 1
 name: Which second failure hurts most?
-description: Only a second link of the same leaf hurts, by 7.1 %; hashed paths take more than four times as long whatever fails.
+description: Only a second failure on the same leaf matters, and adds 7.1 %. ECMP takes more than four times as long in every case.
 instance: ../flow_splitting/one_failure_16x16.yaml
 axes:
   failure: {scenario: single_link_failures}

@@ -73,6 +73,6 @@ def test_recertify_with_faster_links(planner) -> None:
     planner("solve", file, "-o", "old.json")
     done = planner("recertify", file, "old.json", "--set", "topology.link_rate=2")
     assert "proves less than before" in done.stdout
-    assert "is no longer feasible" not in done.stdout
+    assert "no longer holds" not in done.stdout
     assert "The certificate does not hold" not in done.stdout
     assert done.exit_code == 5
