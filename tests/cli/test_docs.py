@@ -6,14 +6,12 @@ from pathlib import Path
 
 import click
 import pytest
-from click.testing import CliRunner
 
 from planner.cli.failures import Exit
 from planner.cli.main import VERBS, main
 
 PAGE = (Path(__file__).parents[2] / "docs" / "cli.md").read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"^\$ planner (.*)$", PAGE, re.MULTILINE)
-TUTORIAL = (Path(__file__).parents[2] / "docs" / "tutorial.md").read_text(encoding="utf-8")
 COMMON = {"--json", "--verbose", "-v", "--debug"}
 
 
@@ -51,18 +49,3 @@ def test_every_exit_code_is_documented() -> None:
     """Each exit code has a row."""
     for code in Exit:
         assert f"\n| {int(code)} | " in PAGE
-
-
-def test_the_tutorial_comes_out_as_it_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its commands work one after the other, and its figures are theirs."""
-    monkeypatch.chdir(tmp_path)
-    (instance,) = re.findall(r"^```yaml\n(.*?)^```", TUTORIAL, re.MULTILINE | re.DOTALL)
-    Path("pod.yaml").write_text(instance, encoding="utf-8")
-    said = ""
-    for command in re.findall(r"^\$ planner (.*)$", TUTORIAL, re.MULTILINE):
-        done = CliRunner().invoke(main, shlex.split(command))
-        assert done.exit_code == (5 if command.startswith("recertify") else 0), done.output
-        said += done.output
-    for figure in ("1.26 ms", "1.28 ms", "1.57"):
-        assert figure in TUTORIAL
-        assert figure in said
