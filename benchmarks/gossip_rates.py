@@ -1,8 +1,8 @@
 """Gossip rates: the objective that each case names, on SNDlib and synthetic graphs.
 
 On Markov chains mixingmatrix 0.2.0 solves the same problem. On Delaunay graphs its weights are
-converted to rates and scored by an objective that it does not optimise. Both tools get 20 s (4 s with
-`--quick`). The CVXPY model is our own formulation, and `matcha` our reimplementation.
+converted to rates and scored by an objective that it does not optimise. Both tools get 20 s, or
+4 s with `--quick`. The CVXPY model is our own formulation, and `matcha` our reimplementation.
 """
 
 import json
