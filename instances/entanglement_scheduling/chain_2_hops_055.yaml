@@ -17,5 +17,5 @@ workload:
   demands:
     - {name: chain, from: '0', to: '2', min_fidelity: 0.55, rate: 0.1953125 Hz}
 
-# Every demand is served; the sum of the protocol lengths counts, in slots.
+# Every demand is admitted; the objective is the sum of the protocol lengths, in slots.
 objective: latency

@@ -1,7 +1,7 @@
 problem: entanglement_scheduling
 schema_version: 1
 name: star
-description: Three end nodes at one repeater; more is offered than its one communication qubit can do.
+description: Three end nodes at one repeater; the load exceeds the capacity of its one communication qubit.
 source: Networks of arXiv 2111.13124, own demands; links have the figures of the profile `nv`.
 
 topology:

@@ -1,7 +1,7 @@
 problem: entanglement_scheduling
 schema_version: 1
 name: symmetric
-description: Four end nodes, each at a repeater of its own; the repeaters are all linked.
+description: Four end nodes, each at its own repeater; the repeaters are all linked.
 source: Networks of arXiv 2111.13124, own demands; links have the figures of the profile `nv`.
 
 topology:

@@ -3,7 +3,7 @@ schema_version: 1
 name: three_regions
 description: >
   Three regions of four nodes whose periods have little in common: the schedule repeats after
-  336 s, with more repetitions than one model holds.
+  336 s, with more repetitions than fit in one exact model.
 source: Drawn at random.
 
 topology:

@@ -1,7 +1,7 @@
 problem: entanglement_scheduling
 schema_version: 1
 name: two_tasks_zero_jitter
-description: One qubit, two tasks of 3 slots every 8 and every 12; strictly periodic starts cannot be found.
+description: One qubit, two tasks of 3 slots every 8 and every 12; no strictly periodic schedule has both.
 source: Worked example.
 
 topology:

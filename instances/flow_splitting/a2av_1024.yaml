@@ -1,5 +1,5 @@
-# An all-to-all-v between 1,024 hosts: a million messages of different sizes in a matrix beside
-# this file. Some racks hold popular experts; the uplinks carry half of what the NICs do.
+# An all-to-all-v between 1,024 hosts: a million messages of different sizes in a separate data
+# file. Some racks hold popular experts; the uplinks carry half of what the NICs do.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,5 +1,5 @@
-# 4.3 thousand million flows of 1 KiB. No list of them is ever made: spine (i + j) mod 64 for the
-# pair of leaves (i, j), turned by one from flow to flow, loads every link alike.
+# 4.3 billion flows of 1 KiB, which are never listed: spine (i + j) mod 64 for the
+# pair of leaves (i, j), rotated by one per flow, loads every link equally.
 
 problem: flow_splitting
 schema_version: 1

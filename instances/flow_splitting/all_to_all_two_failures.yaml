@@ -1,4 +1,4 @@
-# All-to-all of 256 GPUs whose flows stay whole, with a failed link at each of two leaves.
+# All-to-all of 256 GPUs with unsplittable flows, with a failed link at each of two leaves.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,4 +1,4 @@
-# All-to-all of 250 ranks, none of its messages cut, on racks with spines of two generations: an edge
+# All-to-all of 250 ranks, with unsplittable flows, on racks with spines of two generations: an edge
 # colouring gives the faster spines twice as many messages at every rack at once.
 
 problem: flow_splitting

@@ -1,4 +1,4 @@
-# Demands of different sizes after two links have failed: only cuts into unequal parts let the leaf
+# Demands of different sizes after two links have failed: only unequal subflows let the leaf
 # that sends most fill both links that it has left.
 
 problem: flow_splitting

@@ -1,4 +1,4 @@
-# Two flows over a fast and two slow links: one stays whole, the other is cut into two equal parts.
+# Two flows over a fast and two slow links: one is not split, the other is split in half.
 
 problem: flow_splitting
 schema_version: 1

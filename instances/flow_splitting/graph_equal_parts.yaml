@@ -1,4 +1,4 @@
-# Two flows on a small network that can only be cut into equal parts.
+# Two flows on a small network that can only be split equally.
 
 problem: flow_splitting
 schema_version: 1

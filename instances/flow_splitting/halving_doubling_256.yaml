@@ -1,6 +1,6 @@
 # The first step of a halving-doubling all-reduce that leaves the racks: step 4, in which rank r
 # exchanges 16 MB / 2^5 with rank r xor 16. Each leaf sends 16 flows, one per host, to one other
-# leaf: whole flows reach the time of the NICs, without a single split.
+# leaf: unsplittable flows reach the time of the NICs, without a single split.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,5 +1,5 @@
 # Token dispatch of a mixture of experts with one expert per host: 240 flows of different sizes in
-# a table beside this file, on racks with half as many uplinks as hosts.
+# a separate data file, on racks with half as many uplinks as hosts.
 
 problem: flow_splitting
 schema_version: 1

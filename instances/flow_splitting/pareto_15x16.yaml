@@ -1,4 +1,4 @@
-# 15 flows over 16 spines: perfect balance takes 30 parts, and 29 gain nothing over 15.
+# 15 flows over 16 spines: perfect balance takes 30 subflows, and 29 gain nothing over 15.
 # ../studies/parts_against_time.yaml solves it for every budget.
 
 problem: flow_splitting

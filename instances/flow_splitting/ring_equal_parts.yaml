@@ -1,5 +1,5 @@
-# A ring over 256 GPUs on racks with 12 uplinks for 16 hosts, whose transport can only cut a message
-# into equal parts: 12 messages of a rack stay whole, and 4 are cut in three.
+# A ring over 256 GPUs on racks with 12 uplinks for 16 hosts, whose transport can only split messages
+# equally: 12 messages of a rack are not split, and 4 are split in three.
 
 problem: flow_splitting
 schema_version: 1

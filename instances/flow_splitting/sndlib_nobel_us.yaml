@@ -1,6 +1,5 @@
 # SNDlib: NSF network, United States. Every edge is two arcs of capacity 1, so that the
-# objective
-# is the load of the busiest arc in the unit of the demands.
+# objective is the load of the busiest arc in the unit of the demands.
 
 problem: flow_splitting
 schema_version: 1

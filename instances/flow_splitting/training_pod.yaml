@@ -1,7 +1,7 @@
 # A pod as it stands after two repairs: named racks and hosts, two fast spines, a third one reached
 # by pairs of slower links of which one is down, and a link that came up at half its rate. Rack B
-# can take 400 + 400 + 200 Gbit/s: the four gradient flows need 1200 MB / (125 GB/s) = 9.6 ms in
-# parts. Whole flows need 12 ms: below that the slow link takes none and the others one each.
+# can take 400 + 400 + 200 Gbit/s: the four gradient flows need 1200 MB / (125 GB/s) = 9.6 ms when
+# split. Unsplit flows need 12 ms: below that the slow link takes none and the others one each.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,5 +1,5 @@
-# Two flows, three spines: with parts of free size four parts balance the links, not six.
-# The least number of parts at perfect balance is n + s - gcd(n, s) = 2 + 3 - 1 = 4.
+# Two flows, three spines: four subflows of unequal size balance the links, not six.
+# The least number of subflows at perfect balance is n + s - gcd(n, s) = 2 + 3 - 1 = 4.
 
 problem: flow_splitting
 schema_version: 1

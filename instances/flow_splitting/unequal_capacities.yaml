@@ -1,5 +1,5 @@
-# Five equal flows over links of rates 2, 2, 1, 1: 5/6 with eight parts, 1 with whole flows.
-# No group of flows and links balances exactly but all of them together: 5 + 4 - 1 = 8 parts.
+# Five equal flows over links of rates 2, 2, 1, 1: 5/6 with eight subflows, 1 without splitting.
+# No proper subset of flows and links balances exactly, so 5 + 4 - 1 = 8 subflows are needed.
 
 problem: flow_splitting
 schema_version: 1

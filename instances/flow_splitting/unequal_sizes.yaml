@@ -1,4 +1,4 @@
-# Whole flows on three links: longest first ends at 11, the optimum 5+4, 5+4, 3+3+3 at 9.
+# Unsplittable flows on three links: longest first ends at 11, the optimum 5+4, 5+4, 3+3+3 at 9.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,4 +1,4 @@
-# Whole flows on four links: longest first ends at 15, the optimum 7+5, 7+5, 6+6, 4+4+4 at 12,
+# Unsplittable flows on four links: longest first ends at 15, the optimum 7+5, 7+5, 6+6, 4+4+4 at 12,
 # which is the worst ratio 4/3 - 1/(3 s) of longest-first for s = 4.
 
 problem: flow_splitting

@@ -1,5 +1,5 @@
-# Four million flows between 2,048 leaves, with ten links down. leaf0 has lost two and binds: it
-# sends 2,047 units over 62 links.
+# Four million flows between 2,048 leaves, with ten links down. leaf0 has lost two and is the
+# bottleneck: it sends 2,047 units over 62 links.
 
 problem: flow_splitting
 schema_version: 1

@@ -1,4 +1,4 @@
-# Messages of different sizes between 58 racks, none of them cut, over spines of two speeds: too many
+# Messages of different sizes between 58 racks, all unsplittable, over spines of two speeds: too many
 # for an exact search. Placed longest first, each on its least busy path, they take longer.
 
 problem: flow_splitting

@@ -1,4 +1,4 @@
-# Messages of 5 to 9 units, none of them cut, two or three on each link: an exact search reaches the
+# Messages of 5 to 9 units, all unsplittable, two or three on each link: an exact search reaches the
 # bound, which moving single messages misses.
 
 problem: flow_splitting

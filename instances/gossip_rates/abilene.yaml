@@ -1,4 +1,4 @@
-# SNDlib: Abilene, United States. Every average costs 1: the objective counts messages.
+# SNDlib: Abilene, United States. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

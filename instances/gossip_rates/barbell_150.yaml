@@ -1,5 +1,5 @@
 # Two cliques of 150 workers and a bridge: equal rates waste nearly all messages inside the
-# cliques. Three orbits of edges stand for all 22,351.
+# cliques. Three edge orbits represent all 22,351.
 
 problem: gossip_rates
 schema_version: 1

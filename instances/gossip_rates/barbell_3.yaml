@@ -1,4 +1,4 @@
-# Two triangles and a bridge, which has to fire nearly twice as often as any other edge.
+# Two triangles and a bridge, which needs nearly twice the rate of any other edge.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# Five workers in a circle; every worker always in an exchange, half of the time with either neighbour.
+# Five workers in a ring; every worker always in an exchange, half of the time with either neighbour.
 
 problem: gossip_rates
 schema_version: 1

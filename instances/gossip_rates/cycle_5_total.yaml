@@ -1,4 +1,4 @@
-# Five workers in a circle; one average per second in all, dealt out evenly.
+# Five workers in a ring; one exchange per second in total, spread evenly.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# SNDlib: GEANT, Europe. Every average costs 1: the objective counts messages.
+# SNDlib: GEANT, Europe. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

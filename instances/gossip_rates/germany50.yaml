@@ -1,4 +1,4 @@
-# SNDlib: Germany, 50 cities. Every average costs 1: the objective counts messages.
+# SNDlib: Germany, 50 cities. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

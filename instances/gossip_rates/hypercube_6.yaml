@@ -1,4 +1,4 @@
-# 64 workers, all edges alike: equal rates are best for every objective.
+# 64 workers, all edges equivalent: equal rates are best for every objective.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# Zachary's karate club, each friendship once. Every average costs 1.
+# Zachary's karate club, each friendship once. Every exchange costs 1.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# SNDlib: New York. Every average costs 1: the objective counts messages.
+# SNDlib: New York. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# SNDlib: NSF network, United States. Every average costs 1: the objective counts messages.
+# SNDlib: NSF network, United States. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

@@ -1,4 +1,4 @@
-# SNDlib: Poland. Every average costs 1: the objective counts messages.
+# SNDlib: Poland. Every exchange costs 1: the objective counts messages.
 
 problem: gossip_rates
 schema_version: 1

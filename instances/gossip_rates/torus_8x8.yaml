@@ -1,4 +1,4 @@
-# 64 workers, all edges alike.
+# 64 workers, all edges equivalent.
 
 problem: gossip_rates
 schema_version: 1

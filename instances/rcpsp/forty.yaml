@@ -1,8 +1,8 @@
-# A project as generators draw them: 40 activities, three resources, a sparse network.
+# A randomly generated project: 40 activities, three resources, a sparse network.
 problem: rcpsp
 schema_version: 1
 name: forty activities
-description: Random network with strong resources; a test of the exact search.
+description: Random network with scarce resources; a test of the exact search.
 source: Drawn with numpy's default_rng(20261) by the authors.
 resources:
   - {name: r0, capacity: 9}

@@ -1,4 +1,4 @@
-# No plan: the lags agree with each other, but whichever job runs first, the other is too late.
+# Infeasible: the lags agree with each other, but whichever job runs first, the other is too late.
 problem: rcpsp
 schema_version: 1
 name: one oven

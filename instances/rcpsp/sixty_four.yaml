@@ -1,4 +1,4 @@
-# A drawn project on which priority rules end a period late, and arithmetic alone leaves a gap.
+# A random project on which priority rules end one period late, and simple bounds leave a gap.
 problem: rcpsp
 schema_version: 1
 name: sixty-four activities

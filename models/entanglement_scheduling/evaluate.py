@@ -28,15 +28,15 @@ from planner.models.entanglement_scheduling.view import View
 VIOLATIONS = {
     "mandatory-missing": ("A mandatory demand is not admitted.", "`mandatory: true`, left out"),
     "protocol-too-long": (
-        "A protocol takes longer than its period; the amount is by how much.",
+        "A protocol takes longer than its period; the amount is the excess.",
         "17 slots of 16",
     ),
     "fidelity-too-low": (
-        "A protocol does not reach the fidelity asked for; the amount is what is missing.",
+        "A protocol misses the requested fidelity; the amount is the shortfall.",
         "0.69 of 0.75",
     ),
     "distillation-not-allowed": (
-        "A protocol distils in a way that `protocols.distillation` does not list.",
+        "A protocol uses a distillation scheme that `protocols.distillation` does not list.",
         "`scheme: epl`",
     ),
 }

@@ -24,7 +24,7 @@ REASONS = {
         "50 of 90 pairs per second",
     ),
     "pools-bind": (
-        "The qubits or nodes whose prices prove the bound (`planner explain`).",
+        "The qubits or nodes whose dual variables prove the bound (`planner explain`).",
         "`1-C0`",
     ),
     "demands-exclude": (
@@ -62,7 +62,7 @@ def _outdated(view: View, plan: EntanglementPlan) -> list[Reason]:
 
 def _binding(view: View, certificate: EntanglementCertificate | None) -> list[Reason]:
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
-        message = "No choice of demands that fits into this pool's slots is worth more."
+        message = "No set of demands that fits in these qubits' slots has a higher value."
         return [Reason(code="pools-bind", constraint=pool_field(view, certificate.pool),
                        where=view.pools[certificate.pool], message=message)]  # fmt: skip
     if isinstance(certificate, BranchingCertificate):
@@ -73,7 +73,7 @@ def _binding(view: View, certificate: EntanglementCertificate | None) -> list[Re
         field = "topology.communication_qubits"
     elif isinstance(certificate, UtilisationCertificate):
         names, price = view.pools, certificate.price
-        message = "One more qubit held all the time would raise the bound by its price: {}."
+        message = "One more qubit would raise the bound by its shadow price: {}."
         field = "topology"
     else:
         return []
@@ -98,13 +98,13 @@ def _cases(view: View, certificate: BranchingCertificate) -> list[Reason]:
             code="demands-exclude",
             constraint="workload",
             where=", ".join(view.demands[j].name for j in members if j < len(view.demands)),
-            message="Not all of these can be admitted: all their starts were tried.",
+            message="These demands cannot all be admitted: all start times were enumerated.",
         )
         for members in certificate.crowds[:_SHOWN]
     ]
     if paid:
-        how = "prices of these qubits bound each of them"
-        message = f"There are {leaves} cases of which demands are admitted, and {how}."
+        how = "the dual variables of these qubits bound each leaf"
+        message = f"The branch-and-bound tree over admissions has {leaves} leaves, and {how}."
         where = ", ".join(view.pools[pool] for pool in paid)
         found.insert(0, Reason(code="pools-bind", constraint=pool_field(view, paid[0]),
                                where=where, message=message))  # fmt: skip

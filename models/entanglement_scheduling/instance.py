@@ -15,7 +15,7 @@ class EntanglementScheduling(Fields):
     """Admit demands for entangled pairs, choose a repeater protocol for each, and schedule them.
 
     Repetition k of a demand with period p and protocol length c starts in [k p, (k + 1) p - c]; no
-    pool of qubits is ever held above its size.
+    node ever uses more qubits than it has.
     """
 
     @functools.cached_property

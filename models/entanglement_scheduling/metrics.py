@@ -29,14 +29,14 @@ METRICS = {
         meaning="Attempts per second in the schedule.", sense="max", unit="ebit/s"
     ),
     "goodput": Measure(
-        meaning="Rate of pairs that arrive, the chance of success counted.",
+        meaning="Expected pairs delivered per second, after failed attempts.",
         sense="max",
         unit="ebit/s",
         is_main=True,
     ),
     "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
-    "admitted": Measure(meaning="Demands that are served.", sense="max", is_main=True),
-    "offered": Measure(meaning="Demands of the workload.", is_main=True),
+    "admitted": Measure(meaning="Number of admitted demands.", sense="max", is_main=True),
+    "offered": Measure(meaning="Number of demands in the workload.", is_main=True),
     "offered_throughput": Measure(meaning="Requested rate of all demands.", unit="ebit/s"),
     "requested_throughput": Measure(
         meaning="Requested rate of the admitted demands.", sense="max", unit="ebit/s"
@@ -44,43 +44,45 @@ METRICS = {
     "scheduled_rate": Measure(
         meaning="Attempts per second of each admitted demand.", sense="max", unit="ebit/s"
     ),
-    "fidelity": Measure(meaning="Fidelity of the pairs, waiting not counted.", sense="max"),
-    "fidelity_decohered": Measure(meaning="Fidelity of the pairs at delivery.", sense="max"),
-    "success": Measure(meaning="Chance that a repetition brings a pair.", sense="max"),
-    "delivered_rate": Measure(meaning="Rate of pairs that arrive.", sense="max", unit="ebit/s"),
-    "below_fidelity": Measure(
-        meaning="Demands whose pairs arrive below their fidelity once waiting counts."
+    "fidelity": Measure(meaning="End-to-end fidelity without memory decoherence.", sense="max"),
+    "fidelity_decohered": Measure(
+        meaning="End-to-end fidelity at delivery, with memory decoherence.", sense="max"
     ),
+    "success": Measure(meaning="Probability that an attempt delivers a pair.", sense="max"),
+    "delivered_rate": Measure(
+        meaning="Expected pairs delivered per second.", sense="max", unit="ebit/s"
+    ),
+    "below_fidelity": Measure(meaning="Demands that miss their fidelity after memory decoherence."),
     "jitter_variance": Measure(
-        meaning="Largest variance of what starts in a row are off a period.", unit="s^2"
+        meaning="Largest variance of the time between consecutive starts.", unit="s^2"
     ),
-    "jitter": Measure(meaning="Most that two deliveries in a row are off a period.", unit=DURATION),
-    "mean_jitter": Measure(meaning="The same, the mean over the demands.", unit=DURATION),
+    "jitter": Measure(
+        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
+    ),
+    "mean_jitter": Measure(meaning="That deviation, averaged over the demands.", unit=DURATION),
     "start_jitter": Measure(
-        meaning="Most that two starts in a row are off a period.", unit=DURATION
+        meaning="Largest deviation from the period between consecutive starts.", unit=DURATION
     ),
     "response_time": Measure(
         meaning="Longest time from the start of a period to a delivery.",
         unit=DURATION,
         is_main=True,
     ),
-    "utilisation": Measure(
-        meaning="Share of each node's qubits that is held, over all slots.", names=_nodes
-    ),
+    "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
     "busiest_pool": Measure(
-        meaning="Node whose communication (C) or storage (S) qubits are held most."
+        meaning="Node with the most utilised communication (C) or storage (S) qubits."
     ),
-    "busiest_utilisation": Measure(meaning="Share of these qubits that is held."),
+    "busiest_utilisation": Measure(meaning="Utilisation of these qubits."),
     "demands": Measure(meaning="The admitted demands."),
-    "protocol_slots": Measure(meaning="Slots of a repetition.", unit="slots"),
+    "protocol_slots": Measure(meaning="Length of one repetition, in slots.", unit="slots"),
     "delivery_jitters": Measure(
-        meaning="Most that two deliveries in a row are off a period.", unit=DURATION
+        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
     ),
     "jitter_variances": Measure(
-        meaning="Variance of what starts in a row are off a period.", unit="s^2"
+        meaning="Variance of the time between consecutive starts.", unit="s^2"
     ),
     "waiting_times": Measure(
-        meaning="Average time from the start of a period to that of the protocol.", unit=DURATION
+        meaning="Mean delay from the start of a period to the start of the protocol.", unit=DURATION
     ),
     "response_times": Measure(
         meaning="Longest time from the start of a period to a delivery.", unit=DURATION

@@ -18,18 +18,19 @@ class Link(Record):
     start: Slots
     """First slot, counted from the start of the protocol."""
     duration: Annotated[Slots, Field(ge=1)]
-    """Slots of trying."""
+    """Slots spent on generation attempts."""
     link: Index
-    """Place of the link in the topology."""
+    """Index of the link in the topology."""
     setting: Index
-    """Place of the capability in the link's list."""
+    """Index of the capability in the link's list."""
     stored: tuple[bool, bool]
-    """Whether the half at the link's first and second node moves to a storage qubit, which is then
-    held from `start`; a half that does not stays in its communication qubit until it is used."""
+    """For each end of the link, whether its qubit of the pair moves to a storage qubit, which is
+    then reserved from `start`. Otherwise it stays in the communication qubit until it is
+    used."""
 
 
 class Swap(Record):
-    """Join two pairs that meet at a node; frees the qubits of both halves there."""
+    """Entanglement swap of two pairs that meet at a node; frees both qubits there."""
 
     kind: Literal["swap"] = "swap"
     start: Slots
@@ -39,7 +40,7 @@ class Swap(Record):
 
 
 class Distil(Record):
-    """Make one better pair of two between the same nodes; frees the qubits of the second."""
+    """Distil two pairs between the same nodes into one; frees the qubits of the second."""
 
     kind: Literal["distil"] = "distil"
     start: Slots
@@ -53,10 +54,10 @@ Operation = Annotated[Link | Swap | Distil, Field(discriminator="kind")]
 
 
 class Protocol(Record):
-    """How one end-to-end pair is made: every pair but the last operation's is used exactly once.
+    """The operations that produce one end-to-end pair.
 
-    Inputs come before the operation that uses them in the list. The protocol ends when the last of
-    its operations in time does, and both its ends hold the pair until then.
+    Every intermediate pair is used exactly once, by an operation later in the list. Both end nodes
+    hold the pair until all operations have finished.
     """
 
     operations: Annotated[tuple[Operation, ...], Field(min_length=1, max_length=100_000)]
@@ -65,17 +66,18 @@ class Protocol(Record):
 class SchedulePlan(Plan):
     """Which demands are admitted, the protocol of each, and every start within a hyperperiod.
 
-    Row r admits `demand[r]`; its H/p starts stand in `start` after those of the rows before it.
+    Row r admits `demand[r]`; its H/p starts are listed in `start` after those of the rows before
+    it.
     """
 
     kind: Literal["schedule"] = "schedule"
     demand: Integers
-    """(rows,): places of the admitted demands in `workload`, ascending."""
+    """(rows,): indices of the admitted demands in `workload`, ascending."""
     start: Integers
     """(sum of H/p over the rows,): first slot of each repetition, from 0 on; repetitions in order.
     """
     protocol: Integers | None = None
-    """(rows,): place in `protocols`; `None` where the instance gives the tasks' own shapes."""
+    """(rows,): index in `protocols`; `None` for rigid tasks."""
     protocols: tuple[Protocol, ...] = ()
 
 
@@ -87,7 +89,7 @@ class PreemptedPlan(Plan):
 
     kind: Literal["preempted"] = "preempted"
     demand: Integers
-    """(rows,): places of the admitted demands, ascending."""
+    """(rows,): indices of the admitted demands, ascending."""
     row: Integers
     """(pieces,): row of each piece."""
     repetition: Integers

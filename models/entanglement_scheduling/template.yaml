@@ -1,6 +1,6 @@
 # Which demands for entangled pairs to admit, by which repeater protocols, and when.
-#   planner check FILE    says whether the file is right
-#   planner solve FILE    plans it
+#   planner check FILE    validates this file
+#   planner solve FILE    solves it
 # `planner schema entanglement_scheduling` lists every field.
 problem: entanglement_scheduling
 schema_version: 1
@@ -9,9 +9,9 @@ description: Four laboratories on two repeaters.
 
 topology:
   kind: graph                   # or star, h, line, symmetric (small networks by name)
-  communication_qubits: 1       # per node, unless it gives its own
+  communication_qubits: 1       # default per node
   storage_qubits: 3
-  length: 5 km                  # per link, unless it gives its own
+  length: 5 km                  # default per link
   nodes:
     - {name: lab_a}
     - {name: lab_b}
@@ -32,19 +32,19 @@ topology:
 
 hardware:
   slot: 10 ms
-  storage_time: 5 s             # coherence time of storage qubits
+  storage_time: 5 s             # coherence time of storage qubits (quantum memory)
   communication_time: 1.5 s     # coherence time of communication qubits
   link_success: 0.999           # a link keeps trying until it has a pair with this probability
-  capabilities:                 # of links that give none; omit for NV centres at each length
+  capabilities:                 # default for links; omit to use NV-centre data by length
     - {fidelity: 0.95, rate: 250 Hz}
 
 protocols:
   routes: 1                     # shortest paths to consider per demand
-  most: 4                       # protocols to choose from per demand
+  most: 4                       # candidate protocols per demand
   fidelity: decohered           # count decoherence while pairs wait; `ideal` ignores it
 
 workload:
-  kind: demands                 # or random, or tasks of given shape
+  kind: demands                 # or random, or tasks (rigid protocols)
   demands:                      # periods are rounded down to whole slots: 3 Hz runs at 3.03 Hz
     - {from: lab_a, to: lab_b, min_fidelity: 0.8, rate: 3 Hz, mandatory: true}
     - {from: lab_a, to: lab_c, min_fidelity: 0.7, rate: 1.5 Hz}

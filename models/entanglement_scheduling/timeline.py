@@ -20,7 +20,7 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
     view = instance.view
     rows = read(view, plan).rows
     if rows is None:
-        raise CapabilityError(f"the plan does not fit `{instance.name}` and holds no schedule")
+        raise CapabilityError(f"the plan does not match `{instance.name}` and has no schedule")
     held = rows.held
     names, first, qubit = np.unique(qubit_names(view, rows), return_index=True, return_inverse=True)
     lanes = np.lexsort((np.array([len(name) for name in names]), held.pool[first]))
@@ -48,5 +48,7 @@ def qubit_names(view: View, rows: Rows) -> list[str]:
         return [view.pools[pool] for pool in pools]
     qubit = name_qubits(view, rows)
     if qubit is None:
-        raise CapabilityError("no naming of the qubits keeps them apart all around the circle")
+        raise CapabilityError(
+            "no assignment of physical qubits is conflict-free over the whole cycle"
+        )
     return [f"{view.pools[pool]}{number}" for pool, number in zip(pools, qubit, strict=True)]

@@ -63,7 +63,7 @@ def find_cause(
     `time` is the highest load over rate, `proof` what a certificate says of the step.
     """
     if isinstance(proof, BudgetProof) and proof.value >= time * (1 - CLOSE):
-        return Cause("limits", "parts", "A faster plan needs more parts than the budgets allow.")
+        return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
     # Lengths are in a certificate where they prove more than a leaf or a pair does.
     is_priced = isinstance(proof, MetricProof | ArcMetricProof)
     least = time * (1 - (ROUNDED if is_priced else CLOSE))
@@ -97,7 +97,7 @@ class _Side:
 
 def _end(instance: FlowSplitting, side: _Side, end: int) -> Cause:
     """Say what a leaf or node has to carry over which rate."""
-    whole = " in whole flows" if instance.view.splitting == "whole" else ""
+    whole = " in unsplittable flows" if instance.view.splitting == "whole" else ""
     message = (
         f"It has to {side.verb} {_amount(instance, side.load[end])}{whole}, and its links carry "
         f"{_rate(instance, side.rate[end])} together"
@@ -109,7 +109,7 @@ def _ends(instance: FlowSplitting, busy: Sequence[End]) -> Cause:
     """Name leaves or nodes whose links need equally long."""
     labels, ends = Labels(instance), sorted({end for _, end in busy})
     where = _listed([labels.ends[end] for end in ends[:SHOWN]], len(ends))
-    message = "All links of each together limit what it can send or receive"
+    message = "The total capacity of each one's links limits what it can send or receive"
     return _with_missing(
         instance, where, message, [each for each in busy if each[1] in ends[:SHOWN]]
     )
@@ -183,7 +183,7 @@ def _tier(
     if isinstance(proof, ArcMetricProof):
         links = routes.first[0] + np.flatnonzero(proof.length > PRICED * proof.length.max())
     names = [" -> ".join(labels.link(routes, link)[:2]) for link in links[:SHOWN].tolist()]
-    message = "However the traffic is routed, it fills these links together."
+    message = "These links form the bottleneck cut."
     return Cause("topology", _listed(names, len(links)), message) if names else None
 
 
@@ -207,7 +207,7 @@ def _cut(instance: FlowSplitting, proof: StepProof | None) -> Cause | None:
         count = len(up) + len(down)
     else:
         return None
-    message = "However the traffic is routed, it fills these links together"
+    message = "These links form the bottleneck cut"
     return _with_missing(instance, _listed(names[:SHOWN], count), message, ends[:SHOWN])
 
 

@@ -12,10 +12,10 @@ from planner.models.flow_splitting.traffic import nic_load
 
 WARNINGS = {
     "link-overloaded": (
-        "Steady demands load a link above its rate.",
+        "Steady demands exceed the capacity of a link.",
         "180 Gbit/s on a link of 100 Gbit/s",
-        "Raise the rate, add links or lower the demands. If the bound is below 100 %, another "
-        "method may find a plan that fits.",
+        "Raise the link's rate, add links or lower the demands. If the bound is below 100 "
+        "%, another method may find a plan that fits.",
     ),
     "host-rate-unlimited": (
         "NICs, or the links within a server, have no rate and count as infinitely fast.",
@@ -23,7 +23,8 @@ WARNINGS = {
         "Set `topology.nic_rate` or `topology.rails.scale_up_rate`.",
     ),
     "startup-not-counted": (
-        "Latency and software overhead, which the completion time leaves out, add over 10 % to it.",
+        "Latency and software overhead add more than 10 % to the completion time, which "
+        "excludes them.",
         "an all-reduce of 1 kB with `latency: 1 us`",
         "Use the metric `alpha_beta_time`, which includes them.",
     ),
@@ -101,8 +102,9 @@ def omission_warnings(
         software = instance.workload.software_overhead * sum(step.repeat for step in steps)
         field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
         message = (
-            f"The completion time leaves out {readable(startup, DURATION)} of start-up, mostly "
-            f"from `{field}`. Expect {readable(time + startup, DURATION)} (`alpha_beta_time`)."
+            f"The completion time excludes {readable(startup, DURATION)} of start-up time, "
+            f"mostly from `{field}`. Expect {readable(time + startup, DURATION)} "
+            "(`alpha_beta_time`)."
         )
         yield PlanWarning(code="startup-not-counted", field=field, message=message)
 

@@ -13,23 +13,27 @@ from planner.models.base.record import Record
 
 
 class DegreeProof(Record):
-    """NICs, leaves and pairs of leaves cannot send or receive faster than their links."""
+    """No NIC, leaf or pair of leaves can exceed the total capacity of its links."""
 
     proof: Literal["degree"] = "degree"
     value: float
 
 
 class CountingProof(Record):
-    """Whole flows are counted: a link takes floor(T c / f) flows of size f (see docs)."""
+    """A counting bound for unsplittable flows.
+
+    In time T, a link of rate c carries at most floor(T c / f) flows of size f.
+    """
 
     proof: Literal["counting"] = "counting"
     value: float
 
 
 class MetricProof(Record):
-    """Lengths of uplinks and downlinks; any lengths give a bound (the dual of the flow LP).
+    """Lengths of uplinks and downlinks (dual variables of the flow LP).
 
-    Leaves and spines of one class share a length, so that large symmetric fabrics need few.
+    Any non-negative lengths give a bound. Leaves and spines of one class share a length, which
+    keeps the proof small on symmetric fabrics.
     """
 
     proof: Literal["metric"] = "metric"
@@ -53,14 +57,17 @@ class ArcMetricProof(Record):
 
 
 class EnumerationProof(Record):
-    """Every way to place whole (or equally cut) flows was tried, and is again in the check."""
+    """Every assignment of unsplittable or equally split flows was enumerated.
+
+    Verification repeats this.
+    """
 
     proof: Literal["enumeration"] = "enumeration"
     value: float
 
 
 class BudgetProof(Record):
-    """Any faster plan has more parts than `limits` allow."""
+    """Any faster plan has more subflows than `limits` allow."""
 
     proof: Literal["budget"] = "budget"
     value: float
@@ -73,19 +80,19 @@ StepProof = Annotated[
 
 
 class BoundsCertificate(Certificate):
-    """A bound on the sum over steps, and on the parts among plans that reach it."""
+    """Lower bounds on the objective and on the subflows of plans that reach it."""
 
     kind: Literal["bounds"] = "bounds"
     value: float
-    """Proven lower bound of the objective: the sum over steps of repeats times step values."""
+    """Lower bound on the objective: the bounds of the steps, weighted by their repeats."""
     steps: tuple[StepProof, ...]
     parts: int | None = None
-    """Proven least number of parts of any plan with an objective of at most `parts_at`."""
+    """Lower bound on the subflows of any plan whose objective is at most `parts_at`."""
     parts_at: float | None = None
 
 
 class UnreachableCertificate(Certificate):
-    """A flow whose target cannot be reached from its source, which proves there is no plan."""
+    """A flow whose target is unreachable from its source, which proves infeasibility."""
 
     kind: Literal["unreachable"] = "unreachable"
     step: int

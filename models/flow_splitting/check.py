@@ -34,7 +34,7 @@ from planner.models.flow_splitting.view import View
 CLAIMS = {
     "certificate-length": ("A length is negative, or the lengths prove nothing.", "`up: [[-1]]`"),
     "certificate-reachable": (
-        "A flow said to be cut off can reach its target.",
+        "A flow claimed to be disconnected can reach its target.",
         "a detour over another spine",
     ),
 }
@@ -126,7 +126,7 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
         return _recompute_arc_metric(view, step, proof, where)
     if isinstance(proof, BudgetProof):
         if view.limits is None:
-            raise ProofError("certificate-kind", f"{where}: there is no budget of parts")
+            raise ProofError("certificate-kind", f"{where}: `limits` sets no budget of subflows")
         return budget_bound(view, step)
     if isinstance(proof, CountingProof):
         if view.splitting != "whole":
@@ -134,7 +134,7 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
         return counting_bound(view, step)
     bound = step_bound(view, step)
     if bound is None:
-        raise ProofError("certificate-kind", f"{where}: too large to be enumerated again")
+        raise ProofError("certificate-kind", f"{where}: too large to enumerate")
     return bound
 
 

@@ -39,14 +39,14 @@ from planner.models.flow_splitting.traffic import LISTABLE, AllPairs, Flows, Tra
 
 VIOLATIONS = {
     "rule-not-applicable": (
-        "The rule does not suit the fabric or the step.",
+        "The routing rule does not apply to this fabric or step.",
         "`rotation` with a failed link",
     ),
     "parts-over-budget": (
-        "There are more parts than `limits` allow.",
+        "The plan has more subflows than `limits` allow.",
         "3 with `parts_per_flow: 2`",
     ),
-    "plan-kind": ("The kind of plan does not suit the instance.", "a graph plan on a fabric"),
+    "plan-kind": ("The kind of plan does not match the topology.", "a graph plan on a fabric"),
 }
 
 
@@ -86,7 +86,9 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
             update={"metrics": {**found.metrics, **fluid_metrics(instance, plan)}}
         )
     except CapabilityError as error:
-        return found.model_copy(update={"notes": (f"No times of flows or jobs: {error}.",)})
+        return found.model_copy(
+            update={"notes": (f"Flow and job completion times were not computed: {error}.",)}
+        )
 
 
 def _over_budget(setting: Setting, plan: FlowPlan) -> tuple[Violation, ...]:

@@ -58,7 +58,7 @@ def expand(
         fabric = fabric.model_copy(update={"rails": rails})
         topology.setdefault("rails", {})
     if fabric.kind == "graph":
-        expansion.notes.append("A `graph` is taken as written: the pools add no hosts to it.")
+        expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
         topology["hosts"] = hosts_by_leaf(cluster, _with_own_leaves(fabric, given), nic)
         topology.pop("hosts_per_leaf", None)
@@ -92,7 +92,7 @@ def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...])
         )
     nics = filter(None, (nic_on(pool, nic.fabric) for pool in pools))
     if len({(each.count, each.bandwidth, each.large_efficiency) for each in nics}) > 1:
-        message = f"this problem takes identical NICs, and the pools differ on `{nic.fabric}`"
+        message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
         raise ExpansionError("cluster.pools", message, select)
     for one, other in itertools.combinations(pools, 2):
         if any(link.down or link.trunk for link in links_between(cluster, one, other, nic.fabric)):
@@ -104,8 +104,8 @@ def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...])
 def _non_blocking(expansion: Expansion, nic: PoolNic) -> Fabric:
     """Return one switch per rail; no traffic reaches the spine, which a topology must have."""
     expansion.notes.append(
-        f"`{nic.fabric}` is not among the cluster's `fabrics`, so it does not block: each rail is "
-        "one switch, and there are no paths to choose."
+        f"`{nic.fabric}` is not listed in the cluster's `fabrics`, so it is assumed "
+        "non-blocking: each rail is one switch, and there are no paths to choose."
     )
     rails = {"rails": {"count": nic.count}} if nic.count > 1 else {}
     switches = {"leaves": nic.count, "spines": 1, "link_rate": quantity(nic.bandwidth, RATE)}
@@ -149,8 +149,8 @@ def _add_servers(
         expansion.notes += [note for pool in pools for note in link_notes(pool)]
     elif nic.count > 1:
         expansion.notes.append(
-            "Without `rails`, traffic within a node is priced on its NICs, so times may be too "
-            "long."
+            "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
+            "overestimated."
         )
     if any(pool.gpus_per_node != nic.count for pool in pools):
         expansion.notes.append(

@@ -77,7 +77,7 @@ def _compared(view: View, steps: Sequence[tuple[Step, float]]) -> str:
     if count == total and not nics:
         return ""
     which = "The" if count == total else f"In {count} of {total} steps the"
-    hosts = "NICs and links within servers" if any(step.floor for step, _ in steps) else "NICs"
+    hosts = "NICs and intra-server links" if any(step.floor for step, _ in steps) else "NICs"
     than = f", the {hosts} {_time(view, nics)}" if nics else ""
     return f" {which} links need {_time(view, links)}{than}."
 
@@ -93,13 +93,16 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
             code="busiest",
             constraint="topology.rails.scale_up_rate",
             where="servers",
-            message=f"Traffic within servers binds: it needs {needs[0]}, the fabric {needs[1]}.",
+            message=(
+                f"Intra-server traffic is the bottleneck: it needs {needs[0]}, the fabric "
+                f"{needs[1]}."
+            ),
         )
     return Reason(
         code="busiest",
         constraint="topology.nic_rate",
         where=_busiest_host(instance) or "NICs",
-        message=f"The NICs bind: they need {needs[0]}, the fabric {needs[1]}.",
+        message=f"The NICs are the bottleneck: they need {needs[0]}, the fabric {needs[1]}.",
     )
 
 
@@ -112,7 +115,7 @@ def _link_reason(found: Evaluation) -> list[Reason]:
             code="busiest",
             constraint="metrics.busiest_link",
             where=str(link),
-            message="This link binds as well: it needs as long as the NICs.",
+            message="This link is also a bottleneck: it needs as long as the NICs.",
         )
     ]
 

@@ -101,10 +101,14 @@ def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) 
     try:
         paths = next(each for each in table_of(instance, plan).columns if each.name == "path")
     except (IndexError, ValueError):
-        raise table.error(0, "path", "a path names a core or a lane too high", fix) from None
+        raise table.error(
+            0, "path", "a path names a core switch or parallel link that does not exist", fix
+        ) from None
     for row, (hops, path) in enumerate(zip(_hops(table), paths.values, strict=True)):
         if " > ".join(hops) != path:
-            raise table.error(row, "path", f"this is no path of the flow, unlike `{path}`", fix)
+            raise table.error(
+                row, "path", f"this is not a valid path for the flow; an example is `{path}`", fix
+            )
 
 
 def _on_graph(

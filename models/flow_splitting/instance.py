@@ -18,10 +18,10 @@ from planner.models.flow_splitting.view import View, compile_view
 
 
 class FlowSplitting(Instance):
-    """Split and pin the flows of `workload` on the network of `topology`.
+    """Split and route the flows of `workload` on `topology`.
 
-    The objective is the completion time: the sum over steps of max(theta, T_nic), theta being the
-    highest load over rate among fabric links. On graphs it is the maximum link utilisation.
+    On fabrics the objective is the completion time: the sum over steps of the time that the busiest
+    link or NIC needs. On graphs it is the maximum link utilisation (MLU).
     """
 
     problem: Literal["flow_splitting"]
@@ -29,9 +29,9 @@ class FlowSplitting(Instance):
     topology: Annotated[LeafSpine | FatTree | Graph, Field(discriminator="kind")]
     """The network."""
     workload: Workload
-    """What has to be sent."""
+    """The traffic."""
     limits: Limits = Limits()
-    """Budgets of parts."""
+    """Budgets of subflows (queue pairs)."""
 
     @functools.cached_property
     def view(self) -> View:
@@ -74,8 +74,8 @@ class FlowSplitting(Instance):
         if names != numbers and set(names) == set(numbers):
             order = ", ".join(names[:6]) + (", ..." if names[6:] else "")
             yield (
-                f"The demand matrix follows the order of the nodes ({order}), not their numbers. "
-                "To go by number, list the nodes in rising order."
+                f"The demand matrix follows the order of the nodes ({order}), not their "
+                "numbers. To index it by number, list the nodes in ascending order."
             )
 
     def cross_check(self) -> Iterator[Issue]:

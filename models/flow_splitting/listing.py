@@ -84,7 +84,7 @@ def list_parts(view: View, plan: FabricPlan) -> list[StepParts]:
     if isinstance(plan, AggregatedPlan):
         return [_aggregated(plan, n, listed, fabric) for n, listed in enumerate(flows)]
     if len(plan.rules) != len(flows):
-        raise CapabilityError("the plan has another number of steps than the workload")
+        raise CapabilityError("the plan and the workload have different numbers of steps")
     return [_ruled(rule, listed, fabric) for rule, listed in zip(plan.rules, flows, strict=True)]
 
 
@@ -92,9 +92,9 @@ def _flows(step: Step) -> Flows:
     traffic = step.traffic
     if len(traffic) > LISTABLE:
         message = (
-            f"the step `{step.label}` has {len(traffic)} flows, more than the {LISTABLE} that are "
-            "listed; the plan itself, a rule or amounts per pair of leaves, is the table: "
-            "export it as plan-json"
+            f"the step `{step.label}` has {len(traffic)} flows, and at most {LISTABLE} can "
+            "be listed; export the compact plan (a rule, or amounts per pair of leaves) as "
+            "plan-json"
         )
         raise CapabilityError(message)
     return traffic.list_flows() if isinstance(traffic, AllPairs) else traffic

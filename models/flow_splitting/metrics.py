@@ -35,39 +35,46 @@ def _time(meaning: str, label: str | None = None, *, is_main: bool = False) -> M
 
 
 METRICS = {
-    "completion_time": _time("Time until the last flow is through, all steps together."),
-    "max_utilisation": replace(_time("Load over rate of the busiest link."), limit=1.0),
-    "parts": Measure(
-        meaning="Parts of all flows; a flow that is not cut, or stays within its rack, is one part."
+    "completion_time": _time("Time until the last flow completes, summed over steps."),
+    "max_utilisation": replace(
+        _time("Load divided by capacity on the busiest link (MLU)."), limit=1.0
     ),
-    "split_flows": Measure(meaning="Flows that are cut."),
-    "max_parts": Measure(meaning="Most parts of one flow."),
-    "theta": _time("Time that the busiest link needs, all steps together.", "time of the links"),
+    "parts": Measure(
+        meaning="Subflows (queue pairs) in total; an unsplit or intra-rack flow counts as one."
+    ),
+    "split_flows": Measure(meaning="Number of flows that are split."),
+    "max_parts": Measure(meaning="Most subflows of one flow."),
+    "theta": _time("Time that the busiest link needs, summed over steps.", "link time"),
     "nic_time": _time(
-        "Time that the busiest NIC, or link within a server, needs.",
-        "time of the NICs",
+        "Time that the busiest NIC or intra-server link needs.",
+        "NIC time",
         is_main=True,
     ),
-    "load_ratio": Measure(meaning="Time of the links over that of the NICs."),
-    "busiest_link": Measure(meaning="Link with the largest load over rate.", is_main=True),
+    "load_ratio": Measure(meaning="Link time divided by NIC time."),
+    "busiest_link": Measure(meaning="Link with the highest utilisation.", is_main=True),
     "fabric_load_max": Measure(meaning="Load of the busiest link.", unit=SIZE, unit_on=size_unit),
     "alpha_beta_time": _time(
         "Completion time with the start-up of every step.", "time with start-up"
     ),
-    "fluid_time": _time("Completion time if parts share links max-min fairly.", is_main=True),
+    "fluid_time": _time("Completion time if subflows share links max-min fairly.", is_main=True),
     "flow_times": _time(
-        "When each flow then ends; of one step with up to 1,000 flows.", is_main=True
+        "Completion time of each flow in the fluid simulation, for one step of up to 1,000 flows.",
+        is_main=True,
     ),
-    "fluid_rates": Measure(meaning="`exact`: renewed whenever a part ends; else `batched`."),
+    "fluid_rates": Measure(
+        meaning="`exact` if rates are recomputed whenever a subflow ends, else `batched`."
+    ),
     "job_times": Measure(
-        meaning="When each job then ends.",
+        meaning="Completion time of each job in the fluid simulation.",
         unit=DURATION,
         unit_on=_time_unit,
         names=_jobs,
         is_main=True,
     ),
     "job_slowdowns": Measure(
-        meaning="Time of each job over its time alone on the same paths.", names=_jobs, is_main=True
+        meaning="Time of each job divided by its time alone on the same paths.",
+        names=_jobs,
+        is_main=True,
     ),
     "step_labels": Measure(meaning="Distinct steps, and how often each is run."),
     "step_times": Measure(

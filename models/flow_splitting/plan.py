@@ -19,7 +19,7 @@ NO_LANES = np.zeros(0, dtype=np.int64)
 
 
 class ExplicitPlan(Plan):
-    """Every part with its flow, size and spine. One entry per part in every column."""
+    """Flow, size and spine of every subflow. Each column has one entry per subflow."""
 
     kind: Literal["explicit"] = "explicit"
     step: Integers
@@ -28,7 +28,7 @@ class ExplicitPlan(Plan):
     """Which flow of that step."""
     spine: Integers
     size: Floats
-    """Size of the part, in bytes (or the normalised unit)."""
+    """Size of the subflow, in bytes (or the normalised unit)."""
     up_lane: Integers = Field(default=NO_LANES, validate_default=True)
     """Which of the parallel links from the leaf to the spine; empty where there are none."""
     down_lane: Integers = Field(default=NO_LANES, validate_default=True)
@@ -36,9 +36,10 @@ class ExplicitPlan(Plan):
 
 
 class TieredPlan(ExplicitPlan):
-    """Every part on a fat-tree or on planes. A switch that a path does not reach is given as 0.
+    """Every subflow on a fat-tree or multi-plane fabric.
 
-    Planes are the lanes; there flows below one leaf stand in the plan too, as they choose a port.
+    A switch that a path does not use is 0. With planes, the lane is the plane, and flows within a
+    leaf are listed too because they choose a port.
     """
 
     kind: Literal["tiered"] = "tiered"  # type: ignore[assignment]
@@ -47,11 +48,11 @@ class TieredPlan(ExplicitPlan):
 
 
 class AggregatedPlan(Plan):
-    """Amounts per pair of leaves and spine. One entry per (step, source, target, spine).
+    """Amounts per pair of leaves and spine, one entry per (step, source, target, spine).
 
-    The flows of a pair are laid end to end in flow order and cut where the amounts of the spines,
-    in the order of the entries, end (McNaughton's wrap-around rule). Parallel links share the
-    amount of their spine in proportion to their rates.
+    The flows of a pair are concatenated in order and split at the boundaries between these amounts,
+    in the order of the entries (McNaughton's wrap-around rule). Parallel links share the amount of
+    their spine in proportion to their rates.
     """
 
     kind: Literal["aggregated"] = "aggregated"
@@ -70,8 +71,8 @@ class Rule(Record):
 
     `local`: nothing crosses the fabric. `rotation`: flow t of a pair of leaves (i, j) takes spine
     (t + n ((j - i) mod L)) mod s, for n flows per ordered pair; i and j count the L leaves in use,
-    t the flows of the pair in order. `source_index`: the spine is the place of the sending host
-    below its leaf, mod s.
+    t the flows of the pair in order. `source_index`: the spine is the index of the sending host on
+    its leaf, mod s.
     """
 
     rule: Literal["local", "rotation", "source_index"]
@@ -80,25 +81,25 @@ class Rule(Record):
 
 
 class RulePlan(Plan):
-    """One rule per step; whole flows only."""
+    """One routing rule per step; flows are not split."""
 
     kind: Literal["rule"] = "rule"
     rules: tuple[Rule, ...]
 
 
 class ExplicitPathsPlan(Plan):
-    """Every part with its path through a graph; paths are arc lists laid end to end."""
+    """Every subflow with its path through a graph; the paths are concatenated lists of arcs."""
 
     kind: Literal["explicit_paths"] = "explicit_paths"
     flow: Integers
     size: Floats
     path_start: Integers
-    """Where the path of each part begins in `arcs`; one entry more than there are parts."""
+    """Index in `arcs` at which each subflow's path begins, plus one final entry for the end."""
     arcs: Integers
 
 
 class AggregatedArcsPlan(Plan):
-    """Traffic of each source node on each arc, all targets together."""
+    """Traffic of each source node on each arc, summed over targets."""
 
     kind: Literal["aggregated_arcs"] = "aggregated_arcs"
     source: Integers

@@ -60,9 +60,7 @@ def _within_racks(instance: FlowSplitting) -> str:
     if view.fabric is None or view.fabric.port is not None:
         return ""
     local = sum(len(step.traffic) - _count(step.traffic, view.fabric.leaves) for step in view.steps)
-    return (
-        f"Parts also count the flows within a rack, which have no row: {local:,}" if local else ""
-    )
+    return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
 
 
 def _parts(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) -> Make:

@@ -39,8 +39,10 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
         message = f"a node has {nic.count} NICs on `{nic.fabric}`, one for each rail"
         raise ExpansionError(f"{place}.rails", message, f"Write `count: {nic.count}`.")
     if len(leaves) % rails:
-        message = f"{len(leaves)} leaves cannot be shared equally among {rails} rails"
-        raise ExpansionError(f"{place}.leaves", message, "Give the leaves of all rails together.")
+        message = f"{len(leaves)} leaves cannot be divided evenly among {rails} rails"
+        raise ExpansionError(
+            f"{place}.leaves", message, "Set `leaves` to the total over all rails."
+        )
 
     # A pool that is not wired to listed switches may have grown, so only the job's nodes count.
     pools = cluster.pools if nic.fabric in cluster.fabrics else cluster.selected
@@ -57,7 +59,7 @@ def _ports(pools: tuple[Pool, ...], fabric: str, has_rails: bool) -> dict[str, i
     """Return the ports that each node on the fabric takes on a leaf, also with NICs down."""
     wired = [(pool, nic) for pool in pools for nic in pool.nics if nic.fabric == fabric]
     if (nics := sum(pool.nodes * max(nic.count, 1) for pool, nic in wired)) > MOST_HOSTS:
-        message = f"`{fabric}` has {nics:,} NICs, and the most is {MOST_HOSTS:,}"
+        message = f"`{fabric}` has {nics:,} NICs, and the limit is {MOST_HOSTS:,}"
         fix = "Write `topology` with `hosts_per_leaf` in place of `cluster`."
         raise ExpansionError("cluster.pools", message, fix, code="out-of-range")
     usual = max(nic.count for _, nic in wired)
@@ -95,6 +97,6 @@ def _count(extra: dict[str, object], path: str, place: str) -> int | None:
     try:
         return TypeAdapter[int | None](Count | None).validate_python(given_at(extra, path))
     except ValidationError:
-        message = f"`{path}` is no whole number above 0"
-        fix = "Write a whole number, or leave it out."
+        message = f"`{path}` is not a positive integer"
+        fix = "Write a positive integer, or leave it out."
         raise ExpansionError(f"{place}.{path}", message, fix, code="wrong-type") from None

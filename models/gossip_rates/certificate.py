@@ -13,31 +13,32 @@ NO_PLACES = np.zeros(0, dtype=np.int64)
 
 
 class Priced(Certificate):
-    """A certificate with prices of the limits, which must pay for what an edge is worth."""
+    """A certificate with dual variables of the budget constraints."""
 
     value: float
-    """Bound of the objective that follows."""
+    """The resulting bound on the objective."""
     total_price: float = 0.0
-    """Price of a unit of cost."""
+    """Dual variable of the total cost."""
     node_price: Floats = Field(default=NONE, validate_default=True)
-    """Price of a node's time, shape (n,); empty where nodes have no limit."""
+    """Dual variable of each node's concurrency limit, shape (n,); empty if nodes have no limit."""
     clock_price: Floats = Field(default=NONE, validate_default=True)
-    """Price of a node's calls, shape (n,); empty where nodes have no clock."""
+    """Dual variable of each node's clock rate, shape (n,); empty if nodes have no clock."""
     count_price: float = 0.0
-    """Price of choosing one more edge, where their number is limited."""
+    """Dual variable of the limit on the number of edges."""
     set_price: Floats = Field(default=NONE, validate_default=True)
-    """Price of an odd set of nodes, in which (|S| - 1) / 2 exchanges run at once."""
+    """Dual variable of each odd set S of nodes, which allows (|S| - 1) / 2 simultaneous
+    exchanges."""
     set_start: Integers = Field(default=NO_PLACES, validate_default=True)
     """Where each odd set begins in `set_node`; one entry more than there are sets."""
     set_node: Integers = Field(default=NO_PLACES, validate_default=True)
 
 
 class EmbeddingCertificate(Priced):
-    """Points whose edges are short and which still lie far apart bound lambda_2 from above.
+    """An embedding of the nodes (maximum variance unfolding) that bounds lambda_2 from above.
 
     With points x_i (centred) and h_e = |x_i - x_j|^2, lambda_2 <= sum rate_e h_e / sum |x_i|^2, and
-    the prices bound the numerator over all rates within the limits (Sun, Boyd, Xiao and Diaconis
-    2006). For `fewest_messages` it bounds every plan, also one that drops edges.
+    the dual variables bound the numerator over all rates within the limits (Sun, Boyd, Xiao and
+    Diaconis 2006). For `fewest_messages` it bounds all plans, including those that drop edges.
     """
 
     kind: Literal["embedding"] = "embedding"
@@ -50,7 +51,7 @@ class MessagesCertificate(Priced):
 
     With X = points points^T scaled to trace 1, weights theta that sum to 1 and reference rates with
     G = B^T L^+ B, the messages are at least 2 beta sum theta_e G_ee / max_k [(b_k^T X b_k + beta^2
-    sum theta_e G_ek^2) / c_k]. For `gradient_rate` the prices replace the maximum.
+    sum theta_e G_ek^2) / c_k]. For `gradient_rate` the dual variables replace the maximum.
     """
 
     kind: Literal["messages"] = "messages"
@@ -61,7 +62,7 @@ class MessagesCertificate(Priced):
     """Rates at which G is taken, shape (m,)."""
     beta: float
     inverse: Literal["whole", "selected"] = "whole"
-    """How G is computed: from all of L^+, or from sparse factors, with more room for rounding."""
+    """How G is computed: from all of L^+, or from sparse factors, with a larger rounding margin."""
 
 
 class ReferenceCertificate(Priced):
@@ -72,20 +73,20 @@ class ReferenceCertificate(Priced):
 
 
 class LeastCertificate(Certificate):
-    """A limit that the least rates alone exceed."""
+    """A budget that the minimum rates alone exceed."""
 
     kind: Literal["least"] = "least"
     node: int | None = None
-    """The node that is too busy; `None` for the total cost."""
+    """The overloaded node; `None` for the total cost."""
     members: Integers = Field(default=NO_PLACES, validate_default=True)
-    """Nodes, an odd number of them, among which rounds allow fewer exchanges; empty for none."""
+    """An odd set of nodes whose minimum rates do not fit into matchings; may be empty."""
 
 
 class RadiusCertificate(Certificate):
     """A matrix Z = P P^T - N N^T of trace norm 1 bounds the radius of I - L - 11^T / n from below.
 
-    max over Z of <Z, I - L(w) - J>: the terms in w vanish for free weights; for Markov chains the
-    prices pay for non-negative weights and for diagonals of at most 1.
+    max over Z of <Z, I - L(w) - J>: the terms in w vanish for free weights; for Markov chains dual
+    variables account for non-negative weights and diagonals of at most 1.
     """
 
     kind: Literal["radius"] = "radius"
@@ -96,37 +97,38 @@ class RadiusCertificate(Certificate):
 
 
 class PiecesCertificate(Certificate):
-    """Nodes that no usable edge joins to the others."""
+    """A set of nodes that no usable edge connects to the rest."""
 
     kind: Literal["pieces"] = "pieces"
     side: Integers
 
 
 class FewEdgesCertificate(Certificate):
-    """Too few edges may be chosen to join the parts of the network."""
+    """The edge budget is too small to connect the network."""
 
     kind: Literal["few_edges"] = "few_edges"
 
 
 class CasesCertificate(Certificate):
-    """A tree of cases that together hold every choice of edges, each leaf bounded by points.
+    """A branch-and-bound tree over edges, with an embedding at each leaf.
 
-    In preorder: after an edge come the case in which it is chosen, and that in which it is not.
+    Nodes are in preorder: an edge is followed by the branch that includes it, then the branch that
+    excludes it.
     """
 
     kind: Literal["cases"] = "cases"
     value: float
-    """Bound of lambda_2: the largest of the leaves."""
+    """Bound on lambda_2: the maximum over the leaves."""
     branch: Integers
-    """Edge that is decided, -1 for a leaf."""
+    """The edge to branch on; -1 for a leaf."""
     place: Integers
-    """Number of the points that bound a leaf; -1 where no choice within it joins the network."""
+    """Index of the embedding that bounds a leaf; -1 if the leaf has no connected choice."""
     points: FloatTable
-    """All points, one table of n rows below the other."""
+    """All embeddings, stacked as blocks of n rows."""
 
 
 class TreesCertificate(Certificate):
-    """No spanning tree has a larger lambda_2; all of them are gone through again."""
+    """No spanning tree has a larger lambda_2; verification enumerates them all."""
 
     kind: Literal["trees"] = "trees"
     value: float

@@ -61,7 +61,7 @@ def _between_pools(
         raise ExpansionError("cluster.pools", message, fix)
     if any(pool.nodes > 1 for pool in pools):
         expansion.notes.append(
-            "Each pool is one worker, whose nodes send equal parts of a message at the same time."
+            "Each pool is one worker, whose nodes send equal shares of a message at the same time."
         )
     return {"kind": "graph", "nodes": [pool.name for pool in pools], "edges": edges}
 

@@ -16,14 +16,17 @@ from planner.models.gossip_rates.view import NO_LIMIT, View
 
 REASONS = {
     "binding-worker": (
-        "Workers that are in as many exchanges as they can be (`planner explain`).",
+        "Workers at their limit of concurrent exchanges (`planner explain`).",
         "the hub of a star",
     ),
     "binding-edge": (
-        "Edges that average as often as they can, or that have the largest resistance.",
+        "Edges at their maximum rate, or with the largest effective resistance.",
         "a bridge",
     ),
-    "slowest-cut": ("The edges over which differences even out last.", "the bridge of a barbell"),
+    "slowest-cut": (
+        "The edges of the bottleneck cut, across which consensus is slowest.",
+        "the bridge of a barbell",
+    ),
 }
 
 TIGHT = 1e-6
@@ -67,7 +70,7 @@ def _workers(instance: GossipRates, rate: FloatArray) -> Reason | None:
         code="binding-worker",
         constraint="budget.matching" if view.is_matching else "budget.node",
         where=_listed([names[node] for node in full.tolist()]),
-        message="These workers are in as many exchanges as they can be.",
+        message="These workers are at their limit of concurrent exchanges.",
     )
 
 
@@ -80,7 +83,7 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
         code="binding-edge",
         constraint="budget.link" if instance.budget.link else "topology.edges",
         where=_listed(_names(instance, full)),
-        message="These edges average as often as they can.",
+        message="These edges are at their maximum rate.",
     )
 
 
@@ -103,12 +106,12 @@ def _resisting(
     bridges = int(is_bridge.sum())
     binding = binding[np.argsort(~is_bridge, kind="stable")]
     which = "first is a bridge" if bridges == 1 else f"first {bridges} are bridges"
-    alone = f" The {which}, with no way around." if bridges else ""
+    alone = f" The {which}, with no alternative path." if bridges else ""
     return Reason(
         code="binding-edge",
         constraint="topology.edges",
         where=_listed(_names(instance, used[binding])),
-        message=f"The largest effective resistance is that of these edges.{alone}",
+        message=f"These edges have the largest effective resistance.{alone}",
     )
 
 
@@ -123,8 +126,8 @@ def _cut(instance: GossipRates, used: IntArray, vector: FloatArray) -> Reason | 
         constraint="topology.edges",
         where=_listed(_names(instance, crossing)),
         message=(
-            f"What differs between the two sides of these edges, {smaller} and "
-            f"{view.nodes - smaller} workers, evens out last."
+            f"These edges are the bottleneck cut between {smaller} and "
+            f"{view.nodes - smaller} workers."
         ),
     )
 

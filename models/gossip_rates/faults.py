@@ -21,60 +21,59 @@ from planner.models.topologies.naming import Naming
 
 FAULTS = {
     "edges-source": (
-        "A network has no edges, or `edges` and `edge_table` both.",
+        "The topology has no edges, or has both `edges` and `edge_table`.",
         "neither of them",
         "Give exactly one.",
     ),
     "rates-crossed": (
-        "The least rate of an edge exceeds the most.",
+        "The minimum rate of an edge exceeds its maximum.",
         "`min_rate: 2` with `max_rate: 1`",
         "Lower one or raise the other.",
     ),
     "nodes-few": (
-        "A single worker has nobody to average with.",
+        "The network has only one worker.",
         "`nodes: 1`",
         "Give at least two.",
     ),
     "selection-budget": (
         "`edge_selection` takes the number of edges and no other budget.",
         "`budget: {total: 1}`",
-        "Give `edges` alone.",
+        "Give only `edges`.",
     ),
     "selection-rate": (
-        "An edge to choose has no rate that it would then have.",
+        "A candidate edge has no rate.",
         "no `max_rate`",
         "Give every edge its `max_rate`.",
     ),
     "parallel-least": (
-        "Of two edges between the same workers one stands for both, and the other has a "
-        "least rate.",
+        "Parallel edges are merged, and the `min_rate` of the discarded one would be lost.",
         "`min_rate: 0.1` on the costlier of two",
-        "Give one edge with the figures of both.",
+        "Give one edge with the combined values.",
     ),
     "clock-rounds": (
-        "Workers that wake by clocks of their own do not meet in rounds.",
+        "Asynchronous clocks cannot be combined with rounds of matchings.",
         "`clock` and `matching`",
         "Leave one of them out.",
     ),
     "clock-least": (
-        "A least rate cannot be held to where workers wake by clocks.",
+        "Minimum rates are not supported with clocks.",
         "`min_rate` with `clock`",
         "Leave one of them out.",
     ),
     "budget-unused": (
         "The objective does not depend on this limit.",
         "`fewest_messages` with `node: 1`",
-        "Leave it out, or ask for `gradient_rate`.",
+        "Remove it, or use the objective `gradient_rate`.",
     ),
     "overlay-size": (
-        "Every pair of so many workers is too many.",
+        "There are too many workers for a complete overlay.",
         "`overlay: complete` with 2,000 workers",
-        "Leave `overlay` out, or take fewer workers.",
+        "Remove `overlay`, or use fewer workers.",
     ),
     "overlay-rate": (
-        "A complete overlay has rates of pairs, and an edge has one of its own.",
+        "Rate limits of edges are not supported with a complete overlay.",
         "`max_rate` with `overlay: complete`",
-        "Leave it out; a link that may not be used as well.",
+        "Remove the limit. To forbid a link, remove the link.",
     ),
 }
 
@@ -122,8 +121,8 @@ def _network_faults(topology: EdgeList) -> Iterator[Issue]:
     """Yield names that are unknown or stand twice, and an empty or doubled edge list."""
     loc, names = ("topology",), topology.names()
     for name in names.repeated():
-        message = f"the name `{name}` stands for two nodes"
-        fix = "Give every node a name of its own."
+        message = f"two nodes are named `{name}`"
+        fix = "Give every node a unique name."
         yield Issue(code="name-repeated", loc=(*loc, "nodes"), message=message, fix=fix)
     if bool(topology.edges) == (topology.edge_table is not None) and len(names) > 1:
         message = "there are no edges" if not topology.edges else "the edges are given twice"
@@ -134,7 +133,7 @@ def _network_faults(topology: EdgeList) -> Iterator[Issue]:
             if names.find(getattr(edge, key)) is None:
                 yield _unknown_node((*loc, "edges", place, key), getattr(edge, key), names)
         if edge.max_rate is not None and edge.min_rate > edge.max_rate:
-            message = f"the least rate {edge.min_rate:g} exceeds the most, {edge.max_rate:g}"
+            message = f"the minimum rate {edge.min_rate:g} exceeds the maximum, {edge.max_rate:g}"
             fix = "Lower `min_rate` or raise `max_rate`."
             where = (*loc, "edges", place)
             yield Issue(code="rates-crossed", loc=where, message=message, fix=fix)
@@ -183,7 +182,7 @@ def _table_faults(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
         yield _table_issue("sidecar-array", message, "Name the columns `a`, `b` and `cost`.")
         return
     if not arrays["a"].size:
-        message = f"`{table.file}` holds no edges"
+        message = f"`{table.file}` has no edges"
         yield _table_issue("sidecar-shape", message, "Write a line per edge.")
         return
     shapes = {name: arrays[name].shape for name in ("a", "b", "cost", "max_rate") if name in arrays}
@@ -194,20 +193,20 @@ def _table_faults(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
     for name, places in zip(("a", "b"), topology.table_ends(table).T, strict=True):
         if (places < 0).any():
             entry = table.content.entry(name, int(np.argmax(places < 0)))
-            message = f"`{name}` in `{table.file}` holds what is no node: {entry}"
-            fix = f"Write whole numbers from 0 to {len(names) - 1} or names: {names.describe()}."
+            message = f"`{name}` in `{table.file}` has an unknown node: {entry}"
+            fix = f"Write integers from 0 to {len(names) - 1} or names: {names.describe()}."
             yield _table_issue("sidecar-index", message, fix)
     for name, wrong in (("cost", "a cost is zero, negative"), ("max_rate", "a rate is negative")):
         column = arrays.get(name, np.ones(0))
         if column.dtype.kind not in "iuf":
             entry = no_number(table.content, name)
-            message = f"`{name}` in `{table.file}` does not hold numbers: {entry}"
+            message = f"`{name}` in `{table.file}` is not numeric: {entry}"
             yield _table_issue("sidecar-size", message, "Write a number for every edge.")
             continue
         column = column[column != 0] if name == "max_rate" else column
         if not ((column >= LEAST_FIGURE) & (column <= MOST_FIGURE)).all():
             fix = f"Write numbers from {LEAST_FIGURE:g} to {MOST_FIGURE:g}."
-            yield _table_issue("sidecar-size", f"{wrong}, no number or beyond limits", fix)
+            yield _table_issue("sidecar-size", f"{wrong}, not a number or out of range", fix)
 
 
 def _table_rates(instance: Fields) -> np.ndarray | None:
@@ -225,16 +224,16 @@ def _overlay_faults(instance: Fields) -> Iterator[Issue]:
         return
     topology, loc = instance.topology, ("overlay",)
     if len(topology.names()) > MOST_OVERLAID:
-        message = f"the pairs of {len(topology.names()):,} workers are too many to be planned"
-        fix = f"Leave `overlay` out, or keep to {MOST_OVERLAID:,} workers."
+        message = f"{len(topology.names()):,} workers are too many for a complete overlay"
+        fix = f"Remove `overlay`, or use at most {MOST_OVERLAID:,} workers."
         yield Issue(code="overlay-size", loc=loc, message=message, fix=fix)
     if _table_rates(instance) is not None:
-        message = "these rates are those of links, and a complete overlay has rates of pairs"
-        yield _table_issue("overlay-rate", message, "Leave the column `max_rate` out.")
+        message = "rate limits of links are not supported with a complete overlay"
+        yield _table_issue("overlay-rate", message, "Remove the column `max_rate`.")
     for place, edge in enumerate(topology.edges if isinstance(topology, EdgeList) else ()):
         if edge.min_rate > 0 or edge.max_rate is not None:
-            message = "this rate is one of a link, and a complete overlay has rates of pairs"
-            fix = "Leave `min_rate` and `max_rate` out; a link that may not be used as well."
+            message = "a rate limit of a link is not supported with a complete overlay"
+            fix = "Remove `min_rate` and `max_rate`. To forbid a link, remove the link."
             where = ("topology", "edges", place)
             yield Issue(code="overlay-rate", loc=where, message=message, fix=fix)
 
@@ -243,25 +242,25 @@ def _check_references(instance: Fields) -> Iterator[Issue]:
     """Yield faults: too few nodes, missing bandwidths, budgets an objective cannot use."""
     topology, budget = instance.topology, instance.budget
     if len(topology.names()) < 2:
-        message = "a single worker has nobody to average with"
+        message = "gossip needs at least two workers"
         fix = "Give at least two nodes."
         yield Issue(code="nodes-few", loc=("topology", "nodes"), message=message, fix=fix)
     if isinstance(topology, EdgeList) and instance.message_size is not None:
         for place, edge in enumerate(topology.edges):
             if edge.bandwidth is None and topology.bandwidth is None:
-                message = "this has no bandwidth, and messages have a size"
+                message = "the bandwidth is missing, and `message_size` needs it"
                 fix = "Give `bandwidth` here or for the whole topology."
                 loc = ("topology", "edges", place)
                 yield Issue(code="bandwidth-missing", loc=loc, message=message, fix=fix)
     listed = isinstance(topology, EdgeList) and topology.edges
     if instance.message_size is not None and not listed and topology.bandwidth is None:
-        message = "these edges have no bandwidth, and messages have a size"
+        message = "these edges have no bandwidth, and `message_size` needs it"
         fix = "Give `topology.bandwidth`, or leave `message_size` out."
         yield Issue(code="bandwidth-missing", loc=("topology",), message=message, fix=fix)
     limits = (budget.node, budget.link or None, budget.matching or None, budget.clock)
     if instance.objective == "fewest_messages" and any(limit is not None for limit in limits):
-        message = "the fewest messages do not depend on what workers and links can do"
-        fix = "Leave these limits out, or ask for `gradient_rate`."
+        message = "`fewest_messages` does not depend on the limits of workers and links"
+        fix = "Remove these limits, or use the objective `gradient_rate`."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
     yield from _check_selection(instance)
     yield from _check_clocks(instance)
@@ -275,16 +274,16 @@ def _check_scale_free(instance: Fields) -> Iterator[Issue]:
     topology, budget = instance.topology, instance.budget
     scale_free = instance.objective in ("fewest_messages", *SYNCHRONOUS)
     if scale_free and _table_rates(instance) is not None:
-        message = f"`{instance.objective}` does not depend on what single edges can do"
-        yield _table_issue("budget-unused", message, "Leave the column `max_rate` out.")
+        message = f"`{instance.objective}` does not depend on the rate limits of edges"
+        yield _table_issue("budget-unused", message, "Remove the column `max_rate`.")
     for place, edge in enumerate(topology.edges if isinstance(topology, EdgeList) else ()):
         if scale_free and (edge.min_rate > 0 or (edge.max_rate is not None and edge.max_rate > 0)):
-            message = f"`{instance.objective}` does not depend on what single edges can do"
+            message = f"`{instance.objective}` does not depend on the rate limits of edges"
             fix = "Leave `min_rate` and `max_rate` out; a `max_rate` of 0 forbids the edge."
             loc = ("topology", "edges", place)
             yield Issue(code="budget-unused", loc=loc, message=message, fix=fix)
     if instance.objective in SYNCHRONOUS and budget != type(budget)():
-        message = f"`{instance.objective}` has no budget: its weights are bounded by mixing itself"
+        message = f"`{instance.objective}` takes no budget: convergence itself bounds its weights"
         fix = "Leave `budget` out."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
 
@@ -295,7 +294,7 @@ def _check_selection(instance: Fields) -> Iterator[Issue]:
     if instance.objective != "edge_selection":
         if budget.edges is not None:
             message = f"`{instance.objective}` does not choose edges"
-            fix = "Leave `edges` out, or ask for `edge_selection`."
+            fix = "Remove `edges`, or use the objective `edge_selection`."
             yield Issue(code="budget-unused", loc=(*loc, "edges"), message=message, fix=fix)
         return
     if budget != type(budget)(edges=budget.edges) or budget.edges is None:
@@ -303,13 +302,16 @@ def _check_selection(instance: Fields) -> Iterator[Issue]:
         fix = "Give `edges` in `budget` and nothing else."
         yield Issue(code="selection-budget", loc=loc, message=message, fix=fix)
     if _table_rates(instance) is None and getattr(topology, "edge_table", None) is not None:
-        message = "an edge to choose needs a rate that it then has"
+        message = "a candidate edge needs a rate"
         yield _table_issue("selection-rate", message, "Add the column `max_rate`.")
     edges = topology.edges if isinstance(topology, EdgeList) else (None,)
     for place, edge in enumerate(edges):
         if edge is None or edge.max_rate is None or edge.min_rate not in (0.0, edge.max_rate):
-            message = "an edge to choose needs a rate that it then has"
-            fix = "Give every edge its `max_rate`, and the same `min_rate` if it is there already."
+            message = "a candidate edge needs a rate"
+            fix = (
+                "Give every edge its `max_rate`, and the same `min_rate` if the edge already "
+                "exists."
+            )
             where = ("topology", "edges", place)
             yield Issue(code="selection-rate", loc=where, message=message, fix=fix)
 
@@ -321,18 +323,18 @@ def _check_clocks(instance: Fields) -> Iterator[Issue]:
     if budget.clock is None:
         for place, worker in enumerate(listed.workers if listed is not None else ()):
             if worker.clock is not None:
-                message = "this worker has a clock, and `budget.clock` does not ask for clocks"
+                message = "this worker has a clock, but `budget.clock` is not set"
                 fix = "Give `budget.clock`, or leave `clock` out."
                 loc = ("topology", "workers", place)
                 yield Issue(code="budget-unused", loc=loc, message=message, fix=fix)
         return
     if budget.matching:
-        message = "workers that wake by clocks of their own do not meet in rounds"
+        message = "asynchronous clocks cannot be combined with rounds of matchings"
         fix = "Leave out `clock` or `matching`."
         yield Issue(code="clock-rounds", loc=("budget", "clock"), message=message, fix=fix)
     for place, edge in enumerate(listed.edges if listed is not None else ()):
         if edge.min_rate > 0:
-            message = "a least rate of an edge cannot be held to where workers wake by clocks"
+            message = "minimum rates are not supported with clocks"
             fix = "Leave out `min_rate`, or `clock` in `budget`."
             loc = ("topology", "edges", place)
             yield Issue(code="clock-least", loc=loc, message=message, fix=fix)
@@ -344,7 +346,8 @@ def _check_figures(instance: Fields) -> Iterator[Issue]:
     for edge in np.flatnonzero(view.least > view.most)[:10].tolist():
         a, b = (instance.topology.names()[node] for node in view.ends[edge].tolist())
         message = (
-            f"`{a}` and `{b}` must average {view.least[edge]:g} times, and can {view.most[edge]:g}"
+            f"`{a}` and `{b}` need a rate of {view.least[edge]:g}, but can reach only "
+            f"{view.most[edge]:g}"
         )
         fix = "Lower `min_rate`, raise `max_rate`, or allow several exchanges at a time."
         yield Issue(code="rates-crossed", loc=("topology", "edges"), message=message, fix=fix)
@@ -353,8 +356,8 @@ def _check_figures(instance: Fields) -> Iterator[Issue]:
     named = (("cost", view.cost), ("duration", view.duration), ("max_rate", limited))
     for name, column in (*named, ("clock", clock)):
         if len(column) and not 0 < column.max() <= APART * column.min():
-            message = f"the figures `{name}` are more than a factor of {APART:g} apart"
-            fix = "Leave out what is never the limit, or mend the unit of a figure."
+            message = f"the values of `{name}` differ by more than a factor of {APART:g}"
+            fix = "Check the units, or remove limits that can never bind."
             yield Issue(code="rates-apart", loc=("topology",), message=message, fix=fix)
 
 
@@ -368,10 +371,10 @@ def _check_parallel(instance: Fields) -> Iterator[Issue]:
     for edge, other in _hidden_least(ends, columns, kept)[:10]:
         a, b = topology.edges[edge].a, topology.edges[edge].b
         message = (
-            f"edges {other} and {edge} both join `{a}` and `{b}`; number {other} stands for both, "
-            f"and the `min_rate` of number {edge} would be lost"
+            f"edges {other} and {edge} both join `{a}` and `{b}`; only edge {other} is kept, "
+            f"so the `min_rate` of edge {edge} would be lost"
         )
-        fix = "Give one edge between them, with the figures of both together."
+        fix = "Give one edge between them, with the combined values."
         loc = ("topology", "edges", edge)
         yield Issue(code="parallel-least", loc=loc, message=message, fix=fix)
 

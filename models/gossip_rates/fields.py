@@ -36,10 +36,10 @@ Amount = Annotated[float, Field(ge=0, le=MOST_FIGURE), AfterValidator(_zero_or_m
 
 
 class Edge(Record):
-    """A two-way connection of two workers.
+    """An undirected edge between two workers.
 
-    Rates are per second where messages have a size, else per unit of time. `fewest_messages` does
-    not depend on the scale of the rates, and refuses `min_rate` and a `max_rate` above 0.
+    Rates are per second if `message_size` is given, else per unit of time. `fewest_messages` is
+    scale-invariant, so it rejects `min_rate` and a `max_rate` above 0.
     """
 
     a: Name
@@ -51,25 +51,25 @@ class Edge(Record):
     latency: Duration | None = None
     """`latency` of the topology if not given."""
     cost: Positive | None = None
-    """Cost of one average in a unit of yours (messages, bytes, ms of link time); 1 if not given."""
+    """Cost of one exchange in any unit (messages, bytes, ms of link time); default 1."""
     min_rate: Amount = 0.0
-    """Averages per second it must do at least."""
+    """Minimum exchanges per second."""
     max_rate: Amount | None = None
-    """Averages per second it can do at most; 0 forbids the edge. For `edge_selection` the rate that
-    it has if it is chosen."""
+    """Maximum exchanges per second; 0 forbids the edge. For `edge_selection`, the rate of the
+    edge if it is chosen."""
 
 
 class Worker(Record):
-    """What sets one node apart from the others."""
+    """Settings of one worker that differ from the defaults."""
 
     node: Name
     """The worker."""
     concurrency: Positive | None = None
-    """Exchanges at a time; `budget.node` if not given."""
+    """Concurrent exchanges; `budget.node` if not given."""
     clock: Positive | None = None
     """Wake-ups per second; `budget.clock` if not given."""
     nic_rate: LinkRate | None = None
-    """Rate of its network card; no limit if not given."""
+    """Bandwidth of its NIC; unlimited if not given."""
 
 
 class EdgeList(Record):
@@ -82,24 +82,24 @@ class EdgeList(Record):
           edges: [{a: hub, b: a}, {a: hub, b: b}, {a: hub, b: c}]
           workers: [{node: hub, concurrency: 2, nic_rate: 5 Gbit/s}]
 
-    Loops are dropped. Of parallel edges one is kept, as the two workers average all the same: one
-    that may be used, then the cheapest, the quickest, and the one with the largest `max_rate`,
-    which alone counts for `edge_selection`. A `min_rate` that would be lost is a fault.
+    Self-loops are dropped. Of parallel edges only one is kept: a usable one, then the cheapest,
+    the fastest, and the one with the largest `max_rate` (the only criterion for `edge_selection`).
+    It is an error if this would lose a `min_rate`.
     """
 
     kind: Literal["graph"]
-    """Tells the two topologies apart."""
+    """Selects the type of topology."""
     nodes: Nodes
     """The workers, at least two."""
     edges: tuple[Edge, ...] = ()
-    """Who can average with whom; exactly one of `edges` and `edge_table`."""
+    """Pairs of workers that can exchange. Give either `edges` or `edge_table`."""
     edge_table: Sidecar | None = None
-    """A long list of edges in a file: columns `a` and `b` (numbers of nodes from 0, or names) and,
-    if wanted, `cost` and `max_rate`."""
+    """An edge list in a data file, with the columns `a` and `b` (node names, or indices from 0)
+    and optionally `cost` and `max_rate`."""
     bandwidth: LinkRate | None = None
-    """Of every edge that gives none; needed where messages have a size."""
+    """Default bandwidth of edges; required with `message_size`."""
     latency: Duration = 0.0
-    """Of every edge that gives none."""
+    """Default latency of edges."""
     workers: tuple[Worker, ...] = ()
     """Workers that differ from the rest."""
 
@@ -124,7 +124,7 @@ class Family(Record):
     """A generated network, such as `{kind: family, family: torus, size: [4, 4]}`."""
 
     kind: Literal["family"]
-    """Tells the two topologies apart."""
+    """Selects the type of topology."""
     family: FamilyName
     """Name of the family; the hub of a star or wheel is `node0`."""
     size: tuple[Count, ...] = Field(min_length=1, max_length=3)
@@ -133,11 +133,11 @@ class Family(Record):
     off it (lollipop); workers of one of the two cliques that a bridge joins (barbell); rungs
     (ladder); dimension (hypercube); depth (binary_tree); workers and degree (random_regular)."""
     seed: Annotated[int, Field(ge=0), WHOLE] = 0
-    """Of `random_tree` and `random_regular`."""
+    """Random seed of `random_tree` and `random_regular`."""
     bandwidth: LinkRate | None = None
-    """Of every edge; needed where messages have a size."""
+    """Bandwidth of every edge; required with `message_size`."""
     latency: Duration = 0.0
-    """Of every edge."""
+    """Latency of every edge."""
 
     def names(self) -> Naming:
         """Return the names of the nodes."""
@@ -145,26 +145,26 @@ class Family(Record):
 
 
 class Budget(Record):
-    """What limits the rates; several limits hold together.
+    """Constraints on the rates; all that are given apply.
 
-    `node: 1` is not `matching: true`: on a cycle of five every worker can be busy all the time if
-    exchanges overlap, while a round holds only two of five edges. `fewest_messages`, `fdla` and
-    `fmmc` depend on no limit of workers and links, and refuse them.
+    `node: 1` is weaker than `matching: true`: on a 5-cycle, overlapping exchanges can keep every
+    worker busy, while a round uses only two of the five edges. `fewest_messages`, `fdla` and `fmmc`
+    reject limits on workers and links, because they do not depend on them.
     """
 
     total: Positive | None = None
-    """Most cost per second, over all edges; 1 where no other limit is given."""
+    """Maximum total cost per second; defaults to 1 if no other limit is given."""
     node: Positive | None = None
-    """Exchanges that each worker takes part in at a time, each as long as its edge needs."""
+    """Concurrent exchanges per worker; each lasts the exchange time of its edge."""
     link: bool = False
-    """Whether an edge does one exchange at a time."""
+    """Whether an edge is limited to one exchange at a time."""
     edges: Count | None = None
-    """Edges that may be chosen (`edge_selection`), those with a `min_rate` not counted."""
+    """Number of edges to choose (`edge_selection`), not counting those with a `min_rate`."""
     matching: bool = False
-    """Whether exchanges come in rounds in which each worker takes part in at most one."""
+    """Whether exchanges run in synchronous rounds, each of which is a matching."""
     clock: Positive | None = None
-    """Wake-ups of each worker per second, at each of which it calls one of its peers. The plan then
-    says who calls whom how often. Clocks go neither with rounds nor with least rates."""
+    """Wake-ups of each worker per second; at each it calls one peer. The plan then gives call
+    rates per direction. Not allowed with `matching` or `min_rate`."""
 
 
 class Fields(Instance):
@@ -175,18 +175,19 @@ class Fields(Instance):
     topology: Annotated[EdgeList | Family, Field(discriminator="kind")]
     """The network of workers."""
     message_size: Size | None = None
-    """What a worker sends in one average. An exchange lasts `latency` + `message_size` / bandwidth,
-    the least of the edge's and both network cards'; one unit of time if not given."""
+    """Data that a worker sends in one exchange. An exchange lasts `latency` + `message_size` /
+    bandwidth, using the lowest bandwidth of the edge and both NICs. If not given, it lasts
+    one unit of time."""
     duplex: Literal["full", "half"] = "full"
     """Whether both directions of an exchange run at once; with `half` the transfer takes twice as
     long."""
     overlay: Literal["given", "complete"] = "given"
-    """Who may exchange: the ends of an edge, or every two workers (1,000 at most) over the edges
-    between them. A pair goes the way of least latency, and gets the least bandwidth on it over the
-    number of its links. It costs 1, or the sum of the costs on its way where links have costs.
-    Links then carry no `min_rate` and no `max_rate`."""
+    """Which workers may exchange: the ends of an edge, or any pair (at most 1,000 workers),
+    routed over the edges. A pair uses the lowest-latency path and gets its bottleneck
+    bandwidth divided by its hop count. It costs 1, or the sum of the link costs if links have
+    costs. Links cannot have `min_rate` or `max_rate` then."""
     budget: Budget = Budget()
-    """What limits the rates; a total cost of 1 per second where nothing is given."""
+    """Constraints on the rates; defaults to a total cost of 1 per second."""
     objective: Literal[
         "fastest_mixing",
         "fewest_messages",
@@ -196,4 +197,4 @@ class Fields(Instance):
         "fmmc",
         "edge_selection",
     ] = "fewest_messages"
-    """What a plan is judged by, see above."""
+    """The objective to optimise; see above."""

@@ -32,29 +32,31 @@ def _speed(meaning: str) -> Measure:
 
 
 METRICS = {
-    "fastest_mixing": _speed("lambda_2: how fast the slowest difference evens out."),
-    "edge_selection": _speed("lambda_2 of the chosen edges at their highest rates."),
-    "gradient_rate": _speed("Rounds of gradients that the averages keep up with."),
-    "fewest_messages": Measure(meaning="Cost of the averages per round of gradients."),
+    "fastest_mixing": _speed(
+        "Algebraic connectivity lambda_2: the decay rate of the slowest mode."
+    ),
+    "edge_selection": _speed("Algebraic connectivity of the chosen edges at their maximum rates."),
+    "gradient_rate": _speed("Gradient rounds per unit of time that the exchanges sustain."),
+    "fewest_messages": Measure(meaning="Cost of the exchanges per gradient round."),
     "total_resistance": Measure(meaning="Sum of the effective resistances of all pairs."),
-    "fdla": Measure(meaning="What is left of the slowest difference after a synchronous step."),
-    "fmmc": Measure(meaning="What is left of the slowest difference after a step of the chain."),
-    "radius": Measure(meaning="What is left of the slowest difference after a step."),
-    "steps_per_e": Measure(meaning="Steps in which differences fall by the factor e."),
-    "lambda_2": _speed("Smallest positive eigenvalue of the weighted Laplacian."),
+    "fdla": Measure(meaning="Convergence factor per step of synchronous averaging."),
+    "fmmc": Measure(meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain."),
+    "radius": Measure(meaning="Convergence factor per step."),
+    "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
+    "lambda_2": _speed("Algebraic connectivity: smallest positive eigenvalue of the Laplacian."),
     "largest_resistance": _lasting("Largest effective resistance of an edge."),
     "chi1": _lasting("1 / lambda_2, as in A2CiD2."),
     "chi2": _lasting("Half the largest effective resistance of an edge, as in A2CiD2."),
-    "messages": Measure(meaning="Cost of the averages per round of gradients."),
-    "total_cost": _per_time("Cost of all averages, by the costs of their edges."),
-    "total_rate": _per_time("Averages of all edges together.", is_main=True),
-    "edges_used": Measure(meaning="Edges that average at all.", is_main=True),
-    "edges_dropped": Measure(meaning="Edges that the plan takes out of the network."),
+    "messages": Measure(meaning="Cost of the exchanges per gradient round."),
+    "total_cost": _per_time("Total cost of all exchanges, weighted by edge costs."),
+    "total_rate": _per_time("Total exchange rate of all edges.", is_main=True),
+    "edges_used": Measure(meaning="Edges with a positive rate.", is_main=True),
+    "edges_dropped": Measure(meaning="Edges that the plan removes from the network."),
     "busiest_worker": Measure(
         meaning="Worker that takes part in most exchanges.", names=_workers, is_main=True
     ),
     "busiest_worker_load": Measure(
-        meaning="Exchanges that the busiest worker is in at a time, on average."
+        meaning="Mean number of concurrent exchanges of the busiest worker."
     ),
     "seconds_to_1e-3": _lasting(
         "Time until the expected squared error has fallen to a thousandth.", "time to 1e-3 MSE"
@@ -65,14 +67,16 @@ METRICS = {
         is_main=True,
     ),
     "averages_to_1e-6": Measure(
-        meaning="Averages until the expected squared error has fallen to a millionth.",
+        meaning="Exchanges until the expected squared error has fallen to a millionth.",
         label="averages to 1e-6 MSE",
     ),
     "tree_messages": Measure(meaning="One-way messages of an exact average along a tree."),
-    "mean_square_rate": _speed("Exact rate at which the expected squared difference falls."),
-    "accelerated_rate": _speed("The same for accelerated gossip (A2CiD2)."),
+    "mean_square_rate": _speed("Exact decay rate of the expected squared error."),
+    "accelerated_rate": _speed(
+        "Decay rate of the expected squared error under accelerated gossip (A2CiD2)."
+    ),
     "effective_neighbours": Measure(
-        meaning="Workers whose exact mean would shrink noise as much as these averages do.",
+        meaning="Number of workers whose exact mean would reduce noise as much as this gossip.",
         sense="max",
     ),
 }

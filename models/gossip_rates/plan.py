@@ -20,13 +20,12 @@ class RatesPlan(Plan):
 
     kind: Literal["rates"] = "rates"
     rate: Floats
-    """Averages per unit of time."""
+    """Exchanges per unit of time."""
     dropped: Integers = Field(default=NONE, validate_default=True)
-    """Edges that are taken out of the network altogether; their rate is zero and their resistance
-    counts no more."""
+    """Edges removed from the network; their rate is zero and their resistance is ignored."""
     calls: Floats = Field(default=NO_CALLS, validate_default=True)
-    """Averages per unit of time in which the first end of an edge calls the second; those of the
-    other direction make up the rate. Only where workers have clocks, else empty."""
+    """The part of each edge's rate that its first end initiates. Empty unless workers have
+    clocks."""
 
 
 class MatchingPlan(Plan):

@@ -48,7 +48,7 @@ def _listed(instance: GossipRates) -> dict[str, Any]:
     """Return the topology with its nodes and edges written out."""
     ends, columns = edge_columns(instance)
     if len(ends) > MOST_EDGES:
-        raise ValueError(f"there are {len(ends):,} edges, and the most is {MOST_EDGES:,}")
+        raise ValueError(f"there are {len(ends):,} edges, and the limit is {MOST_EDGES:,}")
     written, names = instance.data()["topology"], list(instance.topology.names())
     usual = (("cost", columns["cost"], 1.0), ("max_rate", columns["most"], NO_LIMIT))
     given = {key: column.tolist() for key, column, plain in usual if (column != plain).any()}

@@ -15,24 +15,27 @@ from planner.models.job_scheduling.instance import JobScheduling, Node, View
 
 REASONS = {
     "completion-out-of-reach": (
-        "No schedule keeps the limit; tells whether more executors might.",
+        "No schedule meets the limit; the message says whether more executors might.",
         "10 s for a job whose longest path takes 12 s",
     ),
 }
 
 
 class WorkCertificate(Certificate):
-    """Bounds on the mean completion time in seconds; above the limit, executors are too few."""
+    """Lower bounds on the mean job completion time, in seconds.
+
+    A bound above the limit proves that more executors are needed.
+    """
 
     kind: Literal["work"] = "work"
     executors: Count
-    """The bounds hold for so many or fewer."""
+    """The bounds are valid for up to this many executors."""
     own_work: float
-    """Every job has all cores to itself."""
+    """Bound when every job has all cores to itself."""
     shared: float
-    """All cores are one fast machine, which may interrupt a job."""
+    """Bound when all cores form one fast preemptive machine."""
     joint: float
-    """The k-th end is the later of the k-th ends of both; at least as large as either."""
+    """Bound from the later of the two k-th completion times; at least as large as either."""
 
 
 CERTIFICATES = (WorkCertificate,)
@@ -64,7 +67,7 @@ def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> 
     if instance.objective == "executors":
         return CheckedBound(bounds={"executors": count + 1 if misses else 1})
     if count < instance.executors:
-        where = f"it speaks of {count} of {instance.executors} executors"
+        where = f"it is valid for {count} of {instance.executors} executors"
         return refused("certificate-shape", where)
     return CheckedBound(bounds={"mean_completion": mean})
 

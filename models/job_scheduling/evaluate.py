@@ -15,23 +15,34 @@ from planner.models.job_scheduling.warnings import warnings
 
 VIOLATIONS = {
     "job-order": (
-        "The order does not name every job once, or stands beside another rule.",
+        "`order` does not list every job once, or is given with another rule.",
         "`order: [a, a]`",
     ),
-    "rule-unsupported": ("The scheduler does not have the rule.", "`hold` with `scheduler: spark`"),
-    "executors-over-limit": ("The plan uses more executors than there are.", "60 of 50"),
-    "completion-over-limit": ("The mean completion time is over its limit.", "70 s for 60 s"),
+    "rule-unsupported": (
+        "The scheduler does not support the rule.",
+        "`hold` with `scheduler: spark`",
+    ),
+    "executors-over-limit": ("The plan uses more executors than are available.", "60 of 50"),
+    "completion-over-limit": ("The mean job completion time exceeds its limit.", "70 s for 60 s"),
 }
 
 METRICS = {
-    "mean_completion": Measure(meaning="Mean time from a job's arrival to its end.", unit=DURATION),
+    "mean_completion": Measure(
+        meaning="Mean job completion time (JCT), from arrival to end.", unit=DURATION
+    ),
     "executors": Measure(meaning="Executors in use."),
-    "rule": Measure(meaning="Which job gets a free core.", is_main=True),
-    "p95_completion": Measure(meaning="95 % of jobs take no longer.", unit=DURATION, is_main=True),
+    "rule": Measure(meaning="The scheduling rule: which job gets a free core.", is_main=True),
+    "p95_completion": Measure(
+        meaning="95th percentile of the job completion time.", unit=DURATION, is_main=True
+    ),
     "makespan": Measure(meaning="First arrival to last end.", unit=DURATION, is_main=True),
-    "makespan_bound": Measure(meaning="No schedule on these executors is shorter.", unit=DURATION),
-    "utilisation": Measure(meaning="Work over cores times makespan.", sense="max", is_main=True),
-    "moves": Measure(meaning="How often `move_delay` is paid."),
+    "makespan_bound": Measure(
+        meaning="Lower bound on the makespan with these executors.", unit=DURATION
+    ),
+    "utilisation": Measure(
+        meaning="Total work divided by cores times makespan.", sense="max", is_main=True
+    ),
+    "moves": Measure(meaning="How often a core changes jobs and pays `move_delay`."),
 }
 
 BY_RANK = "plans that dispatch by rank"

@@ -17,8 +17,16 @@ from planner.models.base.readable import counted
 from planner.models.base.record import Count, Name, Record
 
 FAULTS = {
-    "job-stage-unknown": ("`after` names no stage of the job.", "`after: [sacn]`", "Name one."),
-    "job-cycle": ("Stages wait for each other.", "a after b, b after a", "Remove one `after`."),
+    "job-stage-unknown": (
+        "`after` names a stage that the job does not have.",
+        "`after: [sacn]`",
+        "Use the name of one of its stages.",
+    ),
+    "job-cycle": (
+        "Stage dependencies form a cycle.",
+        "a after b, b after a",
+        "Remove one `after`.",
+    ),
 }
 
 MOST_TASKS = 5_000_000
@@ -28,20 +36,20 @@ Time = Annotated[float, Field(ge=1e-6), Quantity(DURATION)]
 
 
 class Stage(Record):
-    """Tasks that may run side by side, each on one core and without a break."""
+    """Parallel tasks; each runs on one core without preemption."""
 
     name: Name
     """Its name within the job."""
     tasks: Count = 1
-    """How many tasks of `task_time` it has."""
+    """Number of tasks, each taking `task_time`."""
     task_time: Time | None = None
     """Time of each task."""
     task_times: tuple[Time, ...] = ()
-    """In place of both: the time of every task, in the order in which they start."""
+    """Instead of `tasks` and `task_time`: the time of every task, in start order."""
     after: tuple[Name, ...] = ()
-    """Stages of the same job that must have ended."""
+    """Parent stages in the same job, which must finish first."""
     wait: Duration = 0.0
-    """Time from their end, or from the arrival, until tasks may start: work of the driver."""
+    """Driver time between the end of the parents (or the job's arrival) and the first task."""
 
     @model_validator(mode="after")
     def _one_form(self) -> Self:
@@ -62,7 +70,7 @@ class Job(Record):
     """A directed acyclic graph of stages; it is complete when all have ended."""
 
     name: Name
-    """What plans call it."""
+    """Name of the job."""
     arrival: Duration = 0.0
     """When it is submitted."""
     stages: Annotated[tuple[Stage, ...], Field(min_length=1)]
@@ -70,33 +78,34 @@ class Job(Record):
 
 
 class Limits(Record):
-    """What a plan must keep."""
+    """Constraints on the plan."""
 
     mean_completion: Time | None = None
-    """Longest mean time from the arrival of a job to its end."""
+    """Maximum mean job completion time."""
 
 
 class JobScheduling(Instance):
-    """Give the cores of `executors` to the tasks of `jobs`, so that jobs end soon after arrival."""
+    """Schedule the tasks of `jobs` on `executors` to minimise the mean job completion time."""
 
     problem: Literal["job_scheduling"]
     schema_version: Literal[1]
     executors: Count
-    """How many there are; the objective `executors` uses at most these."""
+    """Number of executors; with the objective `executors`, the maximum."""
     cores: Count = 1
     """Tasks that one executor runs at once."""
     move_delay: Duration = 0.0
-    """What a core loses before a task if its last task was of another job."""
+    """Delay before a task if the core's previous task belonged to another job."""
     jobs: Annotated[tuple[Job, ...], Field(min_length=1, max_length=20_000)]
-    """What has to be run."""
+    """The jobs to run."""
     scheduler: Literal["spark", "custom"] | None = None
     """`spark`: only `fifo` and `fair`, and ready stages of a job run in the order listed.
     `custom`: any rule, critical path first. If left out, as `custom`, with a warning where Spark
     would be slower."""
     objective: Literal["mean_completion", "executors"] = "mean_completion"
-    """`executors`: the fewest that keep `limits.mean_completion`."""
+    """Minimise the mean job completion time, or the `executors` that meet
+    `limits.mean_completion`."""
     limits: Limits = Limits()
-    """What a plan must keep."""
+    """Constraints on the plan."""
 
     @functools.cached_property
     def view(self) -> "View":
@@ -118,11 +127,11 @@ class JobScheduling(Instance):
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults of the objective, the size, names and dependencies."""
         if self.objective == "executors" and self.limits.mean_completion is None:
-            message = "the fewest executors need a target"
+            message = "the objective `executors` needs a target"
             fix = "Give `limits.mean_completion`, for example `60 s`."
             yield Issue(code="missing-key", loc=("objective",), message=message, fix=fix)
         if self.tasks > MOST_TASKS:
-            message = f"{self.tasks:,} tasks are more than the {MOST_TASKS:,} that are replayed"
+            message = f"{self.tasks:,} tasks exceed the limit of {MOST_TASKS:,}"
             fix = "Plan a shorter period."
             yield Issue(code="out-of-range", loc=("jobs",), message=message, fix=fix)
         yield from repeated(("jobs",), (job.name for job in self.jobs))

@@ -18,7 +18,7 @@ Rule = Literal["fifo", "fair", "shortest_work", "shortest_remaining", "hold", "o
 RULES: dict[Rule, str] = {
     "fifo": "the job that arrived first (Spark's default)",
     "fair": "the job with the fewest running tasks (Spark's FAIR with a pool per job)",
-    "shortest_work": "the job with the least work in all",
+    "shortest_work": "the job with the least total work",
     "shortest_remaining": "the job with the least work not yet started",
 }
 """Who gets a free core, by the rules that know nothing of later arrivals."""
@@ -30,9 +30,9 @@ class DispatchPlan(Plan):
 
     kind: Literal["dispatch"] = "dispatch"
     executors: Count
-    """How many are used."""
+    """Number of executors used."""
     rule: Rule
-    """Which job is first."""
+    """The rule that ranks the jobs."""
     order: tuple[Name, ...] = ()
     """For the rule `order`: every job once, the most urgent first."""
     width: Annotated[Number, Field(gt=0, le=1e6)] = 3.0

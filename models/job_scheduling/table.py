@@ -13,7 +13,10 @@ from planner.models.job_scheduling.instance import SECOND, JobScheduling
 from planner.models.job_scheduling.plan import DispatchPlan, Replay
 
 REASONS = {
-    "completion-part": ("A part of the mean completion time, and its cause.", "4.5 s of paths"),
+    "completion-part": (
+        "A component of the mean job completion time, and its cause.",
+        "4.5 s of paths",
+    ),
 }
 
 
@@ -60,9 +63,17 @@ def explain(instance: JobScheduling, plan: DispatchPlan, certificate: object) ->
     view, total = instance.view, Replay(instance, plan).total
     paths, own = (sum(alone(view, n)) for n in (instance.tasks, plan.executors * instance.cores))
     parts = (
-        ("jobs", paths, "are the longest paths of tasks and waits, which no executor shortens"),
+        (
+            "jobs",
+            paths,
+            "are critical paths of tasks and waits, which more executors cannot shorten",
+        ),
         ("executors", own - paths, "come from jobs that are wider than the cluster"),
-        ("executors", total - own, "go to moves and to waiting for other jobs and stages"),
+        (
+            "executors",
+            total - own,
+            "are spent on move delays and waiting for other jobs and stages",
+        ),
     )
     return [
         Reason(

@@ -41,7 +41,9 @@ def warnings(instance: JobScheduling, plan: DispatchPlan, total: int) -> Iterato
     yield PlanWarning(
         code="scheduler-assumed",
         field="scheduler",
-        message=f"{cause}. Set `scheduler: spark`, or `custom` if yours can follow the plan.",
+        message=(
+            f"{cause}. Set `scheduler: spark`, or `custom` if your scheduler can follow the plan."
+        ),
     )
 
 

@@ -13,12 +13,12 @@ from planner.models.network_split.enumeration import optimum
 from planner.models.network_split.instance import Mask, NetworkSplit, View
 
 CLAIMS = {
-    "certificate-flow": ("A flow passes a capacity, or is not conserved.", "5 ms on an arc of 4"),
+    "certificate-flow": ("A flow exceeds a capacity, or is not conserved.", "5 ms on an arc of 4"),
 }
 
 
 class FlowCertificate(Certificate):
-    """No split has a smaller weighted sum of device, link and cloud time than this flow."""
+    """A flow whose value bounds a weighted sum of device, link and cloud time from below."""
 
     kind: Literal["flow"] = "flow"
     flow: Floats
@@ -27,7 +27,7 @@ class FlowCertificate(Certificate):
 
 
 class EnumerationCertificate(Certificate):
-    """The least objective of all splits; the check lists them."""
+    """The best objective over all splits; verification enumerates them."""
 
     kind: Literal["enumeration"] = "enumeration"
     value: float
@@ -62,7 +62,7 @@ def check_certificate(
     if isinstance(proof, FlowCertificate):
         return _check_flow(instance, proof.flow, np.array(proof.weights))
     if (least := optimum(instance)) is None:
-        return refused("certificate-kind", "there are too many splits to list")
+        return refused("certificate-kind", "there are too many splits to enumerate")
     wrong = tuple(compare_values(instance.goal, proof.value, least))
     bounds = {instance.goal: lower(least, len(instance.view.names) + 4)}
     return CheckedBound(bounds=bounds, source="enumeration", violations=wrong)

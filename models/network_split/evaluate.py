@@ -22,7 +22,7 @@ from planner.models.base.table import Column, Table, pick
 from planner.models.network_split.instance import Mask, NetworkSplit, View
 
 VIOLATIONS = {
-    "split-names": ("The plan names what is no layer.", "`device: [cnov1]`"),
+    "split-names": ("The plan names a layer that does not exist.", "`device: [cnov1]`"),
     "split-returns": ("A layer on the device reads from the cloud.", "b without a"),
     "split-leaves": ("A layer is in the cloud despite `on_device`, or with no link.", "0 Mbit/s"),
 }
@@ -34,7 +34,7 @@ WARNINGS = {
         "Set `uplink.latency`.",
     ),
     "download-not-counted": (
-        "A large answer is computed in the cloud, and its way back counts as free.",
+        "A large output is computed in the cloud, and its download is not counted.",
         "a segmentation mask of 2 MB",
         "Add the download to the layer's `cloud` time and set its `output` to 0 B.",
     ),
@@ -42,16 +42,26 @@ WARNINGS = {
 NOTABLE_SHARE = 0.1
 """A download is reported from this share of the latency on."""
 METRICS = {
-    "latency": Measure(meaning="From an input to its answer.", unit=DURATION, is_main=True),
-    "period": Measure(meaning="Between answers when all three work at once.", unit=DURATION),
-    "throughput": Measure(meaning="One over the period.", unit=FREQUENCY, sense="max"),
-    "device_time": Measure(meaning="Of the layers on the device.", unit=DURATION, is_main=True),
-    "link_time": Measure(meaning="Bytes sent over the bandwidth.", unit=DURATION, is_main=True),
-    "cloud_time": Measure(meaning="Of the layers in the cloud.", unit=DURATION, is_main=True),
+    "latency": Measure(meaning="Time from an input to its output.", unit=DURATION, is_main=True),
+    "period": Measure(
+        meaning="Time between outputs when device, link and cloud are pipelined.", unit=DURATION
+    ),
+    "throughput": Measure(
+        meaning="Inferences per second: one over the period.", unit=FREQUENCY, sense="max"
+    ),
+    "device_time": Measure(
+        meaning="Compute time of the layers on the device.", unit=DURATION, is_main=True
+    ),
+    "link_time": Measure(
+        meaning="Transfer time: bytes sent divided by the bandwidth.", unit=DURATION, is_main=True
+    ),
+    "cloud_time": Measure(
+        meaning="Compute time of the layers in the cloud.", unit=DURATION, is_main=True
+    ),
     "cut": Measure(meaning="Where the network is split.", is_main=True),
     "device_layers": Measure(meaning="Number of layers on the device."),
     "tensors_sent": Measure(meaning="The layers whose output is sent, or the input."),
-    "sent": Measure(meaning="Their size.", unit=SIZE),
+    "sent": Measure(meaning="Total size of the tensors sent.", unit=SIZE),
 }
 
 
@@ -137,9 +147,11 @@ def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[Pla
         yield PlanWarning(
             code="download-not-counted",
             field="layers",
-            message=f"Returning the answer ({readable(size, SIZE)}) is not counted and takes "
-            f"{readable(download, DURATION)} at the uplink's bandwidth. In `layers`, add any "
-            f"download time to `cloud` of `{largest}` and set its `output` to 0 B.",
+            message=(
+                f"Downloading the output ({readable(size, SIZE)}) is not counted and takes "
+                f"{readable(download, DURATION)} at the uplink's bandwidth. In `layers`, add any "
+                f"download time to `cloud` of `{largest}` and set its `output` to 0 B."
+            ),
         )
 
 

@@ -21,7 +21,11 @@ from planner.models.base.rows import OR_FILE, RowError, Rows
 from planner.models.base.sidecar import Sidecar
 
 FAULTS = {
-    "layer-not-listed": ("A name is that of no layer.", "`after: [cnov1]`", "Mend the name."),
+    "layer-not-listed": (
+        "A name does not match any layer.",
+        "`after: [cnov1]`",
+        "Correct the name.",
+    ),
     "layer-cycle": ("A layer depends on itself.", "a after b after a", "Unroll the loop."),
 }
 MOST_LAYERS = 20_000
@@ -47,7 +51,8 @@ class Layer(Record):
     layer: Name
     """Its name."""
     after: Names | None = None
-    """Layers whose outputs it reads, or `input`. Empty: the input. Left out: the layer above."""
+    """Layers whose outputs it reads, or `input`. If empty, it reads the input; if omitted, the
+    previous layer."""
     device: Duration
     """Time on the device."""
     cloud: Duration
@@ -57,12 +62,13 @@ class Layer(Record):
 
 
 class Uplink(Record):
-    """From the device to the cloud."""
+    """The link from the device to the cloud."""
 
     bandwidth: Annotated[float, Field(ge=0), Quantity(LINK_RATE)]
     """Zero for a device that is offline."""
     latency: Duration = 0.0
-    """Paid once if anything is sent; with the way back, if the device waits for the answer."""
+    """Paid once if anything is sent. Give the round-trip time if the device waits for the
+    output."""
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -99,13 +105,14 @@ class NetworkSplit(Instance):
     layers: Annotated[tuple[Layer, ...] | Sidecar, OR_FILE]
     """The layers, or the name of a CSV file `layer,after,device_ms,cloud_ms,output_kB`."""
     input: AnySize
-    """Size of the input, which arises on the device."""
+    """Size of the input, which originates on the device."""
     uplink: Uplink
     """The link."""
     objective: Literal["latency", "throughput"] = "latency"
-    """Least sum of device, link and cloud time, or least `period`, the largest of the three."""
+    """`latency` minimises the sum of device, link and cloud time; `throughput` minimises the
+    largest of the three (`period`)."""
     on_device: Names = ()
-    """Layers that stay on the device, say so that the raw input never leaves it."""
+    """Layers that must stay on the device, for example to keep the raw input private."""
 
     @functools.cached_property
     def view(self) -> View:
@@ -147,7 +154,7 @@ class NetworkSplit(Instance):
         """Yield the first fault of the rows, or names in `on_device` that lead nowhere."""
         try:
             for name in sorted(set(self.on_device) - set(self.view.names[1:])):
-                message, fix = f"there is no layer `{name}`", "Take a name from `layers`."
+                message, fix = f"there is no layer `{name}`", "Use a name from `layers`."
                 yield Issue(code="layer-not-listed", loc=("on_device",), message=message, fix=fix)
         except RowError as error:
             yield error.issue
@@ -161,13 +168,13 @@ def _edges(rows: Rows) -> list[tuple[int, int]]:
     nodes: dict[str, int] = {}
     for row, name in enumerate(rows.columns["layer"]):
         if nodes.setdefault(name, row + 1) != row + 1:
-            fix = "Give each call of a layer a name of its own."
+            fix = "Give each call of a layer a unique name."
             raise rows.error("name-repeated", row, f"`{name}` is listed twice", fix)
     nodes.setdefault("input", 0)
     edges = []
     for row, after in enumerate(rows.columns["after"]):
         if unknown := [name for name in after or () if name not in nodes]:
-            fix = "Name layers or `input` in `after`, parted by blanks."
+            fix = "Name layers or `input` in `after`, separated by spaces."
             raise rows.error("layer-not-listed", row, f"there is no layer `{unknown[0]}`", fix)
         tails = [row] if after is None else sorted({nodes[name] for name in after}) or [0]
         edges += [(tail, row + 1) for tail in tails]
@@ -206,5 +213,5 @@ def _order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
         while node in before:
             node = before.pop(node)
         message = f"`{rows.columns['layer'][node - 1]}` depends on its own output"
-        raise rows.error("layer-cycle", node - 1, message, "Mend `after`, or unroll the loop.")
+        raise rows.error("layer-cycle", node - 1, message, "Correct `after`, or unroll the loop.")
     return order

@@ -19,26 +19,30 @@ from planner.models.passing_order.plan import BlockedError, earliest, waits_for
 from planner.models.passing_order.view import Arc, View
 
 REASONS = {
-    "always-locks": ("Some robots lock in every order.", "two that face each other in an aisle"),
+    "always-locks": (
+        "Some robots deadlock in every order.",
+        "two that face each other in an aisle",
+    ),
 }
 
 
 class Group(Record):
-    """Some robots, and a tree of cases on who of them goes first."""
+    """A group of robots with a branch-and-bound tree over their passing orders."""
 
     robots: tuple[Index, ...]
     splits: tuple[tuple[Index, ...], ...] = ()
-    """An open case, then one stay more than their place holds. Cases count up as they arise."""
+    """Each entry is an open tree node, followed by k + 1 stays in a place of capacity k. Nodes
+    are numbered as they are created."""
 
 
 class CasesCertificate(Certificate):
-    """No group does better than its best open case, and no place serves faster than it can."""
+    """A lower bound from the best leaf of each group's tree and from the capacity of places."""
 
     kind: Literal["cases"] = "cases"
     value: float | None
-    """The bound in seconds; `None` where every order locks."""
+    """The bound in seconds; `None` if every order deadlocks."""
     groups: tuple[Group, ...] = ()
-    """Disjoint; other robots count with their free travel."""
+    """Disjoint groups; other robots count with their unobstructed travel time."""
 
 
 CERTIFICATES = (CasesCertificate,)
@@ -145,7 +149,7 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
     cost = max(view.combine([*costs, view.cost(heads, alone)]), place_bound(view, heads))
     value = view.objective(cost)
     if certificate.value is None:
-        return refused("certificate-kind", "every group has a case that does not lock")
+        return refused("certificate-kind", "every group has a leaf without deadlock")
     wrong = tuple(compare_values(instance.objective, certificate.value, value))
     return CheckedBound(bounds={instance.objective: lower(value)}, violations=wrong)
 

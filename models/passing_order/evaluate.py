@@ -8,15 +8,25 @@ from planner.models.passing_order.instance import PassingOrder
 from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest, waits_of
 
 VIOLATIONS = {
-    "deadlock": ("Robots wait for each other for ever.", "a waits for b at east; b for a at west"),
-    "order-incomplete": ("The order of a shared place lacks a robot.", "crossing lacks r2"),
+    "deadlock": (
+        "Deadlock: robots wait for each other in a cycle.",
+        "a waits for b at east; b for a at west",
+    ),
+    "order-incomplete": (
+        "A robot is missing from the order of a shared place.",
+        "crossing lacks r2",
+    ),
 }
 METRICS = {
-    "mean_arrival": Measure(meaning="Mean time at which the robots arrive.", unit=DURATION),
+    "mean_arrival": Measure(meaning="Mean arrival time of the robots.", unit=DURATION),
     "makespan": Measure(meaning="Time at which the last robot arrives.", unit=DURATION),
-    "mean_wait": Measure(meaning="Mean time lost to other robots.", unit=DURATION, is_main=True),
-    "longest_wait": Measure(meaning="Most that one robot loses.", unit=DURATION, is_main=True),
-    "swaps": Measure(meaning="How often two robots exchange places in no time."),
+    "mean_wait": Measure(
+        meaning="Mean time spent waiting for other robots.", unit=DURATION, is_main=True
+    ),
+    "longest_wait": Measure(
+        meaning="Longest total wait of one robot.", unit=DURATION, is_main=True
+    ),
+    "swaps": Measure(meaning="How often two robots swap places in the same instant."),
     "arrivals": Measure(
         meaning="When each robot arrives.", unit=DURATION, names=lambda fleet: fleet.view.names
     ),
@@ -36,7 +46,9 @@ def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
     swapped = swaps(view, times)
     notes = []
     if passed := sum(map(len, plan.orders.values())) - len(view.stays):
-        notes.append(f"Entries of the orders that no path needs count as passed: {passed}.")
+        notes.append(
+            f"Entries of the orders that are on no path count as already passed: {passed}."
+        )
     metrics: dict[str, Metric] = {
         "mean_arrival": view.seconds(sum(arrivals) / len(arrivals)),
         "makespan": view.seconds(max(arrivals)),

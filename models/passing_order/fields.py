@@ -15,24 +15,25 @@ class Visit(Record):
     """One leg of a path."""
 
     places: tuple[Name, ...] = ()
-    """What the robot occupies meanwhile; nothing where it is in nobody's way."""
+    """Places that the robot occupies during this leg; empty if it blocks nobody."""
     time: Time
-    """How long the leg takes without waiting. All times count in whole microseconds."""
+    """Duration of the leg without waiting. All times are rounded to microseconds."""
     planned: Time | None = None
-    """When the path planner lets it begin. Gives the order to start from, and limits nothing."""
+    """Start time in the path planner's solution. It gives the initial order and is not a
+    constraint."""
 
 
 class Robot(Record):
     """A robot and its fixed path."""
 
     name: Name
-    """What plans call it."""
+    """Name of the robot."""
     start: Time = 0.0
-    """When it can begin its path."""
+    """Earliest time at which it can start."""
     starts_inside: bool = False
     """Whether it stands in the places of its first visit from time 0 on."""
     ends_inside: bool = False
-    """Whether it remains in the places of its last visit for good."""
+    """Whether it stays permanently in the places of its last visit."""
     path: Annotated[tuple[Visit, ...], Field(min_length=1)]
     """Its visits in order. It has arrived at the end of the last."""
 
@@ -43,11 +44,11 @@ class Place(Record):
     following: bool = False
     """A one-way lane: robots enter and leave in the same order, `headway` apart."""
     robots: Count = 1
-    """How many it holds, in any order."""
+    """Capacity of a hall, which robots may enter and leave in any order."""
 
 
 class Fields(Instance):
-    """The fields of an instance."""
+    """The input fields of an instance."""
 
     problem: Literal["passing_order"]
     schema_version: Literal[1]
@@ -56,15 +57,16 @@ class Fields(Instance):
     places: dict[Name, Place] = Field(default={})
     """Lanes and halls by name; every other place holds one robot at a time."""
     clearance: Time = 0.0
-    """From one robot's leaving to the entry of the one that takes its room."""
+    """Minimum time between one robot leaving a place and the next one entering."""
     own_clearance: bool | None = None
-    """Whether a robot that re-enters a hall takes a second space there until its own clearance is
-    over. Unless given, loading sets it to `false` wherever it matters."""
+    """Whether a robot that re-enters a hall occupies a second space until its own clearance has
+    elapsed. Defaults to `false` on loading."""
     headway: Time = 0.0
-    """Between two robots at either end of a lane."""
+    """Minimum time between two robots at either end of a lane."""
     waiting: Literal["inside", "between"] = "inside"
-    """Whether a robot that waits blocks the places it is in, or steps aside between visits."""
+    """Whether a waiting robot blocks its current places (`inside`) or steps aside (`between`)."""
     swaps: bool = True
-    """Whether two robots may exchange exclusive places in no time; a `clearance` forbids it too."""
+    """Whether two robots may swap exclusive places in the same instant; a `clearance` also
+    forbids this."""
     objective: Literal["mean_arrival", "makespan"] = "mean_arrival"
-    """The mean of the arrivals, or the last."""
+    """Minimise the mean arrival time, or the last (`makespan`)."""

@@ -12,7 +12,7 @@ from planner.models.passing_order.view import View, microseconds
 
 FAULTS = {
     "place-unvisited": (
-        "No path leads through a place that has a rule.",
+        "No path uses a place that is listed in `places`.",
         "`places: {hal: {robots: 3}}`",
         "Spell it as the paths do, or remove it.",
     ),
@@ -22,12 +22,12 @@ FAULTS = {
         "Make it two places, one for each rule, and name both in the visits.",
     ),
     "place-crowded": (
-        "More robots start or end inside a place than it holds; of a lane, more than one.",
+        "More robots start or end inside a place than it holds (one, for a lane).",
         "two robots end inside `dock`",
-        "Give each a place of its own there.",
+        "Give each robot a separate place.",
     ),
     "visit-instant": (
-        "A robot passes a place in no time.",
+        "A visit to a place has zero duration.",
         "`{places: [door], time: 0 s}`",
         "Give at least 1 us.",
     ),
@@ -35,7 +35,7 @@ FAULTS = {
 
 
 class PassingOrder(Fields):
-    """Order the robots at every place that they share, so that none locks and all arrive early."""
+    """Order the robots at every shared place to avoid deadlock and minimise arrival times."""
 
     @functools.cached_property
     def view(self) -> View:
@@ -62,7 +62,7 @@ class PassingOrder(Fields):
         for at, robot in enumerate(self.robots):
             for leg, visit in enumerate(robot.path[:-1] if robot.ends_inside else robot.path):
                 if visit.places and not microseconds(visit.time):
-                    message = f"`{robot.name}` passes `{visit.places[0]}` in no time"
+                    message = f"`{robot.name}` passes `{visit.places[0]}` in zero time"
                     yield _issue("visit-instant", message, "robots", at, "path", leg, "time")
         yield from self._place_faults()
 
@@ -72,14 +72,14 @@ class PassingOrder(Fields):
             if name not in visited:
                 yield _issue("place-unvisited", f"no path leads through `{name}`", "places", name)
             if place.following and place.robots > 1:
-                yield _issue("place-rules", f"`{name}` has both rules", "places", name)
+                yield _issue("place-rules", f"`{name}` is both a lane and a hall", "places", name)
         for field, leg in (("starts_inside", 0), ("ends_inside", -1)):
             inside: Counter[str] = Counter()
             for at, robot in enumerate(self.robots):
                 for name in set(robot.path[leg].places) if getattr(robot, field) else ():
                     inside[name] += 1
                     if inside[name] > self.places.get(name, Place()).robots:
-                        message = f"`{robot.name}` is one robot too many in `{name}`"
+                        message = f"`{robot.name}` exceeds the capacity of `{name}`"
                         yield _issue("place-crowded", message, "robots", at, field)
 
 

@@ -19,14 +19,14 @@ Waits = list[tuple[Arc, str]]
 
 
 class OrdersPlan(Plan):
-    """Who goes first. A robot stands in a list once for each time it comes."""
+    """The passing orders. A robot is listed once for each time it enters a place."""
 
     kind: Literal["orders"] = "orders"
     orders: dict[Name, tuple[Name, ...]]
     """For each place that robots share: the robots in the order of entry."""
     leaving: dict[Name, tuple[Name, ...]] = Field(default={})
-    """For a hall of k robots: the i-th in this list makes room for the (i + k)-th to enter.
-    The order of entry if not given."""
+    """For a hall of capacity k, the order of leaving: the (i + k)-th robot to enter waits for
+    the i-th in this list. Defaults to the order of entry."""
 
 
 PLANS = (OrdersPlan,)

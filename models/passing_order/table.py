@@ -76,7 +76,7 @@ def explain(instance: PassingOrder, plan: OrdersPlan, certificate: object) -> li
             code="busiest",
             constraint="places",
             where=place,
-            message=f"Robots wait {readable(seconds, DURATION)} for it in all.",
+            message=f"Robots wait {readable(seconds, DURATION)} for it in total.",
         )
         for place, seconds in waited_for(instance, plan)[:5]
     ]

@@ -31,8 +31,8 @@ _LONGEST_RANGE = 3660
 
 def _weekday(text: str) -> str:
     if len(text) < 3 or not any(day.startswith(text.lower()) for day in WEEK):
-        fix = "Write `mon`, `tue`, ... `sun`, each by itself."
-        raise fault("calendar-value", f"`{text}` is no day of the week", fix)
+        fix = "Write `mon`, `tue`, ... `sun`, one per entry."
+        raise fault("calendar-value", f"`{text}` is not a day of the week", fix)
     return text[:3].lower()
 
 
@@ -41,7 +41,7 @@ def _date(text: str) -> str:
         return date.fromisoformat(text).isoformat()
     except ValueError:
         fix = "Write year, month and day: `2027-03-01`."
-        raise fault("calendar-value", f"`{text}` is no date", fix) from None
+        raise fault("calendar-value", f"`{text}` is not a date", fix) from None
 
 
 def _dates(text: str) -> str:
@@ -63,7 +63,7 @@ def _minutes(hours: str) -> range:
         if begin < end <= 24 * 60:
             return range(begin, end)
     fix = "Write `08:00-17:00`; a night is `00:00-06:00` and `22:00-24:00`."
-    raise fault("calendar-value", f"`{hours}` are no hours of one day", fix)
+    raise fault("calendar-value", f"`{hours}` is not a time range within one day", fix)
 
 
 def _listed(texts: Iterable[str]) -> NDArray[np.datetime64]:
@@ -80,12 +80,13 @@ ONE_OR_MORE = BeforeValidator(lambda value: [value] if isinstance(value, str) el
 
 
 class Calendar(Record):
-    """When the project works. Durations and lags count working time only."""
+    """The working calendar. Durations and lags count working time only."""
 
     start: Annotated[_Text, AfterValidator(_date)]
-    """Date such as `2027-03-01`; period 0 begins the first working day from then on."""
+    """Start date, such as `2027-03-01`; period 0 is on the first working day from then on."""
     period: _Text = "1 d"
-    """What a bare number and the makespan count: `1 d`, or a part of it such as `1 h`, `30 min`."""
+    """The unit of bare numbers and of the makespan: `1 d`, or a fraction of it such as `1 h` or
+    `30 min`."""
     days: Annotated[
         tuple[Annotated[_Text, AfterValidator(_weekday)], ...], Field(min_length=1, max_length=7)
     ] = ("mon", "tue", "wed", "thu", "fri")
@@ -93,7 +94,7 @@ class Calendar(Record):
     hours: Annotated[tuple[_Text, ...], Field(min_length=1, max_length=24), ONE_OR_MORE] = (
         "09:00-17:00",
     )
-    """Working hours of such a day, in local time; together they are `1 d`."""
+    """Working hours of a day, in local time; together they are `1 d`."""
     holidays: Annotated[
         tuple[Annotated[_Text, AfterValidator(_dates)], ...], Field(max_length=1000), ONE_OR_MORE
     ] = ()
@@ -105,7 +106,9 @@ class Calendar(Record):
         minutes = self.minutes(self.period) if LENGTH.fullmatch(self.period) else 0
         if minutes <= 0 or minutes % 1 or day % minutes:
             message = f"the period `{self.period}` does not divide a working day of {day} minutes"
-            raise fault("calendar-value", message, "Write `1 d`, or whole minutes that do.")
+            raise fault(
+                "calendar-value", message, "Write `1 d`, or a number of minutes that divides it."
+            )
         return self
 
     @functools.cached_property

@@ -14,79 +14,81 @@ from planner.models.base.record import Record
 
 
 class PathProof(Record):
-    """A chain of activities, each bound to the one before by an arc of the lag graph."""
+    """A critical path: a chain of activities connected by arcs of the lag graph."""
 
     proof: Literal["path"] = "path"
     path: Integers
 
 
 class EnergyProof(Record):
-    """All the work on one resource, over its capacity."""
+    """The total work on one resource divided by its capacity."""
 
     proof: Literal["energy"] = "energy"
     resource: int
 
 
 class WindowProof(Record):
-    """An interval that must hold more work than it can if the project ends by `horizon`."""
+    """Energetic reasoning: an interval is overloaded if the project ends by `horizon`."""
 
     proof: Literal["window"] = "window"
     resource: int
     horizon: int
-    """A makespan, in periods, that is thereby too short."""
+    """The makespan, in periods, that this proves infeasible."""
     begin: int
     end: int
 
 
 class CliqueProof(Record):
-    """Activities of which no two can run at once, one after the other."""
+    """Pairwise incompatible activities, which must run in sequence."""
 
     proof: Literal["clique"] = "clique"
     members: Integers
 
 
 class RefutationProof(Record):
-    """Facts, each shown by what its opposite leads to, that leave no schedule within a horizon.
+    """Shaving steps that prove a horizon infeasible.
 
-    Times count in the longest period that divides all durations and lags.
+    Each step is proved by propagating its negation. Times are in units of the greatest common
+    divisor of all durations and lags.
     """
 
     proof: Literal["refutation"] = "refutation"
     horizon: int
-    """A makespan that is thereby too short."""
+    """The makespan that this proves infeasible."""
     steps: IntegerTable
     """(k, 3): (0, i, t) says that i starts at t or later, (1, i, t) at t or earlier, (2, i, j)
     that i ends before j starts."""
 
 
 class ExhaustiveProof(Record):
-    """A search through all ways to resolve resource conflicts, repeated by the check."""
+    """An exhaustive search over all resolutions of resource conflicts; verification repeats it."""
 
     proof: Literal["exhaustive"] = "exhaustive"
 
 
 class PricesProof(Record):
-    """Weights at which even the cheapest modes need more than an earlier end leaves."""
+    """Lagrange multipliers under which even the cheapest modes cannot finish earlier."""
 
     proof: Literal["prices"] = "prices"
     arcs: Integers
-    """Of each successor, then of each `min` and `max` of the time lags."""
+    """Multiplier of each successor relation, then of each `min` and `max` of the time lags."""
     ends: Integers
-    """Of each activity's ending within the project."""
+    """Multiplier of each activity's constraint to end within the project."""
     resources: Integers
-    """Of a unit-period of each renewable resource, of a unit of each budget."""
+    """Multiplier of each resource: per unit and period if renewable, else per unit."""
 
 
 class TreeProof(Record):
-    """Cases of modes and starts of which none leaves a schedule within a horizon."""
+    """A branch-and-bound tree over modes and starts that proves a horizon infeasible."""
 
     proof: Literal["tree"] = "tree"
     horizon: int
-    """A makespan, in periods, that is thereby too short."""
+    """The makespan, in periods, that this proves infeasible."""
     prices: PricesProof
-    """They exclude dear modes in every case."""
+    """Multipliers that exclude expensive modes at every node."""
     branches: IntegerTable
-    """(k, 3), depth first: (0, i, k) asks whether i has mode k, (1, i, t) if it starts by t."""
+    """(k, 3), depth first: (0, i, k) branches on whether i has mode k, (1, i, t) on whether it
+    starts by t."""
 
 
 Proof = Annotated[
@@ -103,7 +105,7 @@ Proof = Annotated[
 
 
 class BoundsCertificate(Certificate):
-    """A least makespan."""
+    """A lower bound on the makespan."""
 
     kind: Literal["bounds"] = "bounds"
     value: float
@@ -112,15 +114,15 @@ class BoundsCertificate(Certificate):
 
 
 class CycleCertificate(Certificate):
-    """A cycle of the lag graph of positive length: each start would be later than itself."""
+    """A cycle of positive length in the lag graph, which proves infeasibility."""
 
     kind: Literal["cycle"] = "cycle"
     cycle: Integers
-    """The activities in order; the last is bound to the first."""
+    """The activities in order; the last one leads back to the first."""
 
 
 class DemandCertificate(Certificate):
-    """An activity that asks for more than there is of a resource, in each of its modes."""
+    """An activity whose demand exceeds a resource's capacity in every mode."""
 
     kind: Literal["demand"] = "demand"
     activity: int
@@ -128,20 +130,20 @@ class DemandCertificate(Certificate):
 
 
 class ExhaustedCertificate(Certificate):
-    """No way to resolve the resource conflicts keeps the lags; the check tries them all again."""
+    """No resolution of the resource conflicts satisfies the lags; verification tries them all."""
 
     kind: Literal["exhausted"] = "exhausted"
 
 
 class ConflictCertificate(Certificate):
-    """Some activities that have no plan even by themselves; the check tries all their orders."""
+    """A subset of activities that is infeasible by itself; verification tries all their orders."""
 
     kind: Literal["conflict"] = "conflict"
     members: Integers
 
 
 class RefutedCertificate(Certificate):
-    """Facts that leave no schedule within a makespan that would suffice if there were a plan."""
+    """Shaving steps that refute a horizon long enough for any feasible project."""
 
     kind: Literal["refuted"] = "refuted"
     steps: IntegerTable
@@ -149,7 +151,7 @@ class RefutedCertificate(Certificate):
 
 
 class ExcludedCertificate(Certificate):
-    """Budgets, modes or breaks exclude a makespan that would suffice if there were a plan."""
+    """Budgets, modes or breaks exclude a horizon long enough for any feasible project."""
 
     kind: Literal["excluded"] = "excluded"
     proof: Annotated[PricesProof | TreeProof, Field(discriminator="proof")]

@@ -70,7 +70,7 @@ def check_certificate(instance: Rcpsp, certificate: RcpspCertificate) -> Checked
 def _check_searched(view: View, certificate: RcpspCertificate) -> CheckedBound:
     if isinstance(certificate, ConflictCertificate):
         if not _are_activities(view, certificate.members):
-            return refused("certificate-shape", "the conflict names activities that are not there")
+            return refused("certificate-shape", "the conflict names activities that do not exist")
         view = view.among(np.unique(certificate.members))
     found = search(view, None)
     if not found.is_complete or found.start is not None:
@@ -92,7 +92,10 @@ def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBou
     if isinstance(proof, PricesProof | TreeProof):
         return _check_modes(project, proof, certificate.value)
     if not _is_shaped(view, proof):
-        return refused("certificate-shape", f"the proof `{proof.proof}` names what is not there")
+        return refused(
+            "certificate-shape",
+            f"the proof `{proof.proof}` refers to something that does not exist",
+        )
     value = _value(view, proof)
     if value is None:
         return refused("certificate-kind", f"the proof `{proof.proof}` does not hold")
@@ -104,11 +107,13 @@ def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBou
 
 def _check_modes(project: Project, proof: PricesProof | TreeProof, claimed: float) -> CheckedBound:
     if not are_shaped(project, proof if isinstance(proof, PricesProof) else proof.prices):
-        return refused("certificate-shape", "a price is missing, left over or below zero")
+        return refused("certificate-shape", "the multipliers are negative or of the wrong number")
     if isinstance(proof, PricesProof):
         value = Priced(project, proof).value()
     elif not tree.is_shaped(project, proof.horizon, proof.branches):
-        return refused("certificate-shape", "the proof `tree` names what is not there")
+        return refused(
+            "certificate-shape", "the proof `tree` refers to something that does not exist"
+        )
     elif tree.Rules(project, proof.horizon, proof.prices).refutes(proof.branches):
         value = proof.horizon + 1
     else:
@@ -141,7 +146,7 @@ def _check_exhaustive(view: View, value: float) -> CheckedBound:
         reached = int((found.start + view.duration).max())
         return refused("certificate-value", f"{value:g} claimed, and {reached} can be reached")
     if not found.is_complete:
-        return refused("certificate-kind", "the search is not done within its limits")
+        return refused("certificate-kind", "the search does not finish within its limits")
     return CheckedBound(bounds={"makespan": float(value)}, source="enumeration")
 
 
@@ -170,19 +175,21 @@ def _are_activities(view: View, numbers: IntArray) -> bool:
 def _check_refuted(view: View, steps: IntArray) -> CheckedBound:
     horizon = longest(view) // view.period
     if not is_shaped(view, horizon, steps):
-        return refused("certificate-shape", "the facts name what is not there")
+        return refused("certificate-shape", "the steps refer to something that does not exist")
     if refuted_value(view, horizon, steps) is None:
-        return refused("certificate-kind", "the facts do not follow, or leave room")
+        return refused("certificate-kind", "the steps are invalid, or do not reach a contradiction")
     return CheckedBound(bounds={}, infeasible=True, reasons=(exhausted_reason(view),))
 
 
 def _check_cycle(view: View, cycle: IntArray) -> CheckedBound:
     if not _are_activities(view, cycle):
-        return refused("certificate-shape", "the cycle names activities that are not there")
+        return refused("certificate-shape", "the cycle names activities that do not exist")
     arcs, nodes = view.heaviest(), cycle.tolist()
     steps = list(zip(nodes, [*nodes[1:], nodes[0]], strict=True))
     if any(step not in arcs for step in steps):
-        return refused("certificate-kind", "no lag binds two neighbours of the cycle")
+        return refused(
+            "certificate-kind", "no lag connects two consecutive activities of the cycle"
+        )
     length = sum(arcs[step][0] for step in steps)
     if length <= 0:
         return refused("certificate-value", f"the cycle has a length of {length}, not above zero")
@@ -195,6 +202,6 @@ def _check_demand(project: Project, certificate: DemandCertificate) -> CheckedBo
         return refused("certificate-shape", "there is no such activity or resource")
     over = project.held[project.first[activity], resource] > view.capacity[resource]
     if not over or project.modes(activity):
-        return refused("certificate-kind", "the activity does not ask for too much")
+        return refused("certificate-kind", "the activity's demand does not exceed the capacity")
     reason = demand_reason(project, activity, resource)
     return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))

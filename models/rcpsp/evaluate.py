@@ -15,28 +15,31 @@ from planner.models.rcpsp.view import View
 
 METRICS = {
     "makespan": Measure(meaning="End of the last activity.", unit="periods"),
-    "end_date": Measure(meaning="When the project ends by its `calendar`.", is_main=True),
-    "activities": Measure(meaning="Activities of the project."),
-    "total_completion": Measure(meaning="Sum of the ends of all activities.", unit="periods"),
+    "end_date": Measure(meaning="End date of the project in its `calendar`.", is_main=True),
+    "activities": Measure(meaning="Number of activities."),
+    "total_completion": Measure(
+        meaning="Sum of the completion times of all activities.", unit="periods"
+    ),
     "utilisation": Measure(
-        meaning="Share of each resource that is held until the project ends, or used up.",
+        meaning="Utilisation of each resource over the makespan; for a budget, the share spent.",
         names=lambda instance: instance.view.resource_names,
         is_main=True,
     ),
     "peak_usage": Measure(
-        meaning="Most units of each resource that are held at a time, or used up.",
+        meaning="Peak usage of each resource; for a budget, the amount spent.",
         unit="units",
         names=lambda instance: instance.view.resource_names,
     ),
-    "busiest_resource": Measure(meaning="Resource with the largest share in use."),
+    "busiest_resource": Measure(meaning="Resource with the highest utilisation."),
     "critical_path": Measure(
-        meaning="Activities of which each keeps the next from starting earlier.", is_main=True
+        meaning="The critical chain: each activity keeps the next from starting earlier.",
+        is_main=True,
     ),
 }
 
 VIOLATIONS = {
     "precedence-broken": (
-        "An activity starts before one ends that it follows; the amount is by how much.",
+        "An activity starts before a predecessor ends; the amount is the overlap.",
         "`b` at 2 after `a` from 0 to 3",
     ),
     "lag-broken": (
@@ -44,13 +47,13 @@ VIOLATIONS = {
         "8 with `max: 6`",
     ),
     "resource-exceeded": (
-        "More of a resource is held at once than there is; the amount is the most.",
+        "A resource is used beyond its capacity; the amount is the largest excess.",
         "3 crews of 2",
     ),
-    "budget-overspent": ("The chosen modes use up more than a budget holds.", "12 of 10"),
+    "budget-overspent": ("The chosen modes exceed a budget.", "12 of 10"),
     "mode-range": ("The plan names a mode that an activity does not have.", "`mode: [3]` of two"),
     "break-ignored": (
-        "An activity starts in a break of its resources, or meets one and may not pause.",
+        "An activity starts in a break of its resources, or overlaps one and may not pause.",
         "a start on a day off",
     ),
 }

@@ -24,27 +24,28 @@ from planner.models.rcpsp.view import View
 
 REASONS = {
     "lags-contradict": (
-        "Time lags lead round in a circle of positive length.",
+        "Time lags form a cycle of positive length.",
         "`min: 5` and 4 more within `max: 7`",
     ),
     "lags-and-resources": (
-        "Every order of activities that compete for a resource breaks a time lag.",
+        "Every order of activities that compete for a resource violates a time lag.",
         "two batches of 4 within 3 in one oven",
     ),
-    "demand-exceeds-capacity": ("An activity asks for more of a resource than there is.", "6 of 5"),
-    "budget-too-small": ("The thriftiest modes need more than the budgets hold.", "12 of 10"),
+    "demand-exceeds-capacity": ("An activity's demand exceeds a resource's capacity.", "6 of 5"),
+    "budget-too-small": ("Even the cheapest modes exceed the budgets.", "12 of 10"),
     "modes-and-breaks": (
-        "No choice of modes and starts keeps budgets, breaks and lags together.",
+        "No choice of modes and starts satisfies all budgets, breaks and lags.",
         "`max: 1` between two crews that never work on adjacent days",
     ),
-    "binding-budget": ("A budget that does not pay for a quicker mode.", "`money`"),
-    "binding-break": ("Breaks hold up an activity of the binding chain.", "`electrician`"),
+    "binding-budget": ("A budget that is too small for a faster mode.", "`money`"),
+    "binding-break": ("Breaks delay an activity of the critical chain.", "`electrician`"),
     "binding-chain": (
-        "Activities of which each keeps the next from starting earlier (`planner explain`).",
+        "The critical chain: each activity keeps the next from starting earlier (`planner "
+        "explain`).",
         "`racks, cables, test`",
     ),
     "binding-resource": (
-        "A resource, or an interval of it, that is full whatever the plan.",
+        "A resource, or an interval of it, that is a bottleneck in every schedule.",
         "`crew`",
     ),
     "binding-clique": (
@@ -52,8 +53,8 @@ REASONS = {
         "lifts that share a crane",
     ),
     "binding-refutation": (
-        "Facts about starts and orders exclude an earlier end.",
-        "the activities that most of them are about",
+        "Deductions about starts and orders exclude an earlier end.",
+        "the activities that occur in most of them",
     ),
 }
 
@@ -69,7 +70,9 @@ def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | No
         code="binding-chain",
         constraint="activities",
         where=_names(view, path),
-        message="Each keeps the next from starting earlier, by a lag or a resource both need.",
+        message=(
+            "Each keeps the next from starting earlier, through a precedence or a shared resource."
+        ),
     )
     bound = certificate.proof if isinstance(certificate, BoundsCertificate) else None
     binding = None
@@ -80,7 +83,7 @@ def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | No
             code="binding-clique",
             constraint="activities",
             where=_names(view, bound.members.tolist()),
-            message="No two of these can run at once, whatever the plan.",
+            message="No two of these can run at once in any schedule.",
         )
     elif isinstance(bound, RefutationProof):
         binding = _refutation(view, bound)
@@ -103,7 +106,7 @@ def _modes(view: View, proof: PricesProof | TreeProof) -> Reason | None:
         code="binding-resource",
         constraint="resources",
         where=", ".join(view.resource_names[each] for each in np.flatnonzero(proof.resources)),
-        message="Whatever the modes, an earlier end needs more of these than there is.",
+        message="With any modes, an earlier end would exceed the capacity of these resources.",
     )
 
 
@@ -119,9 +122,9 @@ def _hindrances(project: Project, plan: RcpspPlan, path: list[int]) -> Iterator[
         if len(dear) and not project.renewable[k]:
             mode = dear[np.argmin(needed[dear, k])]
             message = (
-                f"The quicker mode `{project.mode_names[mode]}` of "
-                f"`{view.names[project.owner[mode]]}` would bring the plan to {needed[mode, k]} "
-                f"of {project.capacity[k]}."
+                f"The faster mode `{project.mode_names[mode]}` of "
+                f"`{view.names[project.owner[mode]]}` would raise the usage to "
+                f"{needed[mode, k]} of {project.capacity[k]}."
             )
             field = f"resources[{k}].capacity"
             yield Reason(code="binding-budget", constraint=field, where=name, message=message)
@@ -129,16 +132,16 @@ def _hindrances(project: Project, plan: RcpspPlan, path: list[int]) -> Iterator[
             end = plan.start + view.duration
             off = end - ready - shift.worked(end) + shift.worked(ready)
             if late := [each for each in path if off[each] and project.held[modes[each], k]]:
-                message, field = f"Its breaks hold up {_names(view, late)}.", f"resources[{k}]"
+                message, field = f"Its breaks delay {_names(view, late)}.", f"resources[{k}]"
                 yield Reason(code="binding-break", constraint=field, where=name, message=message)
 
 
 def _resource(view: View, proof: EnergyProof | WindowProof) -> Reason:
-    message = "All the work on this resource takes that long."
+    message = "The total work on this resource takes that long."
     if isinstance(proof, WindowProof):
         message = (
-            f"Periods {proof.begin} to {proof.end} would hold more work than there is room "
-            f"for if the project ended by {proof.horizon}."
+            f"Periods {proof.begin} to {proof.end} would be overloaded if the project ended "
+            f"by {proof.horizon}."
         )
     return Reason(
         code="binding-resource",
@@ -149,9 +152,9 @@ def _resource(view: View, proof: EnergyProof | WindowProof) -> Reason:
 
 
 def _refutation(view: View, proof: RefutationProof) -> Reason:
-    said = "some interval would hold more work than there is room for"
+    said = "some interval would be overloaded"
     if len(proof.steps):
-        said = f"{len(proof.steps)} facts about starts and orders contradict each other"
+        said = f"{len(proof.steps)} deductions about starts and orders lead to a contradiction"
     return Reason(
         code="binding-refutation",
         constraint="activities",

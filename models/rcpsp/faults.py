@@ -9,14 +9,14 @@ from planner.models.rcpsp.fields import LONGEST, Activity, Fields, TimeLag
 
 FAULTS = {
     "unknown-activity": (
-        "A successor or a lag names an activity that is not there.",
+        "A successor or a lag names an activity that does not exist.",
         "`successors: [tets]`",
-        "Take one of the names in the message.",
+        "Use one of the names in the message.",
     ),
     "unknown-resource": (
-        "A demand names a resource that is not there.",
+        "A demand names a resource that does not exist.",
         "`demand: {crow: 1}`",
-        "Take one of the names in the message.",
+        "Use one of the names in the message.",
     ),
     "self-lag": (
         "An activity is its own successor, or a lag goes from it to itself.",
@@ -29,7 +29,7 @@ FAULTS = {
         "Give at least one.",
     ),
     "lags-crossed": (
-        "The least lag exceeds the most.",
+        "The minimum lag exceeds the maximum.",
         "`min: 5, max: 3`",
         "Lower one or raise the other.",
     ),
@@ -44,12 +44,12 @@ FAULTS = {
         "Write it as the message shows.",
     ),
     "calendar-missing": (
-        "A length with a unit or a day off stands in a project without a `calendar`.",
+        "A duration with a unit, or a day off, is used without a `calendar`.",
         "`duration: 3 d`",
         "Add `calendar: {start: 2027-03-01}`.",
     ),
     "period-too-coarse": (
-        "A duration or a lag is no whole number of periods.",
+        "A duration or a lag is not an integer number of periods.",
         "`4 h` with `period: 1 d`",
         "Set the `period` that the message names.",
     ),
@@ -120,7 +120,7 @@ def _length_faults(instance: Fields) -> Iterator[Issue]:
         for place, resource in enumerate(instance.resources):
             texts += [(("resources", place, "days_off"), text) for text in resource.days_off]
         for loc, text in texts[:1]:
-            message = f"`{text}` means nothing without a `calendar`"
+            message = f"`{text}` needs a `calendar`"
             fix = "Add `calendar: {start: 2027-03-01}` with your date, or count in periods."
             yield Issue(code="calendar-missing", loc=loc, message=message, fix=fix)
         return
@@ -128,15 +128,17 @@ def _length_faults(instance: Fields) -> Iterator[Issue]:
         least = 0 if loc[-1] == "duration" else -LONGEST
         if not least <= calendar.periods(text) <= LONGEST:
             message = f"`{text}` is not within {least:,} to {LONGEST:,} periods"
-            yield Issue(code="out-of-range", loc=loc, message=message, fix="Stay within these.")
+            yield Issue(
+                code="out-of-range", loc=loc, message=message, fix="Use a value in this range."
+            )
     for loc, text in [each for each in texts if calendar.periods(each[1]) % 1][:1]:
         minutes = [calendar.minutes(each) for _, each in texts]
         common = math.gcd(60, len(calendar.clock), *map(int, minutes))
         period = "1 h" if common == 60 else f"{common} min"
-        fix = f"Set `period: {period}` in the `calendar`; bare numbers then count in that."
+        fix = f"Set `period: {period}` in the `calendar`; bare numbers are then in this unit."
         if any(each % 1 for each in minutes):
             fix = "Round durations and lags to whole periods; the shortest period is `1 min`."
-        message = f"`{text}` is no whole number of periods of `{calendar.period}`"
+        message = f"`{text}` is not a multiple of the period `{calendar.period}`"
         yield Issue(code="period-too-coarse", loc=loc, message=message, fix=fix)
 
 
@@ -168,7 +170,7 @@ def _shift_faults(instance: Fields) -> Iterator[Issue]:
     most = PATTERN // (len({need[3] for need in needs}) + len(resting))
     if sum(extent(instance)) > most:
         message = f"the breaks take more than {most:,} periods to end or to repeat together"
-        fix = "Count in longer periods, leave out distant dates, or give breaks the same `every`."
+        fix = "Use longer periods, leave out distant dates, or give breaks the same `every`."
         yield Issue(code="out-of-range", loc=("resources",), message=message, fix=fix)
         return
     shifts = Shifts(instance)
@@ -227,7 +229,7 @@ def _unknown(kind: str, loc: Loc, name: str, known: Sequence[str]) -> Issue:
         code="unknown-resource" if kind == "resource" else "unknown-activity",
         loc=loc,
         message=f"there is no {kind} `{name}`",
-        fix=f"Take one of {shown}." if known else f"Describe it under `{kind}s`.",
+        fix=f"Use one of {shown}." if known else f"Define it under `{kind}s`.",
     )
 
 

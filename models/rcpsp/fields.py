@@ -35,8 +35,11 @@ class _OrLength:
         if isinstance(value, str) and LENGTH.fullmatch(value):
             return value.strip()
         if isinstance(value, str) and re.fullmatch(r"-?\d(?![xX]).{0,30}[a-zA-Z]", value):
-            fix = "Write whole periods, or one number with `min`, `h`, `d` or `weeks`: `1.5 d`."
-            raise fault("calendar-value", f"`{value}` is no length of working time", fix)
+            fix = (
+                "Write an integer number of periods, or one number with `min`, `h`, `d` or "
+                "`weeks`: `1.5 d`."
+            )
+            raise fault("calendar-value", f"`{value}` is not a duration", fix)
         return number(value)
 
     def __get_pydantic_core_schema__(
@@ -58,29 +61,30 @@ Distance = Annotated[int | str, _OrLength(Lag)]
 
 
 class Break(Record):
-    """Periods in which a resource does not work."""
+    """Periods in which a resource is unavailable."""
 
     begin: Periods = Field(alias="from")
-    """The first of them."""
+    """First period of the break."""
     end: Periods = Field(alias="to")
-    """The first in which it works again."""
+    """First period after the break."""
     every: Periods | None = None
-    """The break comes again after so many periods, for ever."""
+    """If given, the break repeats indefinitely with this interval."""
 
 
 class Resource(Record):
-    """As many units in every period, or a budget for the whole project."""
+    """A renewable resource with a constant capacity, or a budget for the whole project."""
 
     name: Name
-    """What activities call it."""
+    """Name used in the demands of activities."""
     capacity: Units
-    """Units that activities may hold at the same time; of a budget, use up together."""
+    """Units available at any time; for a budget, units available in total."""
     renewable: Annotated[bool, Field(strict=True)] = True
-    """`false` makes it a budget, such as money: what an activity demands does not come back."""
+    """`false` makes it a non-renewable resource (a budget), such as money."""
     breaks: Annotated[tuple[Break, ...], Field(max_length=10_000)] = ()
-    """When it does not work, in periods."""
+    """When it is unavailable, in periods."""
     days_off: Annotated[tuple[DayOff, ...], Field(max_length=1000), ONE_OR_MORE] = ()
-    """The same by the `calendar`: `fri`, `2027-03-08`, `2027-08-02 to 2027-08-13`."""
+    """Days of the `calendar` on which it is unavailable: `fri`, `2027-03-08`, `2027-08-02 to
+    2027-08-13`."""
 
     @property
     def has_breaks(self) -> bool:
@@ -89,32 +93,33 @@ class Resource(Record):
 
 
 class Mode(Record):
-    """One way to do an activity."""
+    """One way to execute an activity."""
 
     name: Name | None = None
-    """What tables call it; its number from 1 unless given."""
+    """Name shown in tables; defaults to its number, from 1."""
     duration: Length
-    """How long the activity then works."""
+    """Working time of the activity in this mode."""
     demand: Mapping[Name, Units] = {}
-    """Units of each resource; for those not named here the `demand` of the activity holds."""
+    """Units of each resource; those not listed here default to the activity's `demand`."""
 
 
 class Activity(Record):
-    """Something that runs once; only a break of one of its resources interrupts it."""
+    """An activity. It is not preempted, except by breaks of its resources."""
 
     name: Name
-    """Used once."""
+    """Unique name."""
     duration: Length | None = None
-    """How long it works: periods, or with a `calendar` also `4 h`, `3 d`, `2 weeks`. An activity
-    of none is a milestone and holds nothing. Needed unless there are `modes`."""
+    """Working time in periods, or with a `calendar` also `4 h`, `3 d`, `2 weeks`. Zero makes it
+    a milestone, which uses no resources. Required unless there are `modes`."""
     demand: Mapping[Name, Units] = {}
-    """Units of each resource that it holds from start to end, or takes from a budget."""
+    """Units of each resource that it uses from start to end, or consumes from a budget."""
     successors: tuple[Name, ...] = ()
     """Activities that may start no earlier than this one ends."""
     modes: Annotated[tuple[Mode, ...], Field(max_length=100)] = ()
-    """Ways to do it, of which the plan chooses one."""
+    """Alternative modes; the plan chooses one."""
     pauses: Annotated[bool, Field(strict=True)] = True
-    """Whether it may pause over a break of its resources; if not, it runs between two."""
+    """Whether it may pause during a break of its resources; if not, it must fit between two
+    breaks."""
 
     def ways(self) -> list[tuple[str | None, int | str, dict[str, int]]]:
         """Return name, duration and the demands above zero of each mode, or of the only way."""
@@ -129,16 +134,16 @@ class Activity(Record):
 
 
 class TimeLag(Record):
-    """The least and the most periods from the start of one activity to that of another.
+    """Minimum and maximum time between the starts of two activities.
 
-    At least one of `min` and `max` is given; both may be below zero. Lags that contradict each
-    other are no fault of the input: the answer is that there is no plan, and which are in the way.
+    Give at least one of `min` and `max`; both may be negative. Contradictory lags are not an input
+    error: the result is `infeasible` and names them.
     """
 
     source: Name = Field(alias="from")
-    """Activity whose start is counted from."""
+    """Activity from whose start the lag is measured."""
     target: Name = Field(alias="to")
-    """Activity whose start is limited."""
+    """Activity whose start is constrained."""
     min: Distance | None = None
     """The target starts at least this long after the source starts."""
     max: Distance | None = None
@@ -146,16 +151,16 @@ class TimeLag(Record):
 
 
 class Fields(Instance):
-    """The fields of an instance, which its view and its checks read."""
+    """The input fields of an instance."""
 
     problem: Literal["rcpsp"]
     schema_version: Literal[1]
     resources: Annotated[tuple[Resource, ...], Field(max_length=100)] = ()
-    """What activities share."""
+    """Resources that the activities share."""
     activities: Annotated[tuple[Activity, ...], Field(min_length=1, max_length=10_000)]
-    """What has to be done."""
+    """The activities to schedule."""
     time_lags: Annotated[tuple[TimeLag, ...], Field(max_length=100_000)] = ()
-    """Further relations of two starts."""
+    """Minimum and maximum start-to-start lags."""
     calendar: Calendar | None = None
     """Start date, working days and hours: gives dates, and lets durations and lags have units."""
 

@@ -12,10 +12,9 @@ from planner.models.rcpsp.view import View
 
 
 class Rcpsp(Fields):
-    """Start every activity so that the last one ends earliest.
+    """Schedule the activities to minimise the makespan.
 
-    The objective is the makespan, the end of the last activity. Time is counted from 0 in whole
-    periods of any length.
+    Time is counted from 0 in integer periods of any length.
     """
 
     @functools.cached_property

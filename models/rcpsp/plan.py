@@ -21,7 +21,7 @@ class ModesPlan(Plan):
     start: Integers
     """First period of each activity, counted from 0."""
     mode: Integers
-    """Place in the `modes` of each activity, counted from 0; 0 where it has none."""
+    """Index in each activity's `modes`, from 0; 0 for an activity without modes."""
 
 
 RcpspPlan = SchedulePlan | ModesPlan

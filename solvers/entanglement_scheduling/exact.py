@@ -317,7 +317,7 @@ def _word(board: Board, bound: float, jobs: Jobs) -> str:
     says = "is better"
     if not is_closed(worth_of(board.view, board.starts), bound, CLOSED):
         says = f"{'is below' if jobs.minimises else 'exceeds'} {bound:.10g}"
-    return f"{CPSAT} says that no schedule of {searched(board.view)} {says}."
+    return f"{CPSAT} reports that no schedule of {searched(board.view)} {says}."
 
 
 def _repeatable(

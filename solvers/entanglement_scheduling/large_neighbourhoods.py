@@ -165,7 +165,7 @@ class Search:
                 self.room.remove(demand)
             self._put(old)
         elif better:
-            self._tell("insertion again")
+            self._tell("reinsertion")
         return bool(better)
 
     def _put(self, starts: Starts) -> None:

@@ -9,7 +9,9 @@ from planner.solvers.entanglement_scheduling import sizes
 _ROOM = "planner.solvers.entanglement_scheduling"
 _BASELINES = f"{_ROOM}.baselines.schedulers"
 _OPENING = f"{_ROOM}.opening:opening"
-_BUDGET = {"budget": "Slots that a repetition may pause for in all (100 unless given)."}
+_BUDGET = {
+    "budget": "Preemption budget: total slots for which a repetition may pause (default 100)."
+}
 
 METHODS = (
     Method(
@@ -27,7 +29,7 @@ METHODS = (
     Method(
         name="windows",
         proves="exact",
-        summary="CP-SAT over admission, protocols and starts; prices of windows on hard cases.",
+        summary="CP-SAT over admission, protocols and starts; Lagrangian bounds on hard cases.",
         entry=f"{_ROOM}.exact:windows",
         uses_seed=True,
         isolated=True,
@@ -39,7 +41,7 @@ METHODS = (
     Method(
         name="lns",
         proves="bounded",
-        summary="Large networks: plans the demands of one bottleneck again and again.",
+        summary="Large neighbourhood search: repeatedly replans the demands of one bottleneck.",
         entry=f"{_ROOM}.large_neighbourhoods:solve",
         uses_seed=True,
         isolated=True,
@@ -51,13 +53,15 @@ METHODS = (
     Method(
         name="operations",
         proves="bounded",
-        summary="Free operation times: swap-only protocols that keep their fidelity with waiting.",
+        summary="Free operation times for swap-only protocols, with memory decoherence.",
         entry=f"{_ROOM}.operations:solve",
         uses_seed=True,
         isolated=True,
         refuses=sizes.refuses_operations,
         wins_on="interleaved_links",
-        options={"waiting": "Most slots that a half may wait for its operation (any, if absent)."},
+        options={
+            "waiting": "Most slots that a qubit may wait for its operation (default: no limit)."
+        },
     ),
     Method(
         name="arrival_order",

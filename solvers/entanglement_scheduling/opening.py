@@ -22,7 +22,7 @@ LEAST, MOST = 0.05, 0.3
 """Shares of a time limit that are kept back at least and at most."""
 SEARCH = 0.65
 """Share of the time in which protocols are searched for; the rest is for inserting."""
-NOTE = "What fits is inserted one by one."
+NOTE = "Demands are inserted greedily, one by one."
 
 
 class Deadline:
@@ -54,7 +54,7 @@ def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
     if complete:
         return None
     known, wanted = len(view.known_offers), len(view.demands)
-    part = f"Protocols were searched for {known} of {wanted} demands in time."
+    part = f"The time limit allowed a protocol search for {known} of {wanted} demands."
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, part)
     )

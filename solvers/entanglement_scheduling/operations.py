@@ -248,12 +248,12 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
         "backends": outcome.backends,
         "stopped_by": outcome.stopped_by,
         "deterministic": run.budget.workers == 1 and outcome.stopped_by is None,
-        "notes": ("Every protocol keeps its fidelity with waiting; repetitions are periodic.",),
+        "notes": ("Every protocol meets its fidelity with decoherence; repetitions are periodic.",),
     }
     if outcome.values is None and outcome.stopped_by is None:
         more["notes"] = (
-            "The mandatory demands cannot be served by swaps alone once waiting counts; "
-            "`windows` also tries protocols that distil.",
+            "The mandatory demands cannot be served by swaps alone under decoherence; "
+            "`windows` also tries protocols with distillation.",
         )
     made = None if outcome.values is None else _made(builder, outcome.values)
     return _answer(view, made, proof, **more)

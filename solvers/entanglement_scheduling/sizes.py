@@ -38,7 +38,7 @@ def refuses_windows(instance: EntanglementScheduling) -> str | None:
     """Return why an instance is not for a model with windows."""
     if intervals(instance) <= INTERVALS:
         return None
-    return "its repetitions hold too many intervals; use `lns`, or `strict` where jitter is zero"
+    return "its repetitions have too many intervals; use `lns`, or `strict` where jitter is zero"
 
 
 def refuses_phases(instance: EntanglementScheduling) -> str | None:
@@ -61,9 +61,12 @@ def refuses_operations(instance: EntanglementScheduling) -> str | None:
     if view.is_rigid:
         return "rigid tasks have no operations to place; `windows` is exact for them"
     if instance.objective == "goodput":
-        return "success is no sum over operations; `windows` chooses among offered protocols"
+        return (
+            "success probability is not additive over operations; `windows` chooses among "
+            "candidate protocols"
+        )
     if _SEGMENTS * sum(view.hyperperiod // want.period for want in view.demands) > INTERVALS:
-        return "there are too many repetitions; `lns` plans them with offered protocols"
+        return "there are too many repetitions; `lns` plans them with candidate protocols"
     return None
 
 
@@ -80,12 +83,14 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 def fits_strict(instance: EntanglementScheduling) -> str | None:
     """Return why phases are the best choice: nothing else is to choose, or can be held."""
     if all(want.jitter == 0 for want in instance.view.demands):
-        return "jitter is zero, so that phases are all there is to choose"
+        return "jitter is zero, so only the phases have to be chosen"
     if intervals(instance) > FEW and not holds_table(instance.view):
-        return "a long hyperperiod, which phases do not depend on"
+        return "the hyperperiod is long, and phases do not depend on it"
     return None
 
 
 def fits_windows(instance: EntanglementScheduling) -> str | None:
     """Return why one model is the best choice, where it is."""
-    return "one model holds an instance of this size" if intervals(instance) <= FEW else None
+    return (
+        "the instance is small enough for one exact model" if intervals(instance) <= FEW else None
+    )

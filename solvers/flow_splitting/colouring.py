@@ -55,7 +55,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     for step in instance.view.steps:
         found = _equal_flows(fabric, step)
         if isinstance(found, str):
-            return f"{found} (step `{step.label}`); `local_search` takes any whole flows"
+            return f"{found} (step `{step.label}`); `local_search` handles any unsplittable flows"
         if found is not None:
             entries += len(found.pairs) * len(found.even.slot)
     if all(is_listable(step) for step in instance.view.steps):

@@ -105,7 +105,7 @@ def equal_flows(fabric: Fabric, traffic: Traffic, pairs: Pairs) -> EqualFlows | 
     sends, receives = (degree > 0 for degree in pairs.degrees(fabric.leaves))
     even = find_even(fabric, sends, receives)
     if even is None:
-        return "the spines are not alike for all leaves, as after the failure of single links"
+        return "the leaves differ in their links to the spines, as after single link failures"
     if not (even.has_one_speed or even.has_equal_leaves):
         return "both the leaves and the spines differ in speed"
     return EqualFlows(size=size, pairs=pairs, even=even)

@@ -27,7 +27,7 @@ from planner.solvers.flow_splitting.routed import pouring
 from planner.solvers.flow_splitting.search import local_search
 
 _ROOM = "planner.solvers.flow_splitting"
-_BACKEND = {"backend": "Solver of the integer programme: highs (unless given) or cbc."}
+_BACKEND = {"backend": "MILP solver: highs (default) or cbc."}
 _OPENING = f"{_ROOM}.round_robin:opening"
 _PATHS = f"{_ROOM}.graphs.greedy_paths:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
@@ -94,9 +94,9 @@ def _on_two_tiers(method: Method) -> Method:
     def refuses(instance: FlowSplitting) -> str | None:
         view = instance.view
         if view.fabric is not None and view.fabric.is_tiered and method.name != "ecmp":
-            return "it chooses no core switches or planes; use `routing`"
+            return "it does not choose core switches or planes; use `routing`"
         if view.limits is not None and method.proves != "baseline":
-            return "it keeps no budgets of parts; use `routing`"
+            return "it does not support subflow budgets; use `routing`"
         return method.refuses(instance)
 
     return replace(method, refuses=refuses)
@@ -106,7 +106,9 @@ _PLAIN = (
     Method(
         name="rule",
         proves="exact",
-        summary="Closed forms on uniform fabrics: rotation, or the place of the sending host.",
+        summary=(
+            "Closed-form routing on uniform fabrics: rotation, or the index of the sending host."
+        ),
         entry=f"{_ROOM}.rules:closed_form",
         refuses=rules.refuses,
         fits=_fits("a closed form reaches the bound"),
@@ -115,47 +117,49 @@ _PLAIN = (
     Method(
         name="colouring",
         proves="bounded",
-        summary="Equitable edge colouring of flows of one size; the optimum of whole flows.",
+        summary="Equitable edge colouring; optimal for unsplittable flows of equal size.",
         entry=f"{_ROOM}.colouring:solve",
         is_quick=is_quick,
         opening=_OPENING,
         refuses=colouring.refuses,
-        fits=_fits("whole flows of one size reach the bound", colouring.reaches_bound),
+        fits=_fits("unsplittable flows of equal size reach the bound", colouring.reaches_bound),
         wins_on="all_to_all_two_speeds",
     ),
     Method(
         name="pouring",
         proves="exact",
-        summary="Very many flows: dealt out in turn, and what overflows poured into free room.",
+        summary="Very many flows: round-robin, then the excess is moved to spare capacity.",
         entry=f"{_ROOM}.routed.pouring:solve",
         is_quick=is_quick,
         opening=_OPENING,
         refuses=pouring.refuses,
-        fits=_fits("very many flows, of which few have to be moved or cut"),
+        fits=_fits("very many flows, of which few have to be moved or split"),
         wins_on="a2av_1024",
     ),
     Method(
         name="wrap_around",
         proves="exact",
-        summary="Flows laid end to end and cut at the shares of the links (McNaughton).",
+        summary=(
+            "McNaughton's wrap-around rule: flows are split at each link's share of the traffic."
+        ),
         entry=f"{_ROOM}.packing.wrap_around:solve",
         is_quick=is_quick,
         opening=_OPENING,
         refuses=wrap_around.refuses,
-        fits=_fits("cutting at the shares of the links is exact here", wrap_around.cuts_little),
+        fits=_fits("the wrap-around rule is exact here", wrap_around.cuts_little),
         wins_on="mixed_speeds",
     ),
     Method(
         name="equal_parts",
         proves="exact",
-        summary="Fewest flows cut, each into equal parts, dealt out over the whole fabric.",
+        summary="Splits the fewest flows into equal subflows and spreads them over the fabric.",
         entry=f"{_ROOM}.equal.equal_parts:solve",
         uses_seed=True,
         is_quick=is_quick,
         opening=_OPENING,
         refuses=equal_parts.refuses,
         fits=_fits(
-            "flows are cut into equal parts",
+            "flows are split equally",
             lambda instance: _is_equal(instance) and not equal_search.is_small(instance),
         ),
         wins_on="ring_equal_parts",
@@ -163,54 +167,56 @@ _PLAIN = (
     Method(
         name="equal_search",
         proves="bounded",
-        summary="Equal parts on any fabric: repeated insertion, and CP-SAT where steps are small.",
+        summary="Equal subflows on any fabric: repeated insertion, and CP-SAT for small steps.",
         entry=f"{_ROOM}.equal.equal_search:solve",
         uses_seed=True,
         isolated=True,
         is_quick=is_quick,
         opening=_OPENING,
         refuses=equal_search.refuses,
-        fits=_fits("equal parts, with as few of them as can be found", _is_equal),
+        fits=_fits("flows are split equally, into as few subflows as possible", _is_equal),
         wins_on="equal_parts_unequal_links",
     ),
     Method(
         name="splittable_lp",
         proves="exact",
-        summary="The flow LP with exact symmetry reduction, purified so that few flows are split.",
+        summary="The flow LP with exact symmetry reduction, post-processed to split few flows.",
         entry=f"{_ROOM}.linear.splittable_lp:solve",
         isolated=True,
         opening=_OPENING,
         refuses=splittable_lp.refuses,
-        fits=_fits("flows may be cut, and the fabric has no closed form"),
+        fits=_fits("flows may be split, and the fabric has no closed form"),
         wins_on="demands_two_failures",
     ),
     Method(
         name="halving",
         proves="bounded",
-        summary="Whole flows of one size on any fabric, dealt to ever smaller sets of spines.",
+        summary=(
+            "Unsplittable flows of equal size on any fabric, by recursive halving of the spines."
+        ),
         entry=f"{_ROOM}.linear.halving:solve",
         isolated=True,
         opening=_OPENING,
         refuses=halving.refuses,
-        fits=_fits("many whole flows of one size on a fabric without symmetry", halving.suits),
+        fits=_fits("many unsplittable flows of equal size on an asymmetric fabric", halving.suits),
         wins_on="all_to_all_two_failures",
     ),
     Method(
         name="exact",
         proves="exact",
-        summary="Whole flows of any size by CP-SAT, from the plan of a local search.",
+        summary="Unsplittable flows of any size by CP-SAT, warm-started by local search.",
         entry=f"{_ROOM}.exact.by_cpsat:solve",
         uses_seed=True,
         isolated=True,
         opening=_OPENING,
         refuses=by_cpsat.refuses,
-        fits=_fits("whole flows of different sizes or rates"),
+        fits=_fits("unsplittable flows with different sizes or link rates"),
         wins_on="whole_flows_eight_spines",
     ),
     Method(
         name="milp",
         proves="exact",
-        summary="The same assignment as a readable MILP in PuLP (HiGHS or CBC).",
+        summary="Unsplittable flows as a MILP in PuLP (HiGHS or CBC).",
         entry=f"{_ROOM}.exact.by_milp:solve",
         uses_seed=True,
         isolated=True,
@@ -221,24 +227,24 @@ _PLAIN = (
     Method(
         name="local_search",
         proves="heuristic",
-        summary="Whole flows of any size and number: insertion, moves and exchanges.",
+        summary="Any number of unsplittable flows: insertion, moves and swaps.",
         entry=f"{_ROOM}.search.local_search:solve",
         uses_seed=True,
         is_quick=is_soon_placed,
         opening=_OPENING,
         refuses=local_search.refuses,
-        fits=_fits("no exact method takes this many flows"),
+        fits=_fits("no exact method handles this many flows"),
         wins_on="whole_flows_58_racks",
     ),
     Method(
         name="multi_commodity",
         proves="exact",
-        summary="Graphs: multi-commodity flow by path column generation, with few flows cut.",
+        summary="Graphs: multi-commodity flow by path column generation, with few flows split.",
         entry=f"{_ROOM}.graphs.multi_commodity:solve",
         isolated=True,
         opening=_PATHS,
         refuses=multi_commodity.refuses,
-        fits=_fits("a graph whose flows may be cut"),
+        fits=_fits("a graph with splittable flows"),
         wins_on="sndlib_germany50",
     ),
     Method(
@@ -257,19 +263,21 @@ _PLAIN = (
     Method(
         name="equal_paths",
         proves="bounded",
-        summary="Graphs: equal parts on paths of the flow LP; over all paths where these are few.",
+        summary=(
+            "Graphs: equal subflows on the paths of the flow LP, or on all paths if there are few."
+        ),
         entry=f"{_ROOM}.graphs.equal_paths:solve",
         uses_seed=True,
         isolated=True,
         opening=_PATHS,
         refuses=equal_paths.refuses,
-        fits=_fits("a graph whose flows are cut into equal parts"),
+        fits=_fits("a graph with equally split flows"),
         wins_on="graph_equal_parts",
     ),
     Method(
         name="greedy_paths",
         proves="baseline",
-        summary="Graphs: whole flows, longest first, each on the least loaded path.",
+        summary="Graphs: unsplittable flows, largest first, each on the least loaded path.",
         entry=f"{_ROOM}.graphs.greedy_paths:solve",
         refuses=greedy_paths.refuses,
         fits=_fits("a graph where no exact method applies"),
@@ -277,7 +285,7 @@ _PLAIN = (
     Method(
         name="ecmp",
         proves="baseline",
-        summary="Hashed paths (Monte Carlo); on graphs equal shares of all shortest paths.",
+        summary="ECMP hashing (Monte Carlo); on graphs, equal splitting over shortest paths.",
         entry=f"{_ROOM}.baselines.ecmp:solve",
         uses_seed=True,
         is_quick=is_quick,
@@ -288,25 +296,27 @@ _PLAIN = (
             lambda instance: instance.view.network is not None,
         ),
         options={
-            "draws": f"Number of random draws ({ecmp.DRAWS:,} unless given).",
-            "subflows": "Equal sub-flows of each flow, hashed by themselves (1 unless given).",
+            "draws": f"Number of random samples (default {ecmp.DRAWS:,}).",
+            "subflows": "Equal subflows per flow, each hashed independently (default 1).",
         },
     ),
     Method(
         name="wcmp",
         proves="baseline",
-        summary="Whole weights of the spines for each pair of leaves, within the size of a table.",
+        summary="WCMP: integer spine weights for each pair of leaves, within a table size.",
         entry=f"{_ROOM}.baselines.wcmp:solve",
         uses_seed=True,
         isolated=True,
         opening=_BOUND,
         refuses=wcmp_limits.refuses,
-        options={"table": f"Multipath entries of a leaf ({wcmp_limits.TABLE:,} unless given)."},
+        options={"table": f"Multipath table entries per leaf (default {wcmp_limits.TABLE:,})."},
     ),
     Method(
         name="ethereal",
         proves="baseline",
-        summary="Equal parts per sending host and destination leaf (arXiv 2407.00550).",
+        summary=(
+            "Ethereal: equal splitting per sending host and destination leaf (arXiv 2407.00550)."
+        ),
         entry=f"{_ROOM}.baselines.ethereal:solve",
         is_quick=is_quick,
         opening=_BOUND,
@@ -337,7 +347,7 @@ METHODS = (
     Method(
         name="routing",
         proves="bounded",
-        summary="Fat-trees, planes and budgets of parts: nested colouring, tabu search, flow LP.",
+        summary="Fat-trees, planes and subflow budgets: nested colouring, tabu search, flow LP.",
         entry=f"{_ROOM}.routed.search:solve",
         uses_seed=True,
         isolated=True,
@@ -345,14 +355,14 @@ METHODS = (
         refuses=lambda instance: (
             None if _is_routed(instance.view) else "it is for fat-trees, planes and `limits`"
         ),
-        fits=_fits("paths choose core switches or planes, or parts have a budget"),
+        fits=_fits("paths choose core switches or planes, or subflows have a budget"),
         wins_on="fat_tree_512_halving_doubling",
     ),
     *map(_on_two_tiers, _PLAIN),
     Method(
         name="fewest_changes",
         proves="bounded",
-        summary="With a previous plan: as fast as a new one, with the fewest parts changed.",
+        summary="Reroutes a previous plan: as fast as a new one, with few subflows changed.",
         entry=f"{_ROOM}.routed.replan:solve",
         uses_seed=True,
         isolated=True,

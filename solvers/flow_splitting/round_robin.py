@@ -78,7 +78,9 @@ def opening(instance: FlowSplitting, run: Run) -> Answer | None:
         plan=explicit_plan(fabric, parts),
         objective=objective,
         certificate=certificate,
-        notes=("Flows are dealt out with little or no search: the first plan.",),
+        notes=(
+            "This is the initial plan: flows are assigned round-robin with little or no search.",
+        ),
     )
     run.report("first plan", answer=answer, bound=certificate.value)
     is_whole = all(

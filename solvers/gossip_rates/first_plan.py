@@ -42,7 +42,7 @@ def opening(instance: GossipRates, run: Run) -> Answer | None:
     if not (view.is_matching or view.objective in NO_RATES):
         plan = RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
         plan = plan if view.clock is None else even_plan(view)
-        notes = ("Equal rates, without search: the first plan.", *left_out_note(view))
+        notes = ("This is the initial plan: equal rates, without search.", *left_out_note(view))
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
     # A worker that has less time than one evaluation finds nothing better.

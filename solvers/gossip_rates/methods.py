@@ -53,7 +53,7 @@ METHODS = (
     Method(
         name="matching_rounds",
         proves="exact",
-        summary="Rounds of simultaneous exchanges: odd-set cuts, then matchings by their prices.",
+        summary="Rounds of matchings: odd-set cuts, then column generation.",
         entry=f"{_ROOM}.matchings.matching_rounds:solve",
         is_quick=is_quick,
         opening=_OPENING,
@@ -73,7 +73,7 @@ METHODS = (
     Method(
         name="orbits",
         proves="exact",
-        summary="One rate per class of edges that symmetry does not tell apart.",
+        summary="Symmetry reduction: one rate per class of equivalent edges.",
         entry=f"{_ROOM}.newton.orbits:solve",
         is_quick=is_quick,
         opening=_OPENING,
@@ -84,7 +84,7 @@ METHODS = (
     Method(
         name="unfolding",
         proves="bounded",
-        summary="Large networks: rates follow their currents, and every step gives a bound.",
+        summary="Large networks: iterative reweighting by electrical flows, with a bound.",
         entry=f"{_ROOM}.unfolding.unfolding:solve",
         is_quick=is_quick,
         opening=_OPENING,
@@ -95,7 +95,7 @@ METHODS = (
     Method(
         name="newton",
         proves="exact",
-        summary="Condensed Newton on the rates: exact for up to some thousand edges.",
+        summary="Interior-point Newton method; exact, for up to a few thousand edges.",
         entry=f"{_ROOM}.newton.newton:solve",
         is_quick=is_quick,
         opening=_OPENING,
@@ -110,7 +110,7 @@ METHODS = (
     Method(
         name="best_rule",
         proves="bounded",
-        summary="Large networks with limits of workers: `unfolding` under an earlier name.",
+        summary="An alias of `unfolding`.",
         entry=f"{_ROOM}.unfolding.unfolding:solve",
         refuses=unfolding.refuses,
         instead="unfolding",
@@ -129,7 +129,7 @@ METHODS = (
     Method(
         name="mix",
         proves="bounded",
-        summary="Fewest messages of large networks: `unfolding` under an earlier name.",
+        summary="An alias of `unfolding`.",
         entry=f"{_ROOM}.unfolding.unfolding:solve",
         refuses=unfolding.refuses,
         instead="unfolding",
@@ -137,7 +137,7 @@ METHODS = (
     Method(
         name="sdp",
         proves="exact",
-        summary="The semidefinite programmes in CVXPY, for small networks.",
+        summary="The semidefinite programs (SDP) in CVXPY, for small networks.",
         entry=f"{_ROOM}.sdp:solve",
         isolated=True,
         opening=_OPENING,
@@ -147,20 +147,20 @@ METHODS = (
     Method(
         name="uniform",
         proves="baseline",
-        summary="The same rate on every edge, as DADAO ships; rounds take colours in turn.",
+        summary="Equal rates on all edges, as in DADAO; rounds cycle through an edge colouring.",
         entry=f"{_ROOM}.baselines.rules:uniform",
         is_quick=is_quick,
         refuses=rules.refuses_rates,
-        fits=_fits("no exact method takes these limits on so many edges"),
+        fits=_fits("no exact method handles these limits on so many edges"),
     ),
     Method(
         name="best_constant",
         proves="baseline",
-        summary="The best of all weights that are the same on every edge.",
+        summary="The best constant edge weight.",
         entry=f"{_ROOM}.baselines.rules:best_constant",
         is_quick=is_quick,
         refuses=rules.refuses_weights,
-        fits=_fits("no exact method takes weights on so many edges"),
+        fits=_fits("no exact method handles weights on so many edges"),
     ),
     Method(
         name="max_degree",
@@ -181,7 +181,7 @@ METHODS = (
     Method(
         name="lambda2_only",
         proves="baseline",
-        summary="The rates that mix fastest, whatever the objective.",
+        summary="The fastest-mixing rates, regardless of the objective.",
         entry=f"{_ROOM}.baselines.rules:fastest_mixing",
         is_quick=is_quick,
         refuses=rules.refuses_fastest_mixing,
@@ -189,7 +189,7 @@ METHODS = (
     Method(
         name="d_optimal",
         proves="baseline",
-        summary="The rates of the greatest determinant: the least largest resistance.",
+        summary="D-optimal rates, which minimise the largest effective resistance.",
         entry=f"{_ROOM}.baselines.d_optimal:solve",
         is_quick=is_quick,
         opening=_OPENING,
@@ -207,7 +207,7 @@ METHODS = (
     Method(
         name="tree",
         proves="baseline",
-        summary="Gossip on one spanning tree, beside reducing and broadcasting along it.",
+        summary="Gossip on one spanning tree, compared with a reduce and broadcast on it.",
         entry=f"{_ROOM}.baselines.tree:solve",
         is_quick=is_quick,
         refuses=tree.refuses,
@@ -221,5 +221,5 @@ def choose(instance: GossipRates) -> Choice:
     Whether symmetries are few is asked last, as that takes longer than small networks do.
     """
     fitting = [method for method in METHODS if method.fits(instance) is not None]
-    why = "no exact method takes weights on so many edges"
+    why = "no exact method handles weights on so many edges"
     return first_fit(fitting, instance) or Choice("best_constant", why)

@@ -3,9 +3,9 @@
 from planner.models.gossip_rates.laplacian.symmetries import within_reach
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
-REFUSAL = "it knows no wake-up clocks; `newton` does"
+REFUSAL = "it does not support clocks; use `newton`"
 
-REASON = "no small set of its {nodes:,} nodes divides the network, so that factors fill up"
+REASON = "its {nodes:,} nodes have no small separator, so sparse factors would fill in"
 NEEDS_FACTORS = ("fewest_messages", "gradient_rate", "total_resistance")
 
 
@@ -21,13 +21,13 @@ def without_clocks(view: View) -> str | None:
 def limited(view: View) -> str | None:
     """Return which limit besides the total cost an instance has, or `None`."""
     if view.concurrency is not None or view.is_matching or view.total is None:
-        return "it knows no limit but `budget.total`; `newton` knows others"
+        return "it supports only `budget.total`; use `newton`"
     if view.least.any() or (view.most < NO_LIMIT).any():
-        return "it knows no least and most rates of edges; `newton` does"
+        return "it does not support `min_rate` and `max_rate`; use `newton`"
     if view.clock is not None:
         return REFUSAL
     if view.count is not None:
-        return "it cannot leave edges out to keep to their number"
+        return "it does not support a limit on the number of edges"
     return None
 
 
@@ -42,11 +42,13 @@ def left_out(view: View) -> str | None:
 def left_out_note(view: View) -> tuple[str, ...]:
     """Return a note where the objective of plans is not computed."""
     reason = left_out(view) if view.objective in NEEDS_FACTORS else None
-    return () if reason is None else (f"`{view.objective}` of the plan is left open: {reason}.",)
+    return (
+        () if reason is None else (f"`{view.objective}` of the plan was not computed: {reason}.",)
+    )
 
 
 def no_rates(objective: str) -> str | None:
     """Return why a baseline of rates is not for an objective, or `None`."""
     if objective == "edge_selection":
         return "edges are chosen, not rates"
-    return None if objective in RATES else "weights of synchronous averaging are no rates"
+    return None if objective in RATES else "it plans rates, not weights for synchronous averaging"

@@ -60,7 +60,7 @@ def refuses(instance: GossipRates) -> str | None:
         return "rounds of matchings are for `matching_rounds`"
     has_blocks = view.objective in ("fewest_messages", "gradient_rate")
     if view.nodes > MOST_NODES or view.edges > (MOST_BLOCKS if has_blocks else MOST_EDGES):
-        return f"{view.nodes} nodes and {view.edges} edges are too many; `newton` solves the same"
+        return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None
 
 

@@ -20,7 +20,7 @@ def recheck_seconds(instance: JobScheduling, answer: Answer | None = None) -> fl
 def _batch(instance: JobScheduling) -> str | None:
     is_batch = len(instance.jobs) > 1 and len({job.arrival for job in instance.jobs}) == 1
     is_small = math.factorial(len(instance.jobs)) * instance.tasks <= EFFORT
-    return "the jobs are few, and all there from the start" if is_batch and is_small else None
+    return "there are few jobs, and all arrive together" if is_batch and is_small else None
 
 
 def _refusal(rule: str, instance: JobScheduling) -> str | None:
@@ -45,7 +45,7 @@ METHODS = (
     _method(
         name="order",
         proves="bounded",
-        summary="The rules, then every order of up to six jobs; that knows all arrivals.",
+        summary="All rules, then every order of up to six jobs; assumes that arrivals are known.",
         refuses=partial(_refusal, "order"),
         fits=_batch,
         wins_on="nightly_batch",
@@ -53,7 +53,7 @@ METHODS = (
     _method(
         name="best_rule",
         proves="bounded",
-        summary="The best of the rules, with `hold` where moves cost; none knows later arrivals.",
+        summary="The best online rule, including `hold` if there is a move delay.",
         fits=lambda instance: "a scheduler can follow a rule without knowing later arrivals",
     ),
     *(

@@ -60,7 +60,7 @@ class Search:
         others = ", ".join(f"`{rule}` {readable(time, DURATION)}" for rule, time in least.items())
         notes = [f"Mean completion on {counted(count, 'executor')}: {others}.", *self.notes]
         if self.best.order and self.view.arrival[0] < self.view.arrival[-1]:
-            notes.append("The order is chosen in hindsight; the rules know no later arrivals.")
+            notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
         value = count if self.is_sizing else mean(self.total[self.best])
         return Answer(plan=self.best, objective=value, certificate=self.proof, notes=tuple(notes))
 
@@ -125,7 +125,10 @@ class BestOf:
         answer = replace(search.answer(), stopped_by=stopped)
         if search.keeps(search.best) or (len(self.rules) == 1 and not stopped):
             return answer
-        note = "No plan that was tried keeps `limits.mean_completion`; the bound allows one. "
+        note = (
+            "No plan that was tried meets `limits.mean_completion`, though the bound does not "
+            "exclude one. "
+        )
         note += "Give it more time." if stopped else "Raise the limit or `executors`."
         return replace(answer, plan=None, objective=None, notes=(*answer.notes, note))
 

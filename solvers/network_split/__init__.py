@@ -6,23 +6,23 @@ METHODS = (
     Method(
         name="min_cut",
         proves="exact",
-        summary="The least latency as a minimum cut, proved by a flow.",
+        summary="Minimum latency as a minimum cut, proved by a maximum flow.",
         entry=f"{__name__}.min_cut:solve",
         opening=f"{__name__}.baselines:opening",
         is_quick=lambda instance: len(instance.view.tail) <= 3_000,
         refuses=lambda instance: None if instance.goal == "latency" else "throughput needs `ilp`",
-        fits=lambda instance: "the least latency is a minimum cut",
+        fits=lambda instance: "minimum latency is a minimum cut problem",
         wins_on="two_towers",
     ),
     Method(
         name="ilp",
         proves="exact",
-        summary="The highest throughput by an integer programme (HiGHS).",
+        summary="Maximum throughput by an integer program (HiGHS).",
         entry=f"{__name__}.ilp:solve",
         opening=f"{__name__}.baselines:opening",
         isolated=True,
         refuses=lambda instance: None if instance.goal == "period" else "latency needs `min_cut`",
-        fits=lambda instance: "the slowest of three times is no minimum cut",
+        fits=lambda instance: "throughput is not a minimum cut problem",
     ),
     *(
         Method(name=name, proves="baseline", summary=summary, entry=f"{__name__}.baselines:{name}")

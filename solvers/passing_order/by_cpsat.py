@@ -31,7 +31,9 @@ def solve(instance: PassingOrder, run: Run) -> Answer:
     if search.is_closed or run.stopping() or (search.times and view.pairs > FEW_PAIRS):
         return search.answer()
     if view.pairs > MOST_PAIRS:
-        return replace(search.answer(), notes=("Every order tried locks; give `planned` times.",))
+        return replace(
+            search.answer(), notes=("Every order tried deadlocks; give `planned` times.",)
+        )
 
     def offer(values: FloatArray, *_: float | None) -> None:
         search.offer(orders_at(view, values[: len(view.free)].astype(int).tolist()))

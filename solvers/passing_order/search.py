@@ -194,7 +194,7 @@ def first_come(instance: PassingOrder, run: Run) -> Answer:
     search.book_all(1)
     if search.times or search.is_closed or run.stopping():
         return search.answer()
-    note = "A robot was shut out by earlier ones, so each place takes them as they would reach it."
+    note = "A robot was blocked by earlier ones, so each place is ordered by unobstructed arrival."
     return replace(search.answer(), plan=orders_at(search.view, search.heads), notes=(note,))
 
 

@@ -16,7 +16,7 @@ SOON = 100
 def refuses(instance: Rcpsp) -> str | None:
     """Say why an instance is not for this method, or return `None`."""
     if instance.view.activities > LARGEST:
-        return f"it takes up to {LARGEST} activities; `cpsat` takes any number"
+        return f"it handles up to {LARGEST} activities; use `cpsat`"
     return None
 
 
@@ -31,7 +31,7 @@ def fits(instance: Rcpsp) -> str | None:
         if not found.is_complete:
             return None
         if found.start is None:
-            return "a short search tries every order of the activities that compete"
+            return "a short search covers every order of the competing activities"
         left -= found.steps
         horizon = _makespan(view, found.start) - 1
 
@@ -69,7 +69,7 @@ def _makespan(view: View, start: IntArray) -> int:
 
 
 def _end(view: View, start: IntArray | None, is_complete: bool) -> Answer:
-    notes = () if is_complete else ("The search was given up after its largest number of steps.",)
+    notes = () if is_complete else ("The search stopped at its step limit.",)
     if start is None:
         if is_complete:
             return Answer(certificate=ExhaustedCertificate(), infeasible=True)

@@ -95,7 +95,7 @@ class Incumbent:
         )
         if self.floor <= self.proved[0]:
             return found
-        says = f"{SOLVER} says that no plan is shorter than {self.floor} periods."
+        says = f"{SOLVER} reports that no plan is shorter than {self.floor} periods."
         return replace(found, solver_bound=float(self.floor), solver=SOLVER, notes=(says,))
 
     def _report(self, phase: str) -> None:

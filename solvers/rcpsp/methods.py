@@ -16,12 +16,12 @@ _BREAK_HORIZON = 5_000_000
 def _unless_plain(instance: Rcpsp) -> str | None:
     if instance.project.is_plain:
         return None
-    return "it knows no modes, budgets or breaks; `cpsat` takes them"
+    return "it does not support modes, budgets or breaks; use `cpsat`"
 
 
 def _too_long(instance: Rcpsp) -> str | None:
     if instance.project.has_breaks and instance.project.horizon > _BREAK_HORIZON:
-        return f"with breaks it takes {_BREAK_HORIZON:,} periods in all; count in longer ones"
+        return f"with breaks it handles at most {_BREAK_HORIZON:,} periods; use longer periods"
     return None
 
 
@@ -49,17 +49,17 @@ METHODS = (
     Method(
         name="sgs",
         proves="baseline",
-        summary="Serial and parallel generation by priority rules and samples, then justified.",
+        summary="Serial and parallel schedule generation: priority rules, sampling, justification.",
         entry=f"{_ROOM}.sgs:solve",
         uses_seed=True,
         refuses=lambda instance: _unless_plain(instance) or sgs.refuses(instance),
         fits=sgs.fits,
-        options={"samples": f"Number of random schedules ({sgs.SAMPLES} unless given)."},
+        options={"samples": f"Number of random schedules (default {sgs.SAMPLES})."},
     ),
     Method(
         name="branching",
         proves="bounded",
-        summary="Small projects: resolves resource conflicts one by one; the check repeats it.",
+        summary="Branch and bound on resource conflicts, for small projects; needs no solver.",
         entry=f"{_ROOM}.branching:solve",
         refuses=lambda instance: _unless_plain(instance) or branching.refuses(instance),
         fits=branching.fits,
@@ -67,18 +67,20 @@ METHODS = (
     Method(
         name="cpsat",
         proves="exact",
-        summary="A genetic search shortens the schedule while CP-SAT and shaving prove it least.",
+        summary="A genetic algorithm improves the schedule; CP-SAT and shaving raise the bound.",
         entry=f"{_ROOM}.methods:solve_by_cpsat",
         uses_seed=True,
         isolated=True,
         opening=f"{_ROOM}.methods:open_cpsat",
         always_opens=True,
         refuses=_too_long,
-        fits=lambda instance: "it takes every size, also with time lags, modes and breaks",
+        fits=lambda instance: "it handles every size, and time lags, modes and breaks",
         wins_on="sixty_four",
         options={
-            "probes": "Assumptions tried to turn CP-SAT's word into a certificate "
-            f"({PROBES} unless given, about half a second)."
+            "probes": (
+                "Shaving probes used to turn CP-SAT's bound into a certificate (default "
+                f"{PROBES}, about half a second)."
+            )
         },
     ),
 )

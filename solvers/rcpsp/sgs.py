@@ -27,9 +27,9 @@ LARGEST = 3000
 def refuses(instance: Rcpsp) -> str | None:
     """Say why an instance is not for this method, or return `None`."""
     if instance.view.activities > LARGEST:
-        return f"it takes up to {LARGEST:,} activities; `cpsat` takes any number"
+        return f"it handles up to {LARGEST:,} activities; use `cpsat`"
     if has_cycle(instance.view):
-        return "maximum lags lead round in a circle, which needs search; `cpsat` takes them"
+        return "maximum lags form a cycle, which needs search; use `cpsat`"
     return None
 
 
@@ -73,7 +73,7 @@ def count(run: Run, name: str, default: int) -> int:
     text = str(given)
     if isinstance(given, bool) or not text.isascii() or not text.isdigit() or len(text) > 7:
         message = f"the option `{name}` is {given!r}"
-        raise refuse("option-value", message, "Give a whole number from 0.", path=name)
+        raise refuse("option-value", message, "Give a non-negative integer.", path=name)
     return int(text)
 
 

@@ -107,7 +107,11 @@ def test_own_hosts_replace_those_of_the_pools():
         ({"fabric": RAILS | {"leaves": []}}, "cluster.fabrics.ib", "no `leaves`"),
         ({"fabric": RAILS | {"leaves": 3}}, "cluster.fabrics.ib.leaves", "all rails"),
         ({"fabric": RAILS | {"hosts_per_leaf": 1}}, "cluster.fabrics.ib.hosts_per_leaf", "`n3`"),
-        ({"fabric": RAILS | {"hosts_per_leaf": "x"}}, "cluster.fabrics.ib.hosts_per_leaf", "whole"),
+        (
+            {"fabric": RAILS | {"hosts_per_leaf": "x"}},
+            "cluster.fabrics.ib.hosts_per_leaf",
+            "positive integer",
+        ),
         ({"fabric": RAILS | {"nic_rate": "1 GB/s"}}, "cluster.fabrics.ib.nic_rate", "pools"),
         ({"fabric": RAILS | {"latency": "3 kg"}}, "cluster.fabrics.ib.latency", "kg"),
         ({"pools": [pool(), pool("q", "m[1-2]", count=1)]}, "cluster.pools", "pool: p"),

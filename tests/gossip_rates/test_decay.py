@@ -82,7 +82,7 @@ def test_accelerated_gossip_keeps_its_guarantee(name, size):
 def test_pieces_have_no_decay():
     """Rates that leave the network in pieces are refused."""
     nodes, ends, rate = network("path", 4)
-    with pytest.raises(ValueError, match="in pieces"):
+    with pytest.raises(ValueError, match="disconnected"):
         plain_decay(nodes, ends, rate * [1, 0, 1])
 
 

@@ -63,7 +63,7 @@ def test_factors_out_of_the_question_are_left_out(monkeypatch):
     answer = unfolding.solve(instance, Run(Budget(time_limit=0.5)))
     assert evaluate(instance, answer.plan).objectives[0].value is None
     assert answer.certificate.value > 0
-    assert any("left open" in note for note in answer.notes)
+    assert any("was not computed" in note for note in answer.notes)
     assert refusals.left_out(instance.view) == d_optimal.refuses(instance)
     rate = np.ones(instance.view.edges)
     assert figures.total_resistance(instance.view, rate) is None

@@ -110,7 +110,7 @@ def test_broken_plans_are_named(device, code):
 
 def test_a_split_against_on_device_is_not_exported(tmp_path):
     result = pl.solve(pl.load(CHAIN).data() | {"on_device": ["first"]}, "cloud")
-    with pytest.raises(pl.CapabilityError, match="limits"):
+    with pytest.raises(pl.CapabilityError, match="no feasible split"):
         pl.export(result, "split-points", tmp_path / "s.json")
 
 

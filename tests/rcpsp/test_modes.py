@@ -214,7 +214,7 @@ def test_false_proofs_are_refused():
 def test_budget_is_explained_and_modes_are_delayed():
     instance = pl.load(OVERTIME)
     _, budget = explain(instance, ModesPlan(start=[0, 7, 9], mode=[0, 1, 1]), None)
-    assert "`overtime` of `racks` would bring the plan to 16 of 10" in budget.message
+    assert "`overtime` of `racks` would raise the usage to 16 of 10" in budget.message
     _, changes = next(delays(instance, share=2.0))
     assert changes["activities[0].modes[1].duration"] > 3
     with pytest.raises(pl.CapabilityError, match="cpsat"):

@@ -12,12 +12,13 @@ from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
     "pool-exceeded": (
-        "More qubits are held at once than there are; the amount is the most.",
+        "More qubits are in use at once than the node has; the amount is the largest excess.",
         "2 of 1 in slot 12",
     ),
     "qubits-not-assignable": (
-        "On a circle of time no naming of qubits was found that repeats with the hyperperiod.",
-        "three runs of two thirds of it on two qubits",
+        "With `wrap`, no assignment of physical qubits was found that repeats with the "
+        "hyperperiod.",
+        "three runs of two thirds of the hyperperiod on two qubits",
     ),
 }
 

@@ -13,7 +13,7 @@ from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
     "pieces-missing": (
-        "The pieces of a repetition are not its protocol once, in order.",
+        "The pieces of a preempted repetition do not cover its protocol exactly once, in order.",
         "slots 0 to 3 and 5 to 7",
     ),
     "pieces-overlapping": ("Two pieces of a repetition run at once.", "both from slot 4 on"),

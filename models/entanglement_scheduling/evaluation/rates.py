@@ -12,8 +12,8 @@ from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
     "rate-missed": (
-        "A schedule stored by an earlier version holds fewer pairs per second than a demand "
-        "requests; solve the instance again.",
+        "A schedule stored by an earlier version provides less than a demand's requested "
+        "rate; solve the instance again.",
         "50 of 90 pairs per second",
     ),
 }

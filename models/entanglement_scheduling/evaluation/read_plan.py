@@ -16,7 +16,7 @@ from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
-    "demand-unknown": ("The plan admits a demand that is not there.", "`demand: [9]` of 5"),
+    "demand-unknown": ("The plan admits a demand that does not exist.", "`demand: [9]` of 5"),
     "demand-repeated": ("A demand is admitted twice.", "`demand: [2, 2]`"),
 }
 

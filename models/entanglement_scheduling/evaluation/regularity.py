@@ -12,11 +12,11 @@ from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
     "window-missed": (
-        "A repetition does not lie within its period; the amount is by how many slots.",
+        "A repetition is not within its period; the amount is the excess in slots.",
         "slots 14 to 18 of a period that ends at 16",
     ),
     "jitter-exceeded": (
-        "Two starts are too far from a period apart; the amount is the surplus.",
+        "Two consecutive starts exceed the jitter limit; the amount is the excess.",
         "`limits.jitter: zero`, one slot off",
     ),
 }

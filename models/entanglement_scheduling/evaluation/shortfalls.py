@@ -105,7 +105,7 @@ def shortfall_notes(served: Sequence[Served]) -> tuple[str, ...]:
     worst = min(served, key=lambda each: each.share, default=None)
     if worst is None or not LOW_SHARE <= worst.share < NOTED_SHARE:
         return ()
-    return (f"Throughput counts attempts, and goodput those that succeed: {_expectation(worst)}.",)
+    return (f"Throughput counts attempts; goodput counts successes: {_expectation(worst)}.",)
 
 
 def _generations(protocol: Protocol) -> list[Link]:

@@ -10,10 +10,10 @@ from planner.models.entanglement_scheduling.link_settings import settings_of, wh
 
 FAULTS = {
     "generation-too-long": (
-        "Making a pair over a link takes more slots than the longest period, a million.",
+        "Generating a pair on a link takes more than a million slots, the longest supported "
+        "period.",
         "`rate: 0.00001 Hz` of a capability",
-        "Leave the capability out, give a higher rate, shorten the link, or lengthen "
-        "`hardware.slot`.",
+        "Remove the capability, raise its rate, shorten the link, or lengthen `hardware.slot`.",
     ),
     "operation-too-long": (
         "A swap or a distillation takes more than a million slots.",
@@ -32,7 +32,7 @@ def find_slow_operations(instance: Fields) -> Iterator[Issue]:
             yield Issue(
                 code="operation-too-long",
                 loc=("hardware", key),
-                message=f"this takes {slots:.3g} slots, the longest period has {LONGEST}",
+                message=f"this takes {slots:.3g} slots, and the limit is {LONGEST}",
                 fix="Shorten it, or lengthen `hardware.slot`.",
             )
     yield from _slow_links(instance, instance.topology.graph())
@@ -55,9 +55,10 @@ def _slow_links(instance: Fields, graph: Graph) -> Iterator[Issue]:
             yield Issue(
                 code="generation-too-long",
                 loc=(*owner, "capabilities", number),
-                message=f"a pair takes {settings[number].slots:.3g} slots, the longest period "
-                f"has {LONGEST}",
-                fix="Leave it out, give a higher rate, or lengthen `hardware.slot`.",
+                message=(
+                    f"a pair takes {settings[number].slots:.3g} slots, and the limit is {LONGEST}"
+                ),
+                fix="Remove it, raise its rate, or lengthen `hardware.slot`.",
             )
         if not settings:
             yield Issue(

@@ -38,8 +38,8 @@ def find_period_faults(view: View) -> Iterator[Issue]:
         pairs = [f"{old} to {new}" for old, new in moved if old != new]
         shown = ", ".join(pairs[:_SHOWN]) + (", ..." if len(pairs) > _SHOWN else "")
         fix = (
-            f"Raise `limits.hyperperiod`, or shorten periods ({shown} slots), "
-            f"that is ask for higher rates; then it has {math.lcm(*rounded)} slots."
+            f"Raise `limits.hyperperiod`, or shorten periods ({shown} slots), which raises "
+            f"their rates; the hyperperiod is then {math.lcm(*rounded)} slots."
         )
     yield Issue(
         code="hyperperiod-too-long",

@@ -20,8 +20,8 @@ def _graph_faults(graph: Graph) -> Iterator[Issue]:
     """Yield names that stand twice or are unknown, and links from a node to itself."""
     counts = Counter(node.name for node in graph.nodes)
     for name in (name for name, count in counts.items() if count > 1):
-        message = f"the name `{name}` stands for two nodes"
-        fix = "Give every node a name of its own."
+        message = f"two nodes are named `{name}`"
+        fix = "Give every node a unique name."
         yield Issue(code="name-repeated", loc=("topology", "nodes"), message=message, fix=fix)
     if len(counts) < len(graph.nodes):
         # Whatever refers to a name may mean another that is missing for the repetition.
@@ -41,7 +41,7 @@ def _graph_faults(graph: Graph) -> Iterator[Issue]:
 def _size_faults(graph: Generated) -> Iterator[Issue]:
     """Yield a size where the network has none."""
     if graph.size is not None and graph.kind in ("h", "symmetric"):
-        message = f"the network `{graph.kind}` has one size only"
+        message = f"the network `{graph.kind}` has a fixed size"
         fix = "Leave `size` out."
         yield Issue(code="family-size", loc=("topology", "size"), message=message, fix=fix)
 

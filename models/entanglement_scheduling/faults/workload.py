@@ -25,47 +25,47 @@ from planner.models.entanglement_scheduling.view import View
 
 FAULTS = {
     "not-end-node": (
-        "Pairs are wanted at a repeater.",
+        "A demand ends at a repeater.",
         "`from: relay`",
-        "Take an end node, or make it `end_node: true`.",
+        "Use an end node, or set `end_node: true`.",
     ),
     "self-demand": (
-        "Pairs are wanted from a node to itself.",
+        "A demand connects a node to itself.",
         "`{from: a, to: a}`",
         "Name two end nodes, or remove it.",
     ),
     "rate-above-slots": (
-        "More than one pair per slot is wanted.",
+        "A demand requests more than one pair per slot.",
         "`rate: 200 Hz` with `slot: 10 ms`",
-        "Ask for less, split the demand, or shorten the slot.",
+        "Lower the rate, split the demand, or shorten the slot.",
     ),
     "period-too-long": (
-        "A pair is wanted less than once in a million slots.",
+        "A demand requests less than one pair per million slots.",
         "`rate: 0.00001 Hz`",
-        "Ask for more, or lengthen the slot.",
+        "Raise the rate, or lengthen the slot.",
     ),
     "end-nodes-few": (
         "Random demands need two end nodes.",
         "repeaters only",
-        "Make two nodes `end_node: true`.",
+        "Set `end_node: true` on two nodes.",
     ),
     "goodput-of-tasks": (
-        "Tasks of given shape do not say how likely their pairs are.",
+        "Rigid tasks have no success probability.",
         "`objective: goodput`",
-        "Take another objective, or give demands.",
+        "Use another objective, or give demands.",
     ),
     "weight-range": (
         "A weight is neither 0 nor between 1e-9 and 1e9.",
         "`weight: 1e300`",
-        "Scale all weights alike.",
+        "Scale all weights by the same factor.",
     ),
     "load-unreachable": (
-        "Hardly any pair of nodes can be served as random demands ask.",
+        "Almost no pair of nodes can reach the fidelity of the random demands.",
         "`min_fidelity: 0.999`",
         "Lower `min_fidelity` or `load`, or give better links.",
     ),
     "task-rate": (
-        "A task of given shape is said to deliver more than one pair per period.",
+        "A rigid task requests more than one pair per period.",
         "`rate: 20 Hz` with a period of 8 slots of 10 ms",
         "Leave the rate out, lower it, or shorten the period.",
     ),
@@ -75,14 +75,14 @@ FAULTS = {
         "Write `<node>-C<i>` or `<node>-S<i>`, i from 0.",
     ),
     "busy-outside": (
-        "An interval is empty or no part of its task.",
+        "An interval is empty or lies outside its task.",
         "`[3, 3]`",
         "Give 0 <= begin < end <= length.",
     ),
     "busy-overlap": (
-        "Two intervals of a task hold one qubit at once.",
+        "Two intervals of a task overlap on one qubit.",
         "`[[0, 3], [2, 4]]`",
-        "Join them, or use another qubit.",
+        "Merge them, or use another qubit.",
     ),
 }
 
@@ -118,8 +118,8 @@ def find_workload_faults(instance: Fields) -> Iterator[Issue]:
         yield Issue(
             code="goodput-of-tasks",
             loc=("objective",),
-            message="tasks of given shape do not say how likely their pairs are",
-            fix="Take `throughput`, `demands` or `weight`, or give `workload.demands`.",
+            message="rigid tasks have no success probability",
+            fix="Use `throughput`, `demands` or `weight`, or give `workload.demands`.",
         )
 
 
@@ -136,8 +136,8 @@ def find_random_faults(instance: Fields, view: Callable[[], View]) -> Iterator[I
         yield Issue(
             code="end-nodes-few",
             loc=("topology",),
-            message=f"{ends} end nodes are too few for demands between two",
-            fix="Make two nodes `end_node: true`.",
+            message=f"demands need two end nodes, and there are {ends}",
+            fix="Set `end_node: true` on two nodes.",
         )
         return
     try:
@@ -160,7 +160,10 @@ def _name_faults(entries: tuple[Demand | Task, ...], kind: str) -> Iterator[Issu
                 code="name-repeated",
                 loc=("workload", f"{kind}s", place, "name"),
                 message=f"`{name}` is the name of {counts[name]} {kind}s",
-                fix=f"Give each a name of its own; `{kind}` and its place is given to the others.",
+                fix=(
+                    f"Give each a unique name; unnamed ones are called `{kind}` plus their "
+                    "position."
+                ),
             )
 
 
@@ -175,8 +178,8 @@ def _end_faults(entry: Demand | Task, loc: Loc, ends: dict[str, bool]) -> Iterat
             yield Issue(
                 code="not-end-node",
                 loc=(*loc, field),
-                message=f"`{name}` is a repeater, where no pairs end",
-                fix=f"Take an end node ({some})." if some else "Make it `end_node: true`.",
+                message=f"`{name}` is a repeater, not an end node",
+                fix=f"Use an end node ({some})." if some else "Set `end_node: true` on it.",
             )
     if entry.source is not None and entry.source == entry.target:
         yield Issue(
@@ -195,7 +198,7 @@ def _rate_faults(demand: Demand, loc: Loc, slot: float) -> Iterator[Issue]:
             code="rate-above-slots",
             loc=(*loc, "rate"),
             message=f"{demand.rate:g} pairs per second are more than one per slot of {each}",
-            fix=f"Ask for at most {most}, split the demand, or shorten `hardware.slot`.",
+            fix=f"Request at most {most}, split the demand, or shorten `hardware.slot`.",
         )
     elif slots > LONGEST:
         least = limit(1 / (slot * LONGEST), FREQUENCY, upper=False)
@@ -203,7 +206,7 @@ def _rate_faults(demand: Demand, loc: Loc, slot: float) -> Iterator[Issue]:
             code="period-too-long",
             loc=(*loc, "rate"),
             message=f"one pair in {float(slots):.3g} slots of {each}",
-            fix=f"Ask for at least {least}, or lengthen `hardware.slot`.",
+            fix=f"Request at least {least}, or lengthen `hardware.slot`.",
         )
 
 
@@ -243,7 +246,10 @@ def _task_faults(task: Task, loc: Loc, qubits: set[str], slot: float) -> Iterato
                 code="unknown-qubit",
                 loc=at,
                 message=f"there is no qubit `{name}`",
-                fix="Write <node>-C<i> or <node>-S<i>, i from 0; `topology` says how many.",
+                fix=(
+                    "Write <node>-C<i> or <node>-S<i>, with i from 0; `topology` sets the "
+                    "number of qubits."
+                ),
             )
         yield from _span_faults(task, at, spans)
 
@@ -254,7 +260,7 @@ def _span_faults(task: Task, at: Loc, spans: tuple[tuple[int, int], ...]) -> Ite
             yield Issue(
                 code="busy-outside",
                 loc=(*at, place),
-                message=f"[{begin}, {end}) is no part of the slots 0 to {task.length - 1}",
+                message=f"[{begin}, {end}) is not within slots 0 to {task.length - 1}",
                 fix=f"Give begin and end with 0 <= begin < end <= {task.length}.",
             )
     ordered = sorted(spans)
@@ -264,5 +270,5 @@ def _span_faults(task: Task, at: Loc, spans: tuple[tuple[int, int], ...]) -> Ite
                 code="busy-overlap",
                 loc=at,
                 message=f"two intervals hold the qubit in slot {begin}",
-                fix="Join them, or use another qubit.",
+                fix="Merge them, or use another qubit.",
             )

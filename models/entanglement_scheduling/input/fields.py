@@ -15,7 +15,7 @@ from planner.models.entanglement_scheduling.input.workload import Workload
 
 FAULTS = {
     "jitter-value": (
-        "The jitter is neither a word that is known nor a duration.",
+        "The jitter limit is neither a known keyword nor a duration.",
         "`jitter: often`",
         "Write `windows`, `zero`, or a duration such as `5 ms`.",
     ),
@@ -26,43 +26,45 @@ def _jitter(value: object, read: ValidatorFunctionWrapHandler) -> object:
     try:
         return read(value)
     except ValidationError:
-        message = f"`{str(value)[:60]}` is neither `windows` nor `zero` nor a duration from 0 on"
-        raise fault("jitter-value", message, "Write one of them, a duration as `5 ms`.") from None
+        message = f"`{str(value)[:60]}` is not `windows`, `zero` or a non-negative duration"
+        raise fault(
+            "jitter-value", message, "Write `windows`, `zero`, or a duration such as `5 ms`."
+        ) from None
 
 
 class Limits(Record):
-    """What every schedule must keep."""
+    """Constraints on the schedule."""
 
     jitter: Annotated[Literal["windows", "zero"] | Duration, WrapValidator(_jitter)] = "windows"
-    """`windows`: each repetition anywhere in its period. `zero`: strictly periodic. A duration: two
-    starts are a period apart, give or take this."""
+    """`windows`: each repetition may run anywhere in its period. `zero`: strictly periodic. A
+    duration: the time between two consecutive starts may differ from the period by this much."""
     wrap: bool = False
-    """Whether time is a circle: periods of a demand may begin at any slot, and a repetition may
-    run over the end of the hyperperiod."""
+    """Whether time is cyclic: a demand's periods may begin in any slot, and a repetition may
+    wrap around the end of the hyperperiod."""
     hyperperiod: Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE] = 100_000
-    """Most slots before the schedule repeats, which is the least common multiple of the periods.
-    Periods of demands are shortened to fit; those of tasks are not."""
+    """Longest allowed hyperperiod (the least common multiple of the periods), in slots. Periods
+    of demands are shortened to fit; those of tasks are not."""
     rates: Literal["scheduled"] | None = None
-    """Periods are rounded down and rates are counted from the schedule. Loading sets this wherever
-    it matters; only results stored by earlier versions, which rounded up, lack it."""
+    """Periods are rounded down and rates are counted from the schedule. Set automatically on
+    loading; it is absent in older results whose periods were rounded up."""
 
 
 class Fields(Instance):
-    """What an instance says; `EntanglementScheduling` adds what is computed from it."""
+    """The input fields of an instance."""
 
     problem: Literal["entanglement_scheduling"]
     schema_version: Literal[1]
     topology: Topology
     """Nodes with qubits, and the links between them."""
     hardware: Hardware = Field(default_factory=Hardware)
-    """Times, memories, and what links can do."""
+    """Operation times, coherence times and link capabilities."""
     protocols: Protocols = Protocols()
-    """Which protocols may serve a demand."""
+    """How candidate protocols are generated for each demand."""
     workload: Workload
-    """The pairs that are wanted."""
+    """The demands for entangled pairs."""
     objective: Literal["throughput", "demands", "weight", "goodput", "latency"] = "throughput"
-    """Of admitted demands: the sum of their scheduled rates, their number, the sum of their
-    weights, or of scheduled rate times success probability; or the sum of the protocol lengths, all
-    demands admitted."""
+    """Maximise, over admitted demands, the scheduled rate (`throughput`), their number
+    (`demands`), their `weight`, or scheduled rate times success probability (`goodput`).
+    `latency` admits all demands and minimises the sum of their protocol lengths."""
     limits: Limits = Limits()
-    """What every schedule must keep."""
+    """Constraints on the schedule."""

@@ -20,11 +20,11 @@ Distillation = Literal["bbpssw", "dejmps", "epl"]
 
 
 class SingleClick(Record):
-    """Links driven by single-click generation, with populations of your own.
+    """A parametric model of single-click entanglement generation.
 
-    Fidelity `intercept` - `slope` * alpha; one attempt lasts `emission` and the way of light
-    through the fibre, and succeeds with probability 2 alpha p. The defaults are straight lines
-    through the figures of nitrogen-vacancy centres of arXiv 2111.13124, which know no loss.
+    The fidelity is `intercept` - `slope` * alpha. An attempt lasts `emission` plus the photon's
+    flight time and succeeds with probability 2 alpha p. The defaults are linear fits to the
+    nitrogen-vacancy data of arXiv 2111.13124, which has no fibre loss.
     """
 
     bright: tuple[Annotated[float, Field(gt=0, lt=1), SHARE], ...] = (
@@ -32,13 +32,13 @@ class SingleClick(Record):
     )  # fmt: skip
     """Bright-state populations alpha that the link may use."""
     intercept: Fidelity = 0.97449
-    """Fidelity of a pair without bright state."""
+    """Fidelity at alpha = 0."""
     slope: Annotated[float, Field(gt=0, le=1), SHARE] = 0.97356
-    """What each unit of alpha costs of it."""
+    """Fidelity lost per unit of alpha."""
     detection: Probability = 0.00206
     """Probability p that a photon is emitted, collected and detected, without fibre loss."""
     emission: Positive = 5.5e-6
-    """From the start of an attempt to the emission of its photon."""
+    """Time from the start of an attempt to photon emission."""
     loss_db_per_km: Annotated[float, Field(ge=0, le=10), NUMBER] = 0.0
     """Attenuation of the fibre; each of the two photons travels half of the length."""
 
@@ -49,7 +49,7 @@ class LinkProfile(Record):
     length_km: tuple[Annotated[float, Field(gt=0, le=1e5), NUMBER], ...] = Field(min_length=1)
     """The tabulated lengths, increasing."""
     emission_us: Annotated[float, Field(gt=0, le=1e9), NUMBER]
-    """From the start of an attempt to the emission of its photon."""
+    """Time from the start of an attempt to photon emission."""
     bright: tuple[Annotated[float, Field(gt=0, lt=1), SHARE], ...] = Field(min_length=1)
     """Bright-state population of each setting."""
     fidelity: tuple[Fidelity, ...]
@@ -75,33 +75,33 @@ def published_profile(name: str, edition: Edition = "current") -> LinkProfile:
 
 
 class Hardware(NamedRecord):
-    """Times, memories and links; operations last whole slots."""
+    """Operation times, quantum memories and links. Operations last an integer number of slots."""
 
     slot: Slot = 0.01
     """Length of a time slot, from a nanosecond to 100,000 s."""
     swap: Positive = 0.01
-    """Time of a swap, rounded up to whole slots, at most a million."""
+    """Duration of an entanglement swap, rounded up to slots (at most a million)."""
     distillation: Positive = 0.01
-    """Time of a distillation, rounded up to whole slots, at most a million."""
+    """Duration of a distillation (purification), rounded up to slots (at most a million)."""
     swap_success: Probability = 1.0
     """Probability that a swap succeeds."""
     storage_time: Positive = 1.0
-    """Depolarising time of a half in a storage qubit."""
+    """Coherence time of storage qubits (quantum memory), as a depolarising time constant."""
     communication_time: Positive = 1.46
-    """Depolarising time of a half that waits in a communication qubit."""
+    """Coherence time of communication qubits, as a depolarising time constant."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
-    """What every link can do that does not say so itself, whatever its length."""
+    """Default fidelity and rate settings of links, regardless of their length."""
     links: Literal["nv", "single_click"] = "nv"
-    """What the other links can do. `nv`: published figures of nitrogen-vacancy centres over 5,
-    10, ... 50 km, between and beyond them by the time of an attempt. `single_click`: the model
-    below. Settings that take more than a million slots are left out."""
+    """Model of links without `capabilities`. `nv`: published data for nitrogen-vacancy centres
+    at 5, 10, ... 50 km, scaled to other lengths by the attempt time. `single_click`: the
+    parametric model. Settings that take more than a million slots are ignored."""
     nv_profile: LinkProfile | None = None
     """Your own table for `links: nv`, in place of the published one."""
     single_click: SingleClick = SingleClick()
-    """Figures of that model."""
+    """Parameters for `links: single_click`."""
     link_success: Annotated[float, Field(ge=1e-6, lt=1), SHARE] | None = None
-    """Probability with which a generation is to succeed in its slots. If not given it gets the mean
-    time between pairs, in which it succeeds with 0.63 to 0.78."""
+    """Target success probability of a generation, which sets its number of slots. By default a
+    generation lasts the mean time between pairs and succeeds with probability 0.63 to 0.78."""
 
     @property
     def profile(self) -> LinkProfile | None:
@@ -112,17 +112,18 @@ class Hardware(NamedRecord):
 
 
 class Protocols(Record):
-    """The protocols that may serve a demand."""
+    """The candidate repeater protocols of each demand."""
 
     schemes: Annotated[tuple[Scheme, ...], Field(min_length=1)] = ("published", "pareto")
     """`published`: equal fidelity targets for both halves of a path (arXiv 2111.13124). `pareto`:
     every trade-off of fidelity, latency and qubit time that the search finds."""
     distillation: tuple[Distillation, ...] = ("bbpssw",)
-    """Ways to distil that the `pareto` search may use."""
+    """Distillation schemes that the `pareto` search may use."""
     routes: Annotated[int, Field(strict=True, ge=1, le=100), WHOLE] = 1
     """Shortest paths to consider per demand."""
     most: Annotated[int, Field(strict=True, ge=1, le=1_000), WHOLE] = 6
-    """Protocols to offer per demand."""
+    """Most candidate protocols per demand."""
     fidelity: Literal["ideal", "decohered"] = "ideal"
-    """Which fidelity must reach the demand's: without or with the waiting of the protocol. With
-    `ideal`, as published, pairs may arrive below it; the metric `below_fidelity` counts them."""
+    """Which fidelity must reach `min_fidelity`. `decohered` includes memory decoherence while
+    pairs wait. `ideal` ignores it, as in the paper, so pairs may arrive below the target; the
+    metric `below_fidelity` counts such demands."""

@@ -17,7 +17,7 @@ Pairs = list[tuple[int, int]]
 
 
 class Capability(Record):
-    """One way to drive a link: better pairs come more rarely."""
+    """One operating point of a link; a higher fidelity usually means a lower rate."""
 
     fidelity: Fidelity
     """Fidelity of a fresh pair to the nearest Bell state."""
@@ -28,7 +28,7 @@ class Capability(Record):
 
 
 class Node(Record):
-    """A place with qubits."""
+    """An end node or repeater."""
 
     name: Name
     end_node: bool = True
@@ -49,16 +49,16 @@ class QuantumLink(Record):
     length: FibreLength | None = None
     """`topology.length` if not given."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
-    """What this link can do; `hardware.capabilities` or its model if not given."""
+    """Operating points of this link; defaults to `hardware.capabilities`, else the link model."""
 
 
 class _Defaults(Record):
     communication_qubits: Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE] = 1
-    """Qubits that generate pairs, at every node that does not say otherwise."""
+    """Default number of communication qubits per node; they generate pairs."""
     storage_qubits: Qubits = 3
-    """Qubits that hold pairs, at every node that does not say otherwise."""
+    """Default number of storage qubits (quantum memories) per node."""
     length: FibreLength = 5_000.0
-    """Length of links that give none."""
+    """Default length of links."""
 
 
 class Graph(_Defaults):
@@ -76,15 +76,16 @@ class Graph(_Defaults):
 class Generated(_Defaults):
     """The small networks of arXiv 2111.13124, by name; every link has the same length.
 
-    `star`: `size` end nodes at one repeater. `h`: two repeaters with two end nodes each. `line`:
-    `size` nodes in a row, all of them end nodes. `symmetric`: four repeaters, each linked with each
-    other, and an end node at each. Nodes are called `0`, `1` and so on, end nodes first; on the `h`
-    the repeaters are `1` and `4`.
+    `star`: `size` end nodes at one repeater. `h`: two repeaters with two end nodes each. `line`: a
+    chain of `size` nodes, all of them end nodes. `symmetric`: four repeaters, each linked to all
+    others, and an end node at each. Nodes are called `0`, `1` and so on, end nodes first; on the
+    `h` the repeaters are `1` and `4`.
     """
 
     kind: Literal["star", "h", "line", "symmetric"]
     size: Annotated[int, Field(strict=True, ge=2, le=10_000), WHOLE] | None = None
-    """End nodes of a star (3 if not given), nodes of a line (6); the others have none."""
+    """End nodes of a `star` (default 3) or nodes of a `line` (default 6); the other networks
+    have a fixed size."""
 
     def graph(self) -> Graph:
         """Return the network with its nodes and links written out."""

@@ -18,24 +18,27 @@ Slot = Annotated[int, WHOLE]
 
 class _Wanted(Record):
     mandatory: bool = False
-    """If true, it must be admitted."""
+    """If true, the demand must be admitted."""
     weight: Number = 1.0
-    """What admitting it is worth under `objective: weight`: 0, or 1e-9 to 1e9."""
+    """Value of admitting it under `objective: weight`: 0, or 1e-9 to 1e9."""
     max_jitter: Duration | None = None
-    """Most that two starts may be further apart or closer than a period."""
+    """Largest deviation from the period of the time between two consecutive starts."""
 
 
 class Demand(_Wanted):
-    """Pairs wanted between two end nodes, one in every period of floor(1 / (rate slot)) slots."""
+    """A request for pairs between two end nodes.
+
+    It gets one attempt in every period of floor(1 / (rate * slot)) slots.
+    """
 
     name: Name | None = None
-    """`demand` and its place in the list if not given."""
+    """Defaults to `demand` plus its position in the list."""
     source: Name = Field(alias="from")
     """An end node."""
     target: Name = Field(alias="to")
     """Another end node."""
     min_fidelity: Fidelity
-    """What its pairs must have; see `protocols.fidelity`."""
+    """Required end-to-end fidelity; see `protocols.fidelity`."""
     rate: Frequency
     """Pairs per second; an admitted demand is scheduled at this rate or higher."""
 
@@ -48,45 +51,46 @@ class Demands(Record):
 
 
 class Random(Record):
-    """Random demands, drawn until their rates reach the load (as in arXiv 2111.13124).
+    """Random demands, sampled until their rates reach the load (as in arXiv 2111.13124).
 
-    Pairs of end nodes are drawn uniformly. The rate is drawn from 1 / (slot 2^i), i = 0 ... 9, of
-    those below what the published protocol of the pair can do and within what is left of the load;
-    the smallest where there is none. Pairs that no protocol serves are drawn again.
+    Pairs of end nodes are uniform. The rate is one of 1 / (slot 2^i), i = 0 ... 9, that the pair's
+    published protocol can sustain and that fits in the remaining load, or the smallest if none
+    does. Pairs that no protocol serves are resampled.
     """
 
     kind: Literal["random"]
     load: Frequency
     """Sum of the rates, in pairs per second."""
     min_fidelity: Fidelity
-    """What every demand asks for."""
+    """Required fidelity of every demand."""
     seed: Annotated[int, Field(strict=True, ge=0, le=2**32), WHOLE] = 0
-    """The same seed draws the same demands."""
+    """Random seed."""
 
 
 class Task(_Wanted):
-    """A protocol of given shape that runs once in every period."""
+    """A rigid task: a protocol with fixed qubit usage that runs once per period."""
 
     name: Name | None = None
-    """`task` and its place in the list if not given."""
+    """Defaults to `task` plus its position in the list."""
     source: Name | None = Field(alias="from", default=None)
-    """An end node; what the task holds is said by `busy`."""
+    """An end node. The qubits that the task uses are given by `busy`."""
     target: Name | None = Field(alias="to", default=None)
     """The other end node."""
     min_fidelity: Fidelity | None = None
     """Fidelity of its pairs, which is not checked."""
     rate: Frequency | None = None
-    """Pairs per second requested, at most the one per period that is scheduled and counted."""
+    """Requested pairs per second, at most one per period. One per period is always scheduled and
+    counted."""
     period: Periods
-    """Slots."""
+    """Period, in slots."""
     length: Periods
-    """Slots from its start to its end; a task longer than its period is rejected."""
+    """Duration in slots; a task longer than its period is rejected."""
     busy: Mapping[Name, tuple[tuple[Slot, Slot], ...]]
     """Qubit (`<node>-C<i>` or `<node>-S<i>`) -> half-open intervals of slots from the start."""
 
 
 class Tasks(Record):
-    """A list of tasks of rigid shape."""
+    """A list of rigid tasks."""
 
     kind: Literal["tasks"]
     tasks: Annotated[tuple[Task, ...], Field(min_length=1, max_length=100_000)]

@@ -15,28 +15,27 @@ from planner.models.base.record import Index
 
 
 class UtilisationCertificate(Certificate):
-    """Prices of pools and of cliques; any that are not negative give a bound (the dual of an LP).
+    """Dual variables of qubit pools and cliques; any non-negative values give a bound.
 
-    A demand is worth what it brings, less its share of each pool at that pool's price, less the
-    prices of its cliques; what is left over is never worth less than nothing.
+    Each demand contributes its value minus the dual cost of its pool usage and its cliques, or zero
+    if that is negative.
     """
 
     kind: Literal["utilisation"] = "utilisation"
     value: float
     price: Floats
-    """(P,): objective per qubit of a pool that is held all the time."""
+    """(P,): dual variable of each pool, in objective units per fully used qubit."""
     cliques: tuple[tuple[Index, ...], ...] = ()
-    """Demands of which at most one can be admitted: no two of a clique can both be."""
+    """Sets of pairwise conflicting demands; at most one of each can be admitted."""
     clique_price: Floats
     """One per clique, in units of the objective."""
 
 
 class BranchingCertificate(Certificate):
-    """Prices case by case: each leaf says which demands are admitted or left out, and has prices.
+    """A branch-and-bound tree over admissions, with dual variables at each leaf.
 
-    The leaves are those of a tree in which every inner node asks whether one demand is admitted.
-    Within a leaf the demands it names are fixed, and its prices bound the rest as in `utilisation`;
-    the worst leaf bounds all.
+    Each inner node branches on whether one demand is admitted. A leaf fixes those demands and
+    bounds the rest as in `utilisation`; the weakest leaf gives the overall bound.
     """
 
     kind: Literal["branching"] = "branching"
@@ -46,28 +45,29 @@ class BranchingCertificate(Certificate):
     left_out: tuple[tuple[Index, ...], ...]
     """Per leaf."""
     price: FloatTable
-    """(leaves, P): objective per qubit of a pool that is held all the time."""
+    """(leaves, P): dual variable of each pool, in objective units per fully used qubit."""
     cliques: tuple[tuple[Index, ...], ...] = ()
     """Demands of which at most one can be admitted, for all leaves."""
     clique_price: FloatTable
     """(leaves, cliques): in units of the objective."""
     crowds: tuple[tuple[Index, ...], ...] = ()
-    """Demands that cannot all be admitted, by trying all starts; for all leaves."""
+    """Sets of demands that cannot all be admitted, shown by enumeration; for all leaves."""
     crowd_price: FloatTable = np.zeros((0, 0))
     """(leaves, crowds): in units of the objective."""
 
 
 class SequencesCertificate(Certificate):
-    """Prices of windows, case by case as in `branching`; any that are not negative give a bound.
+    """Lagrange multipliers of time windows, at each leaf of a tree as in `branching`.
 
-    A demand pays each group of pools that it uses for each of its windows. A group earns at most
-    what the best sequence of starts without a collision does, which the check computes.
+    Any non-negative values give a bound. A demand pays each group of pools that it uses for each of
+    its windows. A group earns at most the value of its best conflict-free sequence of starts, which
+    verification computes.
     """
 
     kind: Literal["sequences"] = "sequences"
     value: float
     groups: tuple[tuple[Index, ...], ...]
-    """Pools; protocols that hold those of a group alike are not told apart in it."""
+    """Groups of pools; protocols that use a group identically are merged within it."""
     admitted: tuple[tuple[Index, ...], ...]
     """Per leaf."""
     left_out: tuple[tuple[Index, ...], ...]
@@ -77,7 +77,7 @@ class SequencesCertificate(Certificate):
 
 
 class KnapsackCertificate(Certificate):
-    """What fits into one pool, whatever the others say; the check solves that knapsack again."""
+    """The knapsack bound of one pool; verification solves the knapsack again."""
 
     kind: Literal["knapsack"] = "knapsack"
     value: float
@@ -85,16 +85,16 @@ class KnapsackCertificate(Certificate):
 
 
 class NodeUseCertificate(Certificate):
-    """Prices of nodes against the least communication that any protocol on any route needs."""
+    """Dual variables of nodes, applied to the least qubit time of any protocol on any route."""
 
     kind: Literal["node_use"] = "node_use"
     value: float
     price: Floats
-    """(n,): objective per communication qubit of a node that is held all the time."""
+    """(n,): dual variable of each node, in objective units per fully used communication qubit."""
 
 
 class ShortestCertificate(Certificate):
-    """Latency: no demand is served by anything shorter than its shortest offer."""
+    """Latency: every demand takes at least as long as its shortest candidate protocol."""
 
     kind: Literal["shortest"] = "shortest"
     value: float
@@ -108,15 +108,15 @@ class ChainCertificate(Certificate):
 
 
 class EnumerationCertificate(Certificate):
-    """Every set of demands, protocols and starts was tried, and is again in the check."""
+    """All demands, protocols and starts were enumerated; verification repeats this."""
 
     kind: Literal["enumeration"] = "enumeration"
     value: float | None
-    """The optimum; `None` where no schedule keeps the limits."""
+    """The optimum; `None` if the instance is infeasible."""
 
 
 class UnservedCertificate(Certificate):
-    """A mandatory demand that no offered protocol serves within its period."""
+    """A mandatory demand that no candidate protocol serves within its period."""
 
     kind: Literal["unserved"] = "unserved"
     demand: Index
@@ -125,7 +125,7 @@ class UnservedCertificate(Certificate):
 
 
 class ConflictCertificate(Certificate):
-    """Two mandatory demands that cannot both be admitted, whatever the others."""
+    """Two mandatory demands that cannot both be admitted."""
 
     kind: Literal["conflict"] = "conflict"
     first: Index
@@ -133,7 +133,7 @@ class ConflictCertificate(Certificate):
 
 
 class OverloadCertificate(Certificate):
-    """Prices of pools at which the mandatory demands cost more than all the pools are worth."""
+    """Dual variables which show that the mandatory demands exceed the capacity of the pools."""
 
     kind: Literal["overload"] = "overload"
     price: Floats

@@ -42,15 +42,15 @@ from planner.models.entanglement_scheduling.view import View
 
 CLAIMS = {
     "certificate-cases": (
-        "The leaves of a case distinction are not all cases.",
+        "The leaves of a branch-and-bound tree do not cover all cases.",
         "a demand admitted in every leaf",
     ),
     "certificate-crowd": (
-        "Demands said to be too many together may all be admitted, or it takes too long to try.",
+        "Demands claimed to conflict can all be admitted, or the test takes too long.",
         "three that fit",
     ),
     "certificate-clique": (
-        "Two demands said to exclude each other may both be admitted.",
+        "Two demands claimed to conflict can both be admitted.",
         "strictly periodic ones that fit",
     ),
 }
@@ -157,7 +157,7 @@ def _misshapen_cases(
     leaves = len(certificate.admitted)
     if isinstance(certificate, SequencesCertificate):
         if any(pool >= len(view.pools) for group in certificate.groups for pool in group):
-            return refused("certificate-shape", "a group names a pool that is not there")
+            return refused("certificate-shape", "a group names a pool that does not exist")
         windows = sum(view.hyperperiod // want.period for want in view.demands)
         tables = [(certificate.price, len(certificate.groups) * windows)]
     else:
@@ -170,7 +170,9 @@ def _misshapen_cases(
         return refused("certificate-shape", "there is not one case per leaf")
     for table, columns in tables:
         if table.size != leaves * columns or (columns and len(table) != leaves):
-            return refused("certificate-shape", "there is not one price per leaf and constraint")
+            return refused(
+                "certificate-shape", "there is not one dual variable per leaf and constraint"
+            )
         fault = _ill_priced(table, "a leaf")
         if fault is not None:
             return fault
@@ -178,7 +180,7 @@ def _misshapen_cases(
     if cases is None or max((j for case in cases for j in case), default=0) >= len(view.demands):
         return refused("certificate-shape", "a leaf contradicts itself, or names no demand")
     if not are_all(cases):
-        return refused("certificate-cases", "the leaves are not all cases of a tree")
+        return refused("certificate-cases", "the leaves do not cover all branches of a tree")
     return None
 
 
@@ -186,7 +188,7 @@ def _false_crowds(view: View, crowds: tuple[tuple[int, ...], ...]) -> CheckedBou
     known = Crowds(view)
     for members in crowds:
         if len(set(members)) < len(members) or max(members, default=0) >= len(view.demands):
-            return refused("certificate-shape", "a crowd names a demand twice, or none at all")
+            return refused("certificate-shape", "a conflict set is empty or names a demand twice")
         if not members or not known.exclude(members):
             names = ", ".join(view.demands[j].name for j in members)
             return refused("certificate-crowd", f"all of {names or 'no demands'} may be admitted")
@@ -195,15 +197,15 @@ def _false_crowds(view: View, crowds: tuple[tuple[int, ...], ...]) -> CheckedBou
 
 def _priced(price: FloatArray, count: int, what: str) -> CheckedBound | None:
     if len(price) != count:
-        return refused("certificate-shape", f"{len(price)} prices for {count} {what}")
+        return refused("certificate-shape", f"{len(price)} dual variables for {count} {what}")
     return _ill_priced(price, what)
 
 
 def _ill_priced(price: FloatArray, what: str) -> CheckedBound | None:
     if (price < 0).any():
-        return refused("certificate-price", f"a price of {what} is below zero")
+        return refused("certificate-price", f"a dual variable of {what} is negative")
     if not keeps_digits(price):
-        message = f"a price of {what} is neither 0 nor between {TINY:g} and {HUGE:g}"
+        message = f"a dual variable of {what} is neither 0 nor between {TINY:g} and {HUGE:g}"
         return refused("certificate-price", message)
     return None
 
@@ -212,7 +214,7 @@ def _false_cliques(view: View, cliques: tuple[tuple[int, ...], ...]) -> CheckedB
     known = Conflicts(view)
     for members in cliques:
         if len(set(members)) < len(members) or max(members, default=0) >= len(view.demands):
-            return refused("certificate-shape", "a clique names a demand twice, or none at all")
+            return refused("certificate-shape", "a clique is empty or names a demand twice")
         for place, first in enumerate(members):
             for second in members[:place]:
                 if not known.exclude(first, second):
@@ -250,7 +252,7 @@ def _check_enumeration(
 ) -> CheckedBound:
     found = enumerate_all(instance)
     if found is None:
-        return refused("certificate-kind", "there is too much to enumerate")
+        return refused("certificate-kind", "the instance is too large to enumerate")
     if found.value is None:
         if certificate.value is not None:
             return refused("certificate-value", f"{certificate.value!r} claimed, there is no plan")
@@ -258,7 +260,7 @@ def _check_enumeration(
                             scope=searched(instance.view),
                             reasons=exhausted_reasons(instance.view))  # fmt: skip
     if certificate.value is None:
-        return refused("certificate-kind", "there is a schedule that keeps every limit")
+        return refused("certificate-kind", "there is a feasible schedule")
     return CheckedBound(
         bounds={instance.objective: found.value},
         scope=searched(instance.view),

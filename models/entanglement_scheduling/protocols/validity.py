@@ -14,23 +14,23 @@ from planner.models.entanglement_scheduling.plan import Distil, Link, Operation,
 
 VIOLATIONS = {
     "protocol-unknown-link": (
-        "A protocol generates over a link that is not there.",
+        "A protocol uses a link that does not exist.",
         "`link: 9` of 5",
     ),
     "protocol-unknown-setting": (
-        "A protocol drives a link in a way that is not in its list.",
+        "A protocol uses a capability that the link does not have.",
         "`setting: 10` of 10",
     ),
     "protocol-no-storage": (
-        "A protocol stores a half at a node without storage qubits.",
+        "A protocol stores a qubit at a node without storage qubits.",
         "`storage_qubits: 0`",
     ),
     "protocol-input-order": (
-        "An operation uses the pair of one that does not come before it in the list.",
+        "An input of an operation does not come before it in the list.",
         "`inputs: [0, 4]` of operation 2",
     ),
     "protocol-pair-reused": ("Two operations use the same pair.", "`inputs: [0, 1]` twice"),
-    "protocol-pair-unused": ("A pair is made and never used.", "three links, one swap"),
+    "protocol-pair-unused": ("A pair is generated but never used.", "three links, one swap"),
     "protocol-wrong-ends": (
         "The last pair does not join the nodes of the demand.",
         "a pair of one hop for a demand over two",
@@ -44,7 +44,7 @@ VIOLATIONS = {
         "links a-b and b-c",
     ),
     "protocol-distil-epl": (
-        "`epl` is to distil what is no fresh pair, or has no bright-state population.",
+        "An input of `epl` is not a fresh pair, or has no bright-state population.",
         "a swapped pair",
     ),
     "protocol-too-short": (
@@ -52,7 +52,7 @@ VIOLATIONS = {
         "7 slots of a setting that takes 8",
     ),
     "protocol-too-early": (
-        "An operation starts before the halves it acts on are ready.",
+        "An operation starts before its input pairs are ready.",
         "a swap in slot 15, its link ends at 16",
     ),
 }
@@ -219,7 +219,12 @@ class _Walk:
                 )
                 continue
             if source in self.used:
-                self.fault("protocol-pair-reused", place, f"the pair of {source} is gone", "inputs")
+                self.fault(
+                    "protocol-pair-reused",
+                    place,
+                    f"the pair of {source} is gone",
+                    "inputs",
+                )
                 continue
             self.used.add(source)
             step = self.steps[source]

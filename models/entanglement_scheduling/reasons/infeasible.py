@@ -11,7 +11,8 @@ from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
     "unserved": (
-        "No offered protocol serves a mandatory demand; the best fidelity or rate is told.",
+        "No candidate protocol serves a mandatory demand; the message gives the best "
+        "fidelity or rate.",
         "fidelity 0.99 over five hops",
     ),
     "demands-conflict": (
@@ -19,12 +20,12 @@ REASONS = {
         "3 of 8 and 3 of 12 slots, `jitter: zero`",
     ),
     "pools-overloaded": (
-        "Mandatory demands hold more than some qubits have slots.",
+        "Mandatory demands need more qubit time than is available.",
         "13 of 12 slots",
     ),
     "mandatory-unschedulable": (
-        "No starts of the mandatory demands keep all limits; all were tried.",
-        "a crowded qubit, `jitter: zero`",
+        "No start times of the mandatory demands satisfy all constraints; all were enumerated.",
+        "an overloaded qubit, `jitter: zero`",
     ),
 }
 
@@ -53,11 +54,15 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
     one, other = view.demands[first], view.demands[second]
     zero = one.jitter == 0 and other.jitter == 0
     how = (
-        "Strictly periodic starts always meet on a qubit that both need. Allow jitter "
-        "(`limits.jitter: windows`)"
+        (
+            "Strictly periodic starts always meet on a qubit that both need. Allow jitter "
+            "(`limits.jitter: windows`)"
+        )
         if zero
-        else "A repetition of one leaves the other a window in which it can start nowhere. "
-        "Change a rate"
+        else (
+            "A repetition of one leaves the other a window in which it can start nowhere. "
+            "Change a rate"
+        )
     )
     return (
         Reason(

@@ -95,7 +95,7 @@ class Beside:
 
 REASONS = {
     "demand-rejected": (
-        "Why a demand was left out, and what would admit it (`planner explain`).",
+        "Why a demand was rejected, and what would admit it (`planner explain`).",
         "97 % of a qubit in use",
     ),
 }
@@ -208,14 +208,14 @@ def _message(view: View, want: Want, found: Rejection) -> str:
     assert found.with_demand is not None
     name = view.pools[found.pool]
     told = (
-        f"{name} is held {found.utilisation:.1%} of the time, "
-        f"with this demand it would be {found.with_demand:.1%}."
+        f"{name} is {found.utilisation:.1%} utilised; with this demand it would be "
+        f"{found.with_demand:.1%}."
     )
     if found.fits:
         return f"It fits into the slots that the schedule leaves free. {told}"
     none = (
-        " None of the lower rates and fidelities tried admits it with the others as they are, "
-        "and no single qubit more."
+        " With the other demands unchanged, no lower rate or fidelity that was tried admits "
+        "it, nor does one more qubit."
     )
     return told + (_ways(view, want, found) or none)
 
@@ -235,4 +235,4 @@ def _ways(view: View, want: Want, found: Rejection) -> str:
     if not ways:
         return ""
     tried = "strictly periodic starts" if want.jitter else "all starts"
-    return f" Beside the others as they are it fits {' or '.join(ways)} ({tried} were tried)."
+    return f" With the other demands unchanged, it fits {' or '.join(ways)} ({tried} were tried)."

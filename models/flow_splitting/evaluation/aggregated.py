@@ -24,20 +24,20 @@ from planner.models.flow_splitting.traffic import AllPairs, Traffic, leaf_demand
 
 VIOLATIONS = {
     "flow-unserved": (
-        "A flow, or part of it, is not sent; the amount is what is missing.",
+        "Some or all of a flow is not sent; the amount is the shortfall.",
         "0.5 MB of 1 MB planned",
     ),
     "flow-overserved": (
-        "More is sent than asked for; the amount is the surplus.",
-        "two whole copies",
+        "More is sent than the flow's size; the amount is the surplus.",
+        "a flow sent twice",
     ),
     "flow-split": (
-        "A flow has several parts although `splitting: whole`.",
+        "A flow is split despite `splitting: whole`.",
         "two spines for one flow",
     ),
-    "parts-unequal": ("Parts of a flow differ although `splitting: equal`.", "0.4 MB and 0.6 MB"),
-    "part-not-positive": ("A part has no size, or a negative one.", "`size: 0`"),
-    "part-repeated": ("Two parts of one flow take the same path.", "the same spine twice"),
+    "parts-unequal": ("Subflows differ in size despite `splitting: equal`.", "0.4 MB and 0.6 MB"),
+    "part-not-positive": ("A subflow has zero or negative size.", "`size: 0`"),
+    "part-repeated": ("Two subflows of one flow take the same path.", "the same spine twice"),
     "unknown-flow": ("The plan names a flow that the step does not have.", "`flow: -1`"),
     "unknown-spine": ("The plan names a spine that the fabric does not have.", "`spine: 16` of 16"),
 }

@@ -23,7 +23,7 @@ from planner.models.flow_splitting.routes import NO_WAY, Routed, Routes
 from planner.models.flow_splitting.traffic import Flows
 
 VIOLATIONS = {
-    "lane-unknown": ("The plan names a parallel link that is not there.", "`up_lane: 2` of 2"),
+    "lane-unknown": ("The plan names a parallel link that does not exist.", "`up_lane: 2` of 2"),
     "link-absent": ("Traffic is put on a link that is down or does not exist.", "a failed link"),
 }
 

@@ -121,9 +121,9 @@ def sharings(instance: FlowSplitting, plan: FlowPlan) -> list[Sharing]:
     """Return each step of a plan that holds; `CapabilityError` where it cannot be followed."""
     view, topology = instance.view, instance.topology
     if isinstance(plan, AggregatedArcsPlan) or instance.workload.is_steady:
-        raise CapabilityError("fluid times need parts with sizes and paths")
+        raise CapabilityError("the fluid simulation needs subflows with sizes and paths")
     if max(len(step.traffic) for step in view.steps) > MOST:
-        raise CapabilityError(f"fluid times are for steps of at most {MOST:,} flows")
+        raise CapabilityError(f"the fluid simulation supports at most {MOST:,} flows per step")
     if isinstance(plan, ExplicitPathsPlan):
         assert view.network is not None
         hops = np.diff(plan.path_start)

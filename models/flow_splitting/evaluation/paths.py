@@ -22,7 +22,7 @@ VIOLATIONS = {
         "a gap in the path",
     ),
     "conservation": (
-        "At a node of a graph more, or less, comes in than goes out.",
+        "Flow conservation is violated at a node of a graph.",
         "traffic that vanishes",
     ),
 }

@@ -30,7 +30,7 @@ def find_faults(
     for number, job in enumerate(workload.jobs):
         loc = ("workload", "jobs", number)
         if names.index(job.name) < number:
-            message, fix = f"the name `{job.name}` stands for two jobs", "Rename one of them."
+            message, fix = f"two jobs are named `{job.name}`", "Rename one of them."
             yield Issue(code="name-repeated", loc=(*loc, "name"), message=message, fix=fix)
         if len(job.alone().forms()) != 1:
             message = "give exactly one of `flows`, `flow_table` and `collective`"

@@ -18,14 +18,14 @@ FAULTS = {
         "Give `flows` or `demands`.",
     ),
     "collective-algorithm": (
-        "The operation has no such algorithm.",
+        "The algorithm is not available for this operation.",
         "a ring all-to-all",
         "Choose another algorithm.",
     ),
     "collective-ranks": (
         "The number of ranks does not suit the algorithm or the hosts.",
         "halving-doubling over 6 ranks",
-        "Take the number that is suggested.",
+        "Use the suggested number of ranks.",
     ),
     "collective-step": (
         "The collective has no such step.",
@@ -35,10 +35,10 @@ FAULTS = {
     "host-repeated": (
         "Two ranks share a host.",
         "`ranks: [host0, host0]`",
-        "Give each rank a host of its own.",
+        "Put each rank on a separate host.",
     ),
     "placement-unused": (
-        "`placement` says nothing where ranks are placed by name.",
+        "`placement` has no effect when `ranks` lists hosts.",
         "`placement` with `ranks: [...]`",
         "Remove it.",
     ),
@@ -63,7 +63,7 @@ def check_collective(
         yield Issue(
             code="collective-algorithm",
             loc=(*loc, "algorithm"),
-            message=f"`{collective.algorithm}` is no algorithm for an all-to-all",
+            message=f"`{collective.algorithm}` is not an algorithm for all-to-all",
             fix="Use `direct`.",
         )
         return
@@ -79,8 +79,10 @@ def check_collective(
         yield Issue(
             code="collective-ranks",
             loc=(*loc, "ranks"),
-            message=f"{ranks} ranks have more than {LISTABLE:,} flows, the most with a fat-tree, "
-            "planes, rails, jobs or `fluid`",
+            message=(
+                f"{ranks} ranks exceed {LISTABLE:,} flows, the limit with a fat-tree, planes, "
+                "rails, jobs or `fluid`"
+            ),
             fix="Use at most 2000 ranks, or give `demands` between leaves.",
         )
     if collective.algorithm == "halving_doubling" and ranks & (ranks - 1):
@@ -140,7 +142,7 @@ def _check_ranks(collective: Collective, topology: LeafSpine, loc: Loc) -> Itera
             yield Issue(
                 code="placement-unused",
                 loc=(*loc, field),
-                message=f"`{field}` says nothing where the host of each rank is named",
+                message=f"`{field}` has no effect when `ranks` lists hosts",
                 fix=f"Remove `{field}`, or give the number of ranks.",
             )
 
@@ -155,6 +157,6 @@ def _check_rank_names(names: Sequence[str], hosts: Naming, loc: Loc) -> Iterator
                 code="host-repeated",
                 loc=(*loc, rank),
                 message=f"`{name}` is also the host of rank {first[name]}",
-                fix="Place every rank on a host of its own.",
+                fix="Put each rank on a separate host.",
             )
         first.setdefault(name, rank)

@@ -30,8 +30,8 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
         yield Issue(
             code="name-repeated",
             loc=(*loc, "nodes"),
-            message=f"the name `{name}` stands for two nodes",
-            fix="Give every node a name of its own.",
+            message=f"two nodes are named `{name}`",
+            fix="Give every node a unique name.",
         )
     for field, ends in (
         ("links", ("a", "b")),
@@ -88,6 +88,6 @@ def _check_edge(
         yield Issue(
             code="missing-key",
             loc=(*loc, "rate"),
-            message="this has no rate, and the topology has no `link_rate`",
+            message="the rate is missing, and the topology has no `link_rate`",
             fix="Give `rate` here or `link_rate` for the whole topology.",
         )

@@ -108,8 +108,8 @@ def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
             yield Issue(
                 code="name-repeated",
                 loc=(*loc, field),
-                message=f"the name `{name}` stands for two nodes",
-                fix="Give every node a name of its own.",
+                message=f"two nodes are named `{name}`",
+                fix="Give every node a unique name.",
             )
     for leaf in fabric.hosts or {}:
         if fabric.leaf_names().find(leaf) is None:

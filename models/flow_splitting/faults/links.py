@@ -8,8 +8,8 @@ from planner.models.base.errors import Issue
 
 FAULTS = {
     "link-repeated": (
-        "A link stands twice in `failed_links` or `link_overrides`.",
-        "`{leaf: leaf0, spine: spine0}` two times",
+        "A link is listed twice in `failed_links` or `link_overrides`.",
+        "`{leaf: leaf0, spine: spine0}` twice",
         "Keep one entry for each link.",
     ),
 }
@@ -32,8 +32,10 @@ def check_rates(topology: BaseModel, loc: Loc) -> Iterator[Issue]:
         yield Issue(
             code="rates-apart",
             loc=slow_at,
-            message=f"this rate is {fast / slow:.3g} times slower than `{other[1:]}`; "
-            f"the most is {MOST_APART:g}",
+            message=(
+                f"this rate is {fast / slow:.3g} times slower than `{other[1:]}`; the largest "
+                f"supported ratio is {MOST_APART:g}"
+            ),
             fix="Check the units of both; leave out links that carry nothing.",
         )
 
@@ -64,6 +66,6 @@ def check_repeats(links: Iterable[tuple[Hashable, str]], loc: Loc) -> Iterator[I
             yield Issue(
                 code="link-repeated",
                 loc=(*loc, position),
-                message=f"the link `{name}` stands here already, in entry {first} (from 0)",
+                message=f"the link `{name}` is already listed in entry {first} (counted from 0)",
                 fix="Keep one entry for each link.",
             )

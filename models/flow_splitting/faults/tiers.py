@@ -40,7 +40,7 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
         routes *= fabric.cores_per_spine
         yield from _check_core(fabric)
     if routes > MOST_ROUTES and (planes or isinstance(fabric, FatTree)):
-        message = f"two hosts have {routes:,} paths, and the most is {MOST_ROUTES:,}"
+        message = f"two hosts have {routes:,} paths, and the limit is {MOST_ROUTES:,}"
         yield _issue("out-of-range", (), message, "Count the spines of one pod and plane only.")
 
 
@@ -52,7 +52,7 @@ def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
         yield _issue("missing-key", ("planes",), "planes need hosts with a NIC rate", fix)
     bundles = {fabric.parallel_links, *(group.parallel_links for group in fabric.spine_groups)}
     if bundles | {link.parallel_links or 1 for link in fabric.link_overrides} != {1}:
-        fix = "Give a bundle as one link with the rate of all."
+        fix = "Write parallel links as one link with their total rate."
         yield _issue("one-of", ("planes",), "give either `planes` or `parallel_links`", fix)
     for at, port in enumerate(fabric.planes.failed_ports):
         loc = ("planes", "failed_ports", at)
@@ -80,8 +80,8 @@ def _among(loc: Loc, number: int | None, count: int) -> Iterator[Issue]:
 
 def _divides(loc: Loc, count: int, fabric: LeafSpine) -> Iterator[Issue]:
     if (leaves := len(fabric.leaf_names())) % count:
-        message = f"{leaves} leaves cannot be shared equally among {count} {loc[0]}"
-        yield _issue("out-of-range", loc, message, f"Give the `leaves` of all {loc[0]} together.")
+        message = f"{leaves} leaves cannot be divided evenly among {count} {loc[0]}"
+        yield _issue("out-of-range", loc, message, f"Set `leaves` to the total over all {loc[0]}.")
 
 
 def _issue(code: str, loc: Loc, message: str, fix: str) -> Issue:
@@ -92,15 +92,15 @@ def check_limits(limits: Limits, view: View) -> Iterator[Issue]:
     """Yield budgets that even whole flows break, or that nothing here can keep."""
     flows = max(len(step.traffic) for step in view.steps)
     if view.fabric is None or flows > LISTABLE:
-        message = f"budgets of parts are for fabrics with at most {LISTABLE:,} flows in a step"
-        fix = "Remove `limits`; `splitting: whole` allows one part per flow."
+        message = f"subflow budgets need a fabric with at most {LISTABLE:,} flows per step"
+        fix = "Remove `limits`; `splitting: whole` allows one subflow per flow."
         yield Issue(code="out-of-range", loc=("limits",), message=message, fix=fix)
         return
     sent = max(np.bincount(step.flows.source_host + 1)[1:].max(initial=0) for step in view.steps)
     for field, least in (("parts_per_step", flows), ("parts_per_host", int(sent))):
         most, loc = getattr(limits, field), ("limits", field)
         if most is not None and most < least:
-            message = f"{least} flows need more than {most} parts"
+            message = f"{least} flows need more than {most} subflows"
             yield Issue(code="out-of-range", loc=loc, message=message, fix=f"Give {least} or more.")
         elif most is not None and not least:
             message = "no flow starts at a host"

@@ -18,10 +18,10 @@ FAULTS = {
     "self-flow": (
         "A flow or demand goes from a node to itself.",
         "`{from: host0, to: host0}`",
-        "Name two ends, or remove it.",
+        "Name two different ends, or remove it.",
     ),
     "workload-empty": (
-        "Nothing has to be sent.",
+        "The workload has no traffic.",
         "`flows: []`",
         "Give at least one flow, demand or collective.",
     ),
@@ -36,7 +36,7 @@ FAULTS = {
         "Use one of the two everywhere.",
     ),
     "rate-on-fabric": (
-        "A fabric is planned for messages, not for steady rates.",
+        "A fabric takes message sizes, not steady rates.",
         "`rate: 1 GB/s`",
         "Give `size`, or describe a `graph`.",
     ),
@@ -104,8 +104,8 @@ def _check_flows(flows: Sequence[Flow], topology: LeafSpine | Graph) -> Iterator
             yield Issue(
                 code="name-repeated",
                 loc=(*loc, "name"),
-                message=f"the name `{flow.name}` stands for two flows",
-                fix="Give every flow a name of its own, or none.",
+                message=f"two flows are named `{flow.name}`",
+                fix="Give every flow a unique name, or no name.",
             )
         seen |= {flow.name} if flow.name else set()
 
@@ -137,7 +137,7 @@ def _check_flow_table(
             code="sidecar-size",
             loc=loc,
             message=f"{len(nothing)} rows have the size 0, the first is row {nothing[0]}",
-            fix="Remove these rows: a flow has something to send.",
+            fix="Remove these rows: a flow needs a size above zero.",
         )
     if not len(rows.size):
         yield _empty(loc)
@@ -147,7 +147,7 @@ def _empty(loc: Loc) -> Issue:
     return Issue(
         code="workload-empty",
         loc=loc,
-        message="nothing is sent",
+        message="the workload has no traffic",
         fix="Give at least one amount above zero between two different ends.",
     )
 
@@ -190,7 +190,7 @@ def _check_amounts(demands: Demands, *, is_fabric: bool) -> Iterator[Issue]:
         yield Issue(
             code="rate-on-fabric",
             loc=("workload", "demands", "pairs", rates[0], "rate"),
-            message="a leaf-spine fabric is planned for messages, not for steady rates",
+            message="a leaf-spine fabric takes message sizes, not steady rates",
             fix="Give `size`, or describe the network as a `graph`.",
         )
     sizes = [number for number, demand in enumerate(demands.pairs) if demand.size is not None]

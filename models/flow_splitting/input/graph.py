@@ -10,16 +10,16 @@ from planner.models.topologies.naming import Naming, Nodes
 
 
 class Link(Record):
-    """Two arcs of equal rate, one per direction."""
+    """A full-duplex link: two arcs of equal rate, one per direction."""
 
     a: Name
     """Node at one end."""
     b: Name
     """Node at the other end."""
     rate: LinkRate | None = None
-    """Rate per direction; `link_rate` of the topology if not given, one of the two is required."""
+    """Capacity per direction. Required unless the topology has a `link_rate`."""
     latency: Duration = 0.0
-    """Latency; no figure of a plan for flows depends on it."""
+    """Latency. It does not affect the plan or its metrics."""
 
 
 class Arc(Record):
@@ -30,9 +30,9 @@ class Arc(Record):
     target: Name = Field(alias="to")
     """Node the arc enters."""
     rate: LinkRate | None = None
-    """Its rate; `link_rate` of the topology if not given, one of the two is required."""
+    """Capacity. Required unless the topology has a `link_rate`."""
     latency: Duration = 0.0
-    """Latency; no figure of a plan for flows depends on it."""
+    """Latency. It does not affect the plan or its metrics."""
 
 
 class FailedEdge(Record):
@@ -45,14 +45,14 @@ class FailedEdge(Record):
 
 
 class Graph(Record):
-    """A directed capacitated graph; parallel links and arcs are kept apart."""
+    """A directed graph with capacities, such as a WAN. Parallel links and arcs are not merged."""
 
     kind: Literal["graph"]
-    """Tells the topologies apart."""
+    """Selects the type of topology."""
     nodes: Nodes
     """Number or names of the nodes."""
     link_rate: LinkRate | None = None
-    """Rate of every link and arc that gives none itself."""
+    """Default capacity of links and arcs."""
     links: tuple[Link, ...] = ()
     """Two-way connections."""
     arcs: tuple[Arc, ...] = ()

@@ -8,10 +8,10 @@ from planner.models.topologies.naming import Naming, Nodes
 
 
 class SpineGroup(Record):
-    """Neighbouring spines whose links all have one rate."""
+    """Consecutive spines whose links all have the same rate."""
 
     count: Count
-    """How many spines."""
+    """Number of spines."""
     link_rate: LinkRate
     """Rate of one link between any leaf and a spine of the group, per direction."""
     parallel_links: Count = 1
@@ -34,9 +34,9 @@ class LinkOverride(Record):
 
 
 class FailedLink(Record):
-    """A link that is down, in both directions; one entry per leaf and spine.
+    """A link that is down in both directions; one entry per leaf and spine.
 
-    Failures are taken off the links that are there after the overrides.
+    Failures apply after `link_overrides`.
     """
 
     leaf: Name
@@ -59,60 +59,60 @@ class FailedPort(Record):
 
 
 class Planes(Record):
-    """NICs with several ports, each on its own copy of the leaf; they share `nic_rate` equally."""
+    """Multi-port NICs.
+
+    Each port connects to its own copy of the leaf and has an equal share of `nic_rate`.
+    """
 
     count: Count
     """Ports of a NIC, and copies of every leaf."""
     joined: bool = False
-    """`false`: every switch is copied, and a part stays in its plane. `true`: the copies of a leaf
-    share the spines (dual-ToR), so that a part may arrive at another port than it left from.
-    """
+    """`false`: each plane has its own switches, and a subflow stays in its plane. `true`: the
+    copies of a leaf share the spines (dual-ToR), so a subflow may change planes."""
     failed_ports: tuple[FailedPort, ...] = ()
     """Ports that are down."""
 
 
 class Rails(Record):
-    """Rail-optimised wiring: hosts are the GPUs of servers, and GPU g of each is on rail g.
+    """Rail-optimised wiring: each host is a GPU, and GPU g of every server is on rail g.
 
-    Hosts are numbered server by server. `count` neighbouring leaves, one per rail, serve
-    `hosts_per_leaf` servers; with `hosts`, the k-th hosts of these leaves are one server. Traffic
-    within a server uses no NIC.
+    Hosts are numbered server by server. `count` consecutive leaves, one per rail, serve
+    `hosts_per_leaf` servers; with `hosts`, the k-th hosts of these leaves form one server.
+    Intra-server traffic uses no NIC.
     """
 
     count: Count
-    """GPUs of a server."""
+    """GPUs per server."""
     scale_up_rate: LinkRate | None = None
-    """Rate of a GPU within its server (NVLink), per direction; no limit if not given."""
+    """Intra-server (NVLink) bandwidth of a GPU, per direction; unlimited if not given."""
     forward: bool = True
-    """Whether traffic changes to the rail of its target within the sending server (PXN of NCCL).
-    Rails then never meet, so it is all one whether they share spines or each has as many.
-    """
+    """Whether traffic moves to the rail of its target inside the sending server (NCCL's PXN). It
+    then never crosses rails, so shared spines and separate spines per rail are equivalent."""
 
 
 class LeafSpine(Record):
-    """A two-tier fabric: every leaf is linked to every spine, hosts hang off leaves.
+    """A two-tier Clos fabric: every leaf connects to every spine, and hosts connect to leaves.
 
-    Rates are per direction: an uplink goes from the leaf to the spine, a downlink back. Hosts are
-    `host0`, `host1`, ... in leaf order unless `hosts` names them. A fabric without `hosts_per_leaf`
-    and `hosts` has no hosts; its workload is given between leaves.
+    Rates are per direction: an uplink goes from leaf to spine, a downlink from spine to leaf. Hosts
+    are `host0`, `host1`, ... in leaf order unless `hosts` names them. Without `hosts_per_leaf` or
+    `hosts` there are no hosts, and the workload is given between leaves.
     """
 
     kind: Literal["leaf_spine"]
-    """Tells the topologies apart."""
+    """Selects the type of topology."""
     leaves: Nodes
     """Number or names of the leaves."""
     spines: Nodes | None = None
     """Number or names of the spines, all with `link_rate`; or give `spine_groups`."""
     spine_groups: tuple[SpineGroup, ...] = ()
-    """Groups of spines with different rates; the spines are numbered through the groups."""
+    """Groups of spines with different rates; spines are numbered consecutively across groups."""
     link_rate: LinkRate | None = None
-    """Rate of one leaf-spine link, per direction; required with `spines`, and not beside
-    `spine_groups`, which have their own.
-    """
+    """Rate of one leaf-spine link, per direction. Required with `spines`; not allowed with
+    `spine_groups`."""
     parallel_links: Count = 1
-    """Links between each leaf and each spine; not beside `spine_groups`, which have their own."""
+    """Links between each leaf and each spine. Not allowed with `spine_groups`."""
     hosts_per_leaf: Count | None = None
-    """Hosts below each leaf; not together with `hosts`."""
+    """Hosts per leaf. Not allowed with `hosts`."""
     hosts: dict[Name, tuple[Name, ...]] | None = None
     """Names of the hosts of each leaf, instead of `hosts_per_leaf`; a leaf that is not listed has
     none.
@@ -120,7 +120,7 @@ class LeafSpine(Record):
     nic_rate: LinkRate | None = None
     """Rate of a host's NIC, per direction; no NIC limit if not given."""
     latency: Duration = 0.0
-    """Propagation and switching latency of one link; counts in `alpha_beta_time` only."""
+    """Propagation and switching latency of one link; affects only `alpha_beta_time`."""
     link_overrides: tuple[LinkOverride, ...] = ()
     """Links that differ from the rest."""
     failed_links: tuple[FailedLink, ...] = ()
@@ -173,16 +173,17 @@ class FailedCoreLink(Record):
 
 
 class FatTree(LeafSpine):
-    """Three tiers: pods are leaf-spine fabrics, and spine k of all pods shares core switches.
+    """A three-tier fat-tree.
 
-    `leaves` are those of all pods, `spines` (aggregation switches) those of one. Paths go up no
-    further than they must, and then down.
+    Each pod is a leaf-spine fabric, and the k-th spines of all pods share core switches. `leaves`
+    is the total over all pods; `spines` (aggregation switches) is per pod. Routing is up-down along
+    shortest paths.
     """
 
     kind: Literal["fat_tree"]  # type: ignore[assignment]
-    """Tells the topologies apart."""
+    """Selects the type of topology."""
     pods: Count
-    """Pods, each of equally many neighbouring leaves."""
+    """Number of pods; each has an equal share of consecutive leaves."""
     cores_per_spine: Count
     """Core switches above each spine."""
     core_rate: LinkRate

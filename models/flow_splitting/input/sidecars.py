@@ -93,7 +93,7 @@ def _of_matrix(car: Sidecar, loc: Loc, names: Naming, kind: str, *, normalised: 
 
 def _missing(car: Sidecar, loc: Loc, wanted: str, fix: str) -> TableError:
     held = ", ".join(f"`{name}`" for name in list(car.content.arrays)[:8]) or "nothing"
-    message = f"`{car.file}` has no `{wanted}`; it holds {held}"
+    message = f"`{car.file}` has no `{wanted}`; it contains {held}"
     return TableError(loc, "sidecar-array", message, f"{fix}.")
 
 
@@ -119,7 +119,7 @@ def _agreed(car: Sidecar, loc: Loc, name: str) -> str | None:
     if unit is None or car.unit is None:
         return unit or car.unit
     if SIZE.meaning(unit) != SIZE.meaning(car.unit):
-        message = f"the unit is `{car.unit}`, and `{name}` in `{car.file}` names another"
+        message = f"the unit is `{car.unit}`, but `{name}` in `{car.file}` has a different one"
         raise TableError((*loc, "unit"), "quantity-unit-unexpected", message, "Keep one of them.")
     return unit
 
@@ -150,7 +150,7 @@ def _factor(car: Sidecar, loc: Loc, unit: str | None, *, normalised: bool) -> fl
         raise TableError((*loc, "unit"), "quantity-unit-unexpected", message, "Remove the unit.")
     if unit is None:
         message = f"the sizes in `{car.file}` have no unit"
-        fix = "Name it beside the file, for example `unit: MB`."
+        fix = "Give the unit next to the file name, for example `unit: MB`."
         raise TableError((*loc, "unit"), "quantity-unit-missing", message, fix)
     try:
         return factor_of(unit, SIZE)
@@ -163,7 +163,7 @@ def _factor(car: Sidecar, loc: Loc, unit: str | None, *, normalised: bool) -> fl
 def _sizes(car: Sidecar, loc: Loc, name: str) -> FloatArray:
     column = car.content.arrays[name]
     if column.dtype.kind not in "iuf":
-        message = f"`{name}` in `{car.file}` does not hold numbers: {no_number(car.content, name)}"
+        message = f"`{name}` in `{car.file}` is not numeric: {no_number(car.content, name)}"
         raise TableError(loc, "sidecar-size", message, "Give every size as a bare number.")
     return _checked(car, loc, column.astype(np.float64))
 
@@ -174,8 +174,8 @@ def _checked(car: Sidecar, loc: Loc, sizes: FloatArray) -> FloatArray:
     if len(bad):
         at = tuple(int(index) for index in bad[0])
         message = (
-            f"{len(bad)} of the sizes in `{car.file}` are negative or no size at all, "
-            f"the first is {sizes[at]} at {at if len(at) > 1 else at[0]}"
+            f"{len(bad)} of the sizes in `{car.file}` are negative or out of range, the "
+            f"first is {sizes[at]} at {at if len(at) > 1 else at[0]}"
         )
         raise TableError(
             loc, "sidecar-size", message, f"Give 0 or sizes from {SMALLEST:g} to {LARGEST:g}."
@@ -202,4 +202,4 @@ def _positions(car: Sidecar, loc: Loc, name: str, names: Naming, kind: str) -> I
 
 
 def _no_nodes(kind: str) -> str:
-    return f"The topology has no {kind}s; give it some first."
+    return f"The topology has no {kind}s; add them first."

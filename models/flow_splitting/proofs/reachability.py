@@ -19,7 +19,7 @@ from planner.models.flow_splitting.view import View
 
 REASONS = {
     "unreachable": (
-        "There is no way between two hosts or nodes that have to talk.",
+        "No path connects the two ends of a flow.",
         "every link of a leaf is down",
     ),
 }

@@ -188,4 +188,4 @@ def _positive(matrix: FloatArray) -> FloatArray:
 
 def _connected(nodes: int, ends: IntArray, rate: FloatArray) -> Any:
     if components(nodes, ends[rate > 0]).max() > 0:
-        raise ValueError("the network is in pieces")
+        raise ValueError("the network is disconnected")

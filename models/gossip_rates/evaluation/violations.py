@@ -24,30 +24,30 @@ VIOLATIONS = {
         "Rates are too large, too small or too far apart to be evaluated.",
         "1e300 beside 1",
     ),
-    "rate-negative": ("A rate, or a weight of a Markov chain, is below zero.", "`rate: [-0.1]`"),
-    "rate-over-limit": ("An edge averages more often than it may.", "`max_rate: 0.3`, 0.9 planned"),
+    "rate-negative": ("A rate, or a weight of a Markov chain, is negative.", "`rate: [-0.1]`"),
+    "rate-over-limit": ("An edge exceeds its maximum rate.", "`max_rate: 0.3`, 0.9 planned"),
     "rate-under-limit": (
-        "An edge averages less often than it must.",
+        "An edge is below its minimum rate.",
         "`min_rate: 0.5`, 0.2 planned",
     ),
-    "budget-total": ("The total cost exceeds the budget; the amount is the surplus.", "1.1 of 1"),
-    "budget-node": ("A worker is in more exchanges at a time than it can be.", "1.2 of 1"),
-    "edges-over-count": ("More edges are chosen than may be.", "5 of 4"),
+    "budget-total": ("The total cost exceeds the budget; the amount is the excess.", "1.1 of 1"),
+    "budget-node": ("A worker exceeds its limit of concurrent exchanges.", "1.2 of 1"),
+    "edges-over-count": ("More edges are chosen than `budget.edges` allows.", "5 of 4"),
     "chain-over-one": (
-        "The weights at a node sum to more than 1, so that it would keep less than nothing.",
+        "The weights at a node sum to more than 1, so its self-weight is negative.",
         "weights 0.7 and 0.5",
     ),
     "dropped-unknown": (
-        "The plan drops an edge that does not exist, or one twice.",
+        "The plan drops an edge that does not exist, or drops one twice.",
         "`dropped: [9]` of 9",
     ),
     "dropped-used": ("A dropped edge has a rate.", "`dropped: [0]`, `rate: [0.2, ...]`"),
     "matchings-missing": (
-        "Rounds of matchings are asked for, and the plan has rates alone.",
+        "The instance requires matchings, but the plan has only rates.",
         "`kind: rates`",
     ),
     "matchings-shape": (
-        "The columns of the matchings do not fit together, or name no edge.",
+        "The columns of the matchings are inconsistent, or name an unknown edge.",
         "`start: [0, 3]` for 2 edges",
     ),
     "matchings-share": (
@@ -55,17 +55,17 @@ VIOLATIONS = {
         "0.7 and 0.5",
     ),
     "matchings-clash": ("A worker is in two exchanges of one matching.", "edges a-b and b-c"),
-    "budget-clock": ("A worker calls more often than it wakes.", "1.2 of 1"),
+    "budget-clock": ("A worker initiates more exchanges than its clock rate allows.", "1.2 of 1"),
     "calls-missing": (
-        "Workers have clocks, and the plan does not say who calls whom.",
+        "Workers have clocks, but the plan does not say which end initiates each exchange.",
         "`calls: []`",
     ),
     "calls-range": (
-        "The calls on an edge are below zero, or more than its rate.",
+        "The call rate of an edge is negative or exceeds the edge's rate.",
         "0.6 of a rate of 0.5",
     ),
     "network-in-pieces": (
-        "The edges in use leave the network in pieces; also a reason why there is no plan.",
+        "The edges in use do not connect the network; also a cause of infeasibility.",
         "a bridge without a rate",
     ),
 }

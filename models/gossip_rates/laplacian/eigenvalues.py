@@ -103,7 +103,7 @@ def _crowded(matrix: Any, vector: FloatArray) -> tuple[FloatArray, FloatArray]:
     """Return the largest eigenvalue of the inverse alone, (1,), and its vector (n, 1)."""
     found = enclosed(matrix.tocsc(), vector)
     if found is None:
-        raise ArithmeticError("the second eigenvalue cannot be told from its neighbours")
+        raise ArithmeticError("the second eigenvalue cannot be separated from its neighbours")
     return 1 / np.array([found[0]]), found[1][:, None]
 
 

@@ -45,7 +45,7 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     Raises `ValueError` for rates that leave the network in pieces.
     """
     if components(nodes, ends[rate > 0]).max() > 0:
-        raise ValueError("the network is in pieces")
+        raise ValueError("the network is disconnected")
     i, j = ends.T
     if nodes <= DENSE or (nodes <= 4 * DENSE and len(ends) > DENSE_DEGREE * nodes):
         inverse = pseudo_inverse(nodes, ends, rate)
@@ -162,7 +162,7 @@ def slopes_by_shift(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float
     matrix = laplacian(nodes, ends, rate / scale).tocsc()[:-1, :-1]
     factors = factorise(matrix + 1j * STEP * sparse.eye_array(nodes - 1, format="csc"))
     if factors is None:
-        raise ArithmeticError("rates too far apart to be factorised")
+        raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
     inner = (ends < nodes - 1).all(axis=1)
     diagonal, entry = selected(factors, ends[inner, 0], ends[inner, 1])
     away = np.append(factors.solve(np.ones(nodes - 1, dtype=complex)).real, 0.0)
@@ -187,7 +187,7 @@ def perturbed(nodes: int, ends: IntArray, rate: FloatArray, weight: FloatArray) 
         with contextlib.suppress(RuntimeError):
             factors = factorise(laplacian(nodes, ends, rate + 1j * STEP * weight).tocsc()[:-1, :-1])
     if factors is None or not (factors.pivot.real > 0).all():
-        raise ArithmeticError("rates too far apart to be factorised")
+        raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
     return factors
 
 
@@ -209,7 +209,7 @@ def selected_coupling(
     # share of eps sum_i L_ii Z_ii. Then digits cancel in the differences of its entries.
     leak, lost = ROUNDING * float(rate @ whole.real), ROUNDING * np.sqrt(nodes)
     if not 0 < leak < MOST_LEAK:
-        raise ArithmeticError("rates too far apart for their resistances")
+        raise ArithmeticError("the rates span too wide a range to compute resistances")
     # Imaginary parts are sums of those of the factors times real entries, which cancel as well.
     sway = abs(factors.pivot.imag) / factors.pivot.real
     sway += np.add.reduceat(abs(factors.lower.data.imag), factors.lower.indptr[:-1])

@@ -45,7 +45,7 @@ from planner.models.gossip_rates.view import View
 
 CLAIMS = {
     "certificate-scale": (
-        "Points coincide, or numbers are too small or too large for their squares to be summed.",
+        "Embedding points coincide, or their squares underflow or overflow.",
         "`points` of 1e-310",
     ),
 }
@@ -71,7 +71,7 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
         return check_trees(view, certificate)
     value = bound_of(view, certificate)
     if value is None and is_off_scale(view.nodes, certificate):
-        where = "points that coincide, or numbers too small or too large to be squared and summed"
+        where = "points that coincide, or whose squares underflow or overflow"
         return refused("certificate-scale", where)
     if value is None:
         where = f"`{certificate.kind}` proves nothing about `{view.objective}` here"

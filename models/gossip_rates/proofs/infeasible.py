@@ -14,11 +14,11 @@ from planner.models.gossip_rates.view import View
 
 REASONS = {
     "edges-too-few": (
-        "Fewer edges may be chosen than joining the network takes.",
+        "The edge budget is too small to connect the network.",
         "`edges: 3` for 5 separate nodes",
     ),
     "least-rates-over-budget": (
-        "The least rates alone exceed a limit.",
+        "The minimum rates alone exceed a budget.",
         "`min_rate: 2` with `budget: {total: 1}`",
     ),
 }
@@ -53,8 +53,10 @@ def pieces_reason(instance: GossipRates) -> Reason:
         constraint="topology.edges",
         where=" | ".join(pieces),
         message=(
-            f"no edge that may be used joins {' with '.join(pieces)}{more}. "
-            "Add an edge between them, or allow one that `max_rate: 0` forbids"
+            (
+                f"no edge that may be used joins {' with '.join(pieces)}{more}. "
+                "Add an edge between them, or allow one that `max_rate: 0` forbids"
+            )
             + ("" if (running == view.usable).all() else FULL)
         ),
     )
@@ -137,7 +139,7 @@ def check_least(instance: GossipRates, proof: LeastCertificate) -> CheckedBound:
     else:
         load = total if proof.node is None else float(share[proof.node])
     if load is None or load <= 1 + COMBINATORIAL:
-        return refused("certificate-kind", "the least rates keep this limit")
+        return refused("certificate-kind", "the minimum rates satisfy this limit")
     return CheckedBound(bounds={}, infeasible=True, reasons=(least_reason(instance, proof),))
 
 
@@ -161,5 +163,5 @@ def check_few(instance: GossipRates) -> CheckedBound:
     """Return whether fewer edges may be chosen than joining the network takes."""
     view = instance.view
     if view.count is None or edges_needed(view) <= view.count:
-        return refused("certificate-kind", "enough edges may be chosen")
+        return refused("certificate-kind", "the edge budget is sufficient")
     return CheckedBound(bounds={}, infeasible=True, reasons=(few_edges_reason(instance),))

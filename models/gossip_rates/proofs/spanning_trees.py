@@ -160,7 +160,7 @@ def check_trees(view: View, proof: TreesCertificate) -> CheckedBound:
     search.doubt = search.rounding
     search.run(view)
     if not search.complete:
-        return refused("certificate-kind", f"more than {search.most_visits:,} forests to look at")
+        return refused("certificate-kind", f"more than {search.most_visits:,} forests to enumerate")
     if len(search.best):
         # The search went on from that tree to the best one, which is a bound itself.
         bound = upper(search.goal * (1 + SLACK) + search.rounding, 4)

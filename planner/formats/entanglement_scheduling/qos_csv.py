@@ -1,4 +1,4 @@
-"""What every demand gets: fidelity, success, jitter and rate, one line each."""
+"""One line per demand with its fidelity, success probability, jitter and rate."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,11 +1,13 @@
 """Task sets of rigid protocols on named qubits, as JSON.
 
-`{"instance": {"slot_s": 0.01, "nodes": {"0": {"end_node": true, "comm": ["0-C0"], "storage": []}},
+`{"instance": {"slot_s": 0.01, "nodes": {"0": {"end_node": true, "comm": ["0-C0"], "storage":
+[]}},
 "edges": [{"u": "0", "v": "1", "length_km": 5}], "tasks": [{"src": "0", "dst": "1", "f_min": 0.6,
 "rate_hz": 6.25, "period_slots": 16, "length_slots": 7, "busy": {"0-C0": [[0, 7]]}}]}}`.
 
-The key `instance` may be left out, and unknown keys are passed over. Qubits are called
-`<node>-C<i>` and `<node>-S<i>`, i from 0. `busy` lists the half-open intervals of slots, from the
+The key `instance` may be left out, and unknown keys are ignored. Qubits are called
+`<node>-C<i>` and `<node>-S<i>`, i from 0. `busy` lists the half-open intervals of slots, from
+the
 start of the task, in which each qubit is held. `name`, `hyperperiod_slots` (a multiple of every
 period), `edges`, `end_node` (true), `storage`, `length_km` (5), `id`, `f_min` and `rate_hz` (one
 pair per period) may be left out.
@@ -43,7 +45,7 @@ _WORDING = {
     "too": "this does not have two entries",
     "float": "this is not a number",
     "finite": "this is not a number",
-    "int": "this is not a whole number",
+    "int": "this is not an integer",
     "string": "this is not text",
     "bool": "this is neither true nor false",
 }
@@ -156,7 +158,7 @@ def _wording(kind: str, context: Mapping[str, Any]) -> str:
     """Return what is wrong in words that know nothing of how the file is read."""
     if kind in ("greater_than", "greater_than_equal"):
         return f"this is not above {context['gt']:g}" if "gt" in context else "this is below 1"
-    return _WORDING.get(kind.split("_")[0], "this is not what the form has here")
+    return _WORDING.get(kind.split("_")[0], "this value has the wrong type or form")
 
 
 def _check_hyperperiod(file: Source, tasks: _Set) -> None:

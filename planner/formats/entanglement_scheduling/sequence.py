@@ -1,15 +1,17 @@
 """Topology files of the simulator SeQUeNCe, and a schedule as reservations that it grants.
 
 Import reads the files of `RouterNetTopo` and `DQCNetTopo`. `memo_size` becomes communication
-qubits; data memories are not used. An entry of `qconnections`, or two `qchannels` to one `BSMNode`,
+qubits; data memories are not used. An entry of `qconnections`, or two `qchannels` to one
+`BSMNode`,
 becomes a link. Its fidelity is that of the memories, and its rate is estimated from attenuation,
 memory and detector efficiency and classical delays (the flight time where none is given).
 Coherence time and swap success come from `templates`; gate noise and dark counts are ignored.
 The file has no demands, so random ones are written. Comments list what was assumed.
 
-In an export, `topology` is a configuration of `RouterNetTopo` (0.8), to be saved as its own file.
-Each entry of `requests` is what `QuantumRouter.reserve_net_resource` takes, to be asked for at
-`issue_ps`; SeQUeNCe counts touching windows as a conflict, so that each ends a picosecond early.
+In an export, `topology` is a configuration of `RouterNetTopo` (0.8), to be saved as its own
+file.
+Each entry of `requests` is what `QuantumRouter.reserve_net_resource` takes, to be requested at
+`issue_ps`; SeQUeNCe counts touching windows as a conflict, so each ends a picosecond early.
 """
 
 import json
@@ -78,7 +80,7 @@ def write(
     by = options.choice("reserve", RESERVE, default)
     if by == "links" and not found.protocols:
         fix = "Write `reserve=protocols`."
-        raise options.refuse("reserve", "rigid tasks do not say how their links are made", fix)
+        raise options.refuse("reserve", "rigid tasks do not specify their link operations", fix)
     windows, memories = link_windows(found) if by == "links" else protocol_windows(found)
     times = options.whole("hyperperiods", 1, least=1, most=1_000)
     values: dict[str, Any] = {

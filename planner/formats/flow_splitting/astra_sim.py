@@ -52,7 +52,7 @@ def read(source: Path, options: Options) -> InstanceData:
     workload, comment = default_workload(shape, options)
     notes = list(shape.notes)
     if lossy:
-        notes.append(f"{lossy} links have an error rate above zero, which is left out.")
+        notes.append(f"{lossy} links have an error rate above zero, which is ignored.")
     values = {
         "problem": "flow_splitting",
         "schema_version": 1,
@@ -100,10 +100,10 @@ def _read_head(file: Source, number: int, words: list[str]) -> tuple[int, int, i
     numbers = [number for number in map(whole, words[:3]) if number is not None]
     if len(numbers) < 3:
         fix = "Begin with the numbers of devices, switches and links, for example `272 16 512`."
-        file.stop("import-syntax", "the first line is not three whole numbers", fix, line=number)
+        file.stop("import-syntax", "the first line is not three integers", fix, line=number)
     devices, switches, links = numbers
     if not 2 <= devices <= 1_000_000 or switches >= devices:
-        message = f"{devices} devices with {switches} switches among them are no network"
+        message = f"a network cannot have {switches} switches among {devices} devices"
         file.stop("import-count", message, "Check the first two numbers.", line=number)
     return devices, switches, links
 

@@ -91,7 +91,7 @@ def _fields(file: Source) -> dict[str, tuple[list[str], int]]:
     except RecursionError:
         file.stop("import-syntax", "this is nested too deeply", _FORM)
     if not isinstance(root, yaml.MappingNode):
-        file.stop("import-syntax", "the file holds no keys", _FORM)
+        file.stop("import-syntax", "the file has no keys", _FORM)
     fields: dict[str, tuple[list[str], int]] = {}
     for key, value in root.value:
         items = value.value if isinstance(value, yaml.SequenceNode) else [value]
@@ -102,7 +102,7 @@ def _fields(file: Source) -> dict[str, tuple[list[str], int]]:
             file.fault("import-syntax", f"`{key}` is missing", _FORM, path=key)
         elif len(fields[key][0]) != 1:
             message = f"`{key}` has {len(fields[key][0])} dimensions"
-            fix = "Only networks with one dimension are links between devices; import one of them."
+            fix = "Only one-dimensional networks can be imported; keep one dimension."
             file.fault("import-unsupported", message, fix, line=fields[key][1], path=key)
     file.stop_if_faulty()
     return fields
@@ -112,7 +112,7 @@ def _shape(file: Source, fields: dict[str, tuple[list[str], int]]) -> str:
     (shape,), line = fields["topology"]
     if shape not in SHAPES:
         fix = f"These can be imported: {', '.join(SHAPES)}."
-        message = f"`{shape}` is not a shape that is known here"
+        message = f"`{shape}` is not a supported topology"
         file.fault("import-unsupported", message, fix, line=line, path="topology")
     return shape
 
@@ -124,7 +124,7 @@ def _npus(file: Source, fields: dict[str, tuple[list[str], int]]) -> int:
         message = f"`{fields['npus_count'][0][0]}` is not a number of devices"
         file.fault("import-syntax", message, _FORM, line=line, path="npus_count")
     if fields["topology"][0] == ["FullyConnected"] and count > MOST_FULLY_CONNECTED:
-        message = f"{count} devices are too many to link every two of them"
+        message = f"{count} devices are too many for a fully connected network"
         fix = f"Up to {MOST_FULLY_CONNECTED} can be imported."
         file.fault("import-unsupported", message, fix, line=line, path="npus_count")
     return int(count)

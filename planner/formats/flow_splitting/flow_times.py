@@ -1,4 +1,4 @@
-"""When every flow of a plan ends under max-min fair sharing, from the start of its step."""
+"""The completion time of every flow under max-min fair sharing, from the start of its step."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -30,7 +30,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     from planner.models.flow_splitting.plan import PLANS
 
     if not isinstance(result.plan, PLANS) or result.violations:
-        raise CapabilityError("the result holds no plan that keeps all limits")
+        raise CapabilityError("the result has no feasible plan")
     labels, rows = Labels(instance), []
     for step, shared in enumerate(sharings(instance, result.plan)):
         flows = instance.view.steps[step].flows

@@ -108,8 +108,8 @@ def _flows(matrix: Matrix, options: Options) -> tuple[dict[str, object], str]:
         }
         for item in chosen
     ]
-    which = "All rounds, planned as if together" if asked == "all" else f"Round {asked}"
+    which = "All rounds, planned as one step" if asked == "all" else f"Round {asked}"
     comment = f"{which}: {len(flows)} of {len(connections)} connections."
     if matrix.starts_differ:
-        comment += " Their start times differ and are left out: a round is planned as if together."
+        comment += " Their different start times are ignored: the flows of a round start together."
     return {"flows": flows}, comment

@@ -1,4 +1,4 @@
-"""What every link carries under a plan, step by step."""
+"""The load of every link in each step of a plan."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,7 +32,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     from planner.models.flow_splitting.plan import PLANS, AggregatedArcsPlan, ExplicitPathsPlan
 
     if not isinstance(result.plan, PLANS):
-        raise CapabilityError("the result holds no plan, so there is nothing to export")
+        raise CapabilityError("the result has no plan, so there is nothing to export")
     if isinstance(result.plan, ExplicitPathsPlan | AggregatedArcsPlan):
         rows = list(_arc_rows(instance, result.plan))
     else:

@@ -1,8 +1,8 @@
-"""Environment variables of NCCL that come closest to a plan.
+"""The NCCL environment variables that come closest to a plan.
 
-NCCL opens the same number of queue pairs for every connection and either cuts each message into
-equal parts over them or sends whole messages in turn. It does not choose spines: what it sets is
-how many paths a flow may take.
+NCCL opens the same number of queue pairs for every connection, and either splits each message
+equally over them or sends whole messages round-robin. It does not choose spines: the variables
+only set how many paths a flow may use.
 """
 
 from pathlib import Path
@@ -37,20 +37,22 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     """
     most = result.metrics.get("max_parts")
     if instance.view.fabric is None or not isinstance(most, int):
-        raise CapabilityError("NCCL is told of parts per flow, which this plan does not have")
+        raise CapabilityError(
+            "NCCL needs the number of subflows per flow, which this plan does not record"
+        )
     if most > MOST_QPS:
-        message = f"the plan cuts a flow into {most} parts; NCCL opens at most {MOST_QPS}"
+        message = f"the plan splits a flow into {most} subflows; NCCL opens at most {MOST_QPS}"
         raise CapabilityError(f"{message}. Solve with `workload.splitting: whole` instead")
     split = most > 1
     name = " ".join(result.instance.name.split())  # a line of its own would be a command
     lines = [
-        f"# {name}: {result.method}, at most {most} parts per flow.",
+        f"# {name}: {result.method}, at most {most} subflows per flow.",
         "# These variables set how many queue pairs a connection has. Which spine each of them",
         "# takes is in the qp-table export; stock NCCL leaves that to the hash of the fabric.",
     ]
     if split and instance.workload.splitting == "free":
         lines += [
-            "# The plan has parts of different sizes; NCCL cuts messages equally. Solve with",
+            "# The plan has unequal subflows, but NCCL splits messages equally. Solve with",
             "# `--set workload.splitting=equal` for what stock NCCL can reach.",
         ]
     lines += [

@@ -1,7 +1,7 @@
-"""A plan as one line per part: which flow, how much, along which path.
+"""One line per subflow: its flow, size and path.
 
-Aggregated plans are written flow by flow, cut as the evaluator cuts them. A rule over billions of
-flows is refused: the rule itself is the better table.
+Aggregated plans are expanded flow by flow, with the same splits as in the evaluation. A rule
+that covers billions of flows is too large to expand; export it as `plan-json`.
 """
 
 from pathlib import Path

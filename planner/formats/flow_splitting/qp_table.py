@@ -1,7 +1,7 @@
-"""One line per queue pair: what a host's transport has to set up.
+"""One line per queue pair that a host's transport has to set up.
 
-Every part of a flow is one queue pair. Sizes are whole bytes that add up to the message; a part
-that rounds to nothing is left out.
+Every subflow is one queue pair. Sizes are rounded to bytes and add up to the message; a subflow
+that rounds to zero is omitted.
 """
 
 from pathlib import Path
@@ -66,7 +66,7 @@ def _port_base(instance: "FlowSplitting", options: Options) -> int | None:
         return None
     fabric = instance.view.fabric
     if fabric is None:
-        fix = "Leave the option out: on a graph no port stands for a path."
+        fix = "Omit the option: on a graph, a port does not identify a path."
         raise options.refuse("udp_base", "the instance is a graph", fix)
     if fabric.is_tiered:
         raise options.refuse("udp_base", "a path has several choices", "Export `source-ports`.")

@@ -56,7 +56,7 @@ def read(source: Path, options: Options) -> InstanceData:
     if not edges:
         file.fault("import-syntax", "there are no edges", _GRAPH)
     file.stop_if_faulty()
-    origin, notes = f"{source.name} (REPETITA)", ["Weights and delays of the arcs are left out."]
+    origin, notes = f"{source.name} (REPETITA)", ["Weights and delays of the arcs are ignored."]
     demands: list[tuple[int, int, float]] = []
     if "uniform" not in options:
         matrix = _matrix(file, options, notes)
@@ -90,7 +90,7 @@ def _matrix(file: Source, options: Options, notes: list[str]) -> Source:
         message = f"there is no `{stem}.demands` beside the graph"
         file.stop("import-missing", message, "Name one with the option `demands`, or `uniform`.")
     if names[1:]:
-        notes.append(f"There are {len(names)} files of demands, see the option `demands`.")
+        notes.append(f"There are {len(names)} demand files; choose one with the option `demands`.")
     return Source(folder / names[0])
 
 
@@ -109,7 +109,7 @@ def _sections(
         elif not words or is_head:
             is_head = is_head and not words
         elif not section or len(words) < widths[section]:
-            file.fault("import-syntax", f"`{text[:60]}` has no place here", form, line=line)
+            file.fault("import-syntax", f"unexpected line `{text[:60]}`", form, line=line)
         else:
             found[section].append((line, words))
     for name, rows in found.items():
@@ -131,7 +131,7 @@ def _amounts(
     for line, words in rows:
         a, b = (whole(word) for word in words[1:3])
         if a is None or b is None or max(a, b) >= nodes:
-            message = f"`{words[1]} {words[2]}` are no two nodes from 0 to {nodes - 1}"
+            message = f"`{words[1]} {words[2]}` are not two nodes from 0 to {nodes - 1}"
             file.fault("import-reference", message, form, line=line)
             continue
         try:

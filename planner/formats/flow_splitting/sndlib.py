@@ -4,8 +4,8 @@ XML has `node id`, `link` with `source`, `target` and `preInstalledModule`, and 
 `source`, `target`, `demandValue` and `routingUnit`. The native form is `NODES ( N1 ( 1 2 ) )`,
 `LINKS ( L1 ( N1 N2 ) installed cost cost cost ( modules ) )`, `DEMANDS ( D1 ( N1 N2 ) unit value
 longest_path )`.
-The network file does not tell whether links are directed (Orlowski, Wessaely, Pioro, Tomaszewski:
-SNDlib 1.0, Networks 55, 2010). Where every link has one the other way, as in janos-us, giul39 and
+The network file does not say whether links are directed (Orlowski, Wessaely, Pioro, Tomaszewski:
+SNDlib 1.0, Networks 55, 2010). Where every link has a reverse link, as in janos-us, giul39 and
 sun, each is one arc; otherwise each is two. The option `directed` overrides this.
 """
 
@@ -89,7 +89,7 @@ def read(source: Path, options: Options) -> InstanceData:
     parts = _parts(file)
     index = {name: place for place, name in enumerate(parts.nodes)}
     if len(index) < len(parts.nodes) or not parts.nodes:
-        file.fault("import-syntax", "every node needs a name of its own", _FORM)
+        file.fault("import-syntax", "every node needs a unique name", _FORM)
     if not parts.links:
         file.fault("import-syntax", "there are no links", _FORM)
     edges = _amounts(file, index, "link", [(*link, "1") for link in parts.links])
@@ -99,20 +99,20 @@ def read(source: Path, options: Options) -> InstanceData:
     if "directed" not in options and all((b, a) in ways for a, b in ways):
         is_directed = True
         notes.append(
-            "Every link has one the other way, so each is read as a single arc. "
+            "Every link has a reverse link, so each is read as a single arc. "
             "`directed=false` makes each two arcs, which doubles the capacity."
         )
         log.warning(notes[-1])
     if installed := sum(rate > 0 for _, _, rate in edges):
         if "capacity" not in options:
             notes.append(
-                f"The capacities installed on {installed} of {len(edges)} links do not count: "
-                "every arc has 1. The option `capacity=installed` takes them."
+                f"The installed capacities of {installed} of {len(edges)} links are ignored: "
+                "every arc has capacity 1. Use the option `capacity=installed` to keep them."
             )
             log.warning(notes[-1])
     elif is_installed:
         fix = "Leave `capacity` out for a rate of 1, or write a number."
-        raise options.refuse("capacity", "nothing is installed on any link", fix)
+        raise options.refuse("capacity", "no link has an installed capacity", fix)
     origin, asked = f"{source.name} (SNDlib)", file
     if "demands" in options:
         asked = Source(other_file(source, options.text("demands", "")))
@@ -124,7 +124,7 @@ def read(source: Path, options: Options) -> InstanceData:
     demands = _amounts(asked, index, "demand", parts.demands)
     asked.stop_if_faulty()
     if parts.is_restricted:
-        notes.append("Longest paths and lists of paths are left out: demands may use every path.")
+        notes.append("Hop limits and admissible paths are ignored: demands may use any path.")
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
@@ -179,7 +179,7 @@ def _native_parts(file: Source) -> _Parts:
             found = _ROW.fullmatch(row)
             rest = found[4].split() if found is not None else []
             if found is None or len(rest) < 2:
-                message = f"`{row[:60]}` has no place in `{section}`"
+                message = f"unexpected line `{row[:60]}` in `{section}`"
                 file.fault("import-syntax", message, _FORM, line=line)
             elif section == "LINKS":
                 parts.links.append((found[1], found[2], found[3], rest[0]))
@@ -209,6 +209,6 @@ def _amounts(
         if 0 <= amount < 1e18:
             found.append((index[source], index[target], amount))
         else:
-            message = f"`{' x '.join(factors)[:60]}` is no amount of traffic"
+            message = f"`{' x '.join(factors)[:60]}` is not an amount of traffic"
             file.fault("import-syntax", message, _FORM, path=path)
     return found

@@ -1,4 +1,4 @@
-"""For each queue pair a UDP source port that the hash of the switches sends along its path.
+"""For each queue pair, a UDP source port that ECMP hashes onto its planned path.
 
 The key is source address, target address, protocol 17, source port and port 4791 of RoCEv2, in
 network order. A switch takes the hash modulo the number of its next hops that lead to the target,

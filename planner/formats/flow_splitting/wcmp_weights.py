@@ -1,4 +1,4 @@
-"""The multipath groups of every leaf: whole weights that give exactly the shares of a plan."""
+"""The WCMP groups of every leaf, with integer weights that give exactly the plan's split ratios."""
 
 import math
 from collections import Counter, defaultdict
@@ -67,7 +67,7 @@ def _amounts(instance: "FlowSplitting", result: "Result") -> Iterator[tuple[Any,
 
     plan = result.plan
     if not isinstance(plan, FabricPlan) or isinstance(plan, TieredPlan):
-        raise CapabilityError("weights are for plans on two tiers without planes")
+        raise CapabilityError("WCMP weights need a two-tier fabric without planes")
     if isinstance(plan, AggregatedPlan):
         tables = [(plan.step, plan.source, plan.target, plan.spine, plan.size)]
     else:

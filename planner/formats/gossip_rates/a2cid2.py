@@ -33,7 +33,9 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     try:
         figures = constants(found.view.nodes, found.ends, found.rate)
     except ValueError:
-        raise CapabilityError("the rates leave the network in pieces: no constants exist") from None
+        raise CapabilityError(
+            "the rates leave the network disconnected, so the constants are undefined"
+        ) from None
     edges = [
         {"a": found.names[a], "b": found.names[b], "rate": rate}
         for (a, b), rate in zip(found.ends.tolist(), found.rate.tolist(), strict=True)

@@ -1,12 +1,15 @@
-"""Output of `amd-smi topology` and `rocm-smi --showtopo`: how the GPUs of a machine are joined.
+"""Output of `amd-smi topology` and `rocm-smi --showtopo`: the GPU interconnect of one machine.
 
-Every GPU becomes a worker, and two with a direct link may exchange at its rate. Joined by
-XGMI, that is what the driver says, where the output has it, and else the rate of a single link:
-[50 GB/s](https://rocm.docs.amd.com/en/latest/conceptual/gpu-arch/mi250.html) in one direction, as
-on MI250 (25 GT/s over 16 lanes); MI300X has 64 GB/s. PCIe counts 24 GB/s, as RCCL takes it for 16
-lanes of the fourth generation (src/graph/topo.cc). Of two entries of a pair the slower counts.
+Every GPU becomes a worker, and two with a direct link may exchange at its rate. For XGMI this is
+the rate that the driver reports, or else that of a single link:
+[50 GB/s](https://rocm.docs.amd.com/en/latest/conceptual/gpu-arch/mi250.html) in one direction,
+as
+on MI250 (25 GT/s over 16 lanes); MI300X has 64 GB/s. PCIe counts 24 GB/s, as RCCL takes it for
+16
+lanes of the fourth generation (src/graph/topo.cc). The slower direction of a pair counts.
 
-On MI250X some pairs are joined only through other GPUs (weight 30 or 45, bandwidth `0-0`). They get
+On MI250X some pairs are joined only through other GPUs (weight 30 or 45, bandwidth `0-0`). They
+get
 no edge, unless the GPUs between them are not listed: then the rate is divided by the number of
 hops. `rocm-smi` shows double and quadruple links only with `--showtopo --shownodesbw`.
 """
@@ -99,7 +102,7 @@ def _notes(found: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs)
     """Return sentences on the pairs without a direct link, and on what the output does not say."""
     told = []
     for pairs, what in (
-        (unknown, "Links of a type that is not known are left out"),
+        (unknown, "Links of an unknown type are left out"),
         (indirect, "Pairs that XGMI joins only through other GPUs are left out"),
         (relayed, "Pairs joined through unlisted GPUs get a link's rate divided by their hops"),
     ):

@@ -1,9 +1,9 @@
-"""A weighted directed graph for Bluefog's topology API, beside the weights of every worker.
+"""A weighted directed graph for Bluefog's topology API, with the weights of every worker.
 
-It is the matrix of `mixing-matrix`. `networkx.node_link_graph(values["topology"])` is what
-`bluefog.set_topology` takes; its releases before 3.6 look for the edges under `links`, later ones
-under `edges`, so that they stand twice. `self_weight` and `neighbour_weights` are the arguments of
-`neighbor_allreduce` of each worker.
+The weights are those of `mixing-matrix`. Pass `networkx.node_link_graph(values["topology"])` to
+`bluefog.set_topology`. The edges are listed twice, under `links` for networkx before 3.6 and
+under `edges` for later releases. `self_weight` and `neighbour_weights` are each worker's
+arguments of `neighbor_allreduce`.
 """
 
 from pathlib import Path

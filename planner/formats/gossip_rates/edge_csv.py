@@ -1,16 +1,17 @@
-"""A list of edges as a table: the two ends, and what is known of the link between them.
+"""A list of edges as a table: the two ends and the attributes of each link.
 
 The ends are `a` and `b`, or what other programs call them (`source` and `target` of Gephi and
-networkx, `from` and `to`). What links measure is known by its name, in any case and with `edge` or
-`link` in front: `distance`, `length` or `km`; `capacity`, `bandwidth` or `rate`; `latency` or
+networkx, `from` and `to`). Attributes are recognised by column name, ignoring case and a prefix
+`edge` or `link`: `distance`, `length` or `km`; `capacity`, `bandwidth` or `rate`; `latency` or
 `delay`; `cost` or `weight`. Rates and latencies carry their unit in the cell (`10 Gbit/s`) or in
 the name of the column (`latency_ms`); costs and lengths in km are bare.
 
-A link may stand there once or in both directions; then the slower counts.
+A link may be listed once or in both directions; then the slower counts.
 
-An average costs 1, which counts messages. `costs=latency` takes 0.0085 ms/km + 4 ms (Marfoq, Xu,
+An exchange costs 1, which counts messages. `costs=latency` takes 0.0085 ms/km + 4 ms (Marfoq,
+Xu,
 Neglia and Vidal 2020, arXiv 2010.12229), `costs=time` adds the transfer of a message. Rates and
-latencies of the file stay with the edges in any case; where no cost counts them, a comment in the
+latencies of the file are always kept; if the costs ignore them, a comment in the
 instance and a line on stderr say so.
 """
 

@@ -1,8 +1,8 @@
-"""How often each edge averages, one line each.
+"""The exchange rate of each edge, one line per edge.
 
-A row has the two workers, the rate in averages per second (or per unit of time, where messages have
-no size), the cost and duration of an average, and the share of all averages; for `fdla` and `fmmc`
-weights. Edges that the plan drops, or never uses, have a rate of zero.
+A row has the two workers, the exchanges per second (per unit of time without `message_size`),
+the cost and duration of an exchange, and the edge's share of all exchanges. For `fdla` and
+`fmmc` it has weights instead. Dropped and unused edges have rate zero.
 """
 
 from pathlib import Path

@@ -1,8 +1,8 @@
-"""A schedule that repeats: pairs of workers, slot by slot.
+"""A periodic schedule: the pairs of workers that exchange in each slot.
 
-It serves better than clocks where workers exchange for more than half of their time. The JSON form
-also says how far rounding to whole slots moved the share of any edge, and what the slots achieve in
-lockstep, each as long as its slowest exchange: `lockstep_period` and `lockstep_lambda_2`.
+Prefer it to random clocks if workers are busy more than half of the time. The JSON form also
+gives the largest rounding error in an edge's share, and the performance in lockstep, where each
+slot lasts as long as its slowest exchange: `lockstep_period` and `lockstep_lambda_2`.
 """
 
 from pathlib import Path

@@ -1,7 +1,8 @@
-"""What happens when the rates run: drawn exchanges beside the exact figures.
+"""A Monte Carlo simulation of the plan, compared with the exact metrics.
 
-With Poisson clocks the 95 % band of the drawn rate of decay has to hold the exact one. Then each
-exchange keeps both its workers busy, and what comes for a busy one is lost, or waits.
+With Poisson clocks, the 95 % confidence band of the simulated decay rate should contain the
+exact one. In further runs each exchange keeps both workers busy, and a call to a busy worker is
+lost or waits.
 """
 
 from pathlib import Path
@@ -41,7 +42,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     if found.view.nodes > MOST_NODES:
         raise CapabilityError(
             f"there are {found.view.nodes:,} workers, and simulations are exact up to "
-            f"{MOST_NODES:,}; export `a2cid2` for what is guaranteed"
+            f"{MOST_NODES:,}; export `a2cid2` for the guaranteed rates"
         )
     replicas = options.whole("replicas", 1000, least=2, most=100_000)
     seed = options.whole("seed", 0, least=0, most=2**53)
@@ -49,7 +50,9 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     try:
         decay = _decay(found, replicas, seed)
     except ValueError:
-        raise CapabilityError("the rates leave the network in pieces: nothing settles") from None
+        raise CapabilityError(
+            "the rates leave the network disconnected, so gossip does not converge"
+        ) from None
     values = {
         "unit": found.view.unit,
         "seed": seed,

@@ -1,8 +1,9 @@
 """Measured bandwidths between all pairs of workers, as a square table; 0 or `-` for no link.
 
 The first row and the first column name the workers. Entries are in Gbit/s unless `unit` says
-otherwise. The option `latency` names a second table of the same form, in ms. The slower direction
-of a pair counts. Cells are parted by commas, semicolons, tabs or blanks.
+otherwise. The option `latency` names a second table of the same form, in ms. The slower
+direction
+of a pair counts. Cells are separated by commas, semicolons, tabs or spaces.
 """
 
 import re
@@ -79,7 +80,7 @@ def read(source: Path, options: Options) -> InstanceData:
         others, delay = _table(file)
         if others != names:
             message = "the tables name different workers"
-            file.stop("import-reference", message, "Give both the same head, in the same order.")
+            file.stop("import-reference", message, "Give both the same header, in the same order.")
     links = []
     for (a, b), slower in pairs.items():
         latency = None if delay is None else max(delay[a][b] or 0.0, delay[b][a] or 0.0) / 1e3
@@ -110,7 +111,9 @@ def _sites(
     body = {"objective": "utilisation", "model": model, "link": {"between": between}}
     return InstanceData(
         {**head, "source": f"{source.name} (link matrix)", **body},
-        comments={"model": "An example: put in your own model. The best ring is the same for all."},
+        comments={
+            "model": "A placeholder: enter your own model. The best ring does not depend on it."
+        },
     )
 
 
@@ -119,7 +122,7 @@ def _table(file: Source) -> tuple[list[str], list[list[float | None]]]:
     refuse_known(file, find_matrices(file.text))
     rows = _rows(file)
     if len(rows) < 2:
-        file.stop("import-syntax", "this is no table", _FORM)
+        file.stop("import-syntax", "this is not a table", _FORM)
     names = [cell for cell in rows[0].cells if cell]
     if len(names) == len(rows) and [row.cells[0] for row in rows[1:]] == names[1:]:
         names = names[1:]  # the corner has a title
@@ -129,7 +132,7 @@ def _table(file: Source) -> tuple[list[str], list[list[float | None]]]:
     found: list[list[float | None]] = []
     for place, (name, row) in enumerate(zip(names, rows[1:], strict=True), start=1):
         if len(row.cells) != len(names) + 1 or row.cells[0] != name:
-            message = f"`{row.cells[0]}` and {len(row.cells) - 1} entries; `{name}` is due"
+            message = f"`{row.cells[0]}` and {len(row.cells) - 1} entries; expected `{name}`"
             file.fault("import-count", message, _FORM, line=row.line)
             continue
         row.cells[place] = ""
@@ -159,5 +162,5 @@ def _entry(file: Source, cell: str, line: int) -> float | None:
     found = number(cell)
     if found is None and _NONE.fullmatch(cell) is None:
         fix = "Write a number above zero, or `-` for no link."
-        file.fault("import-syntax", f"`{cell[:40]}` is no bandwidth or latency", fix, line=line)
+        file.fault("import-syntax", f"`{cell[:40]}` is not a bandwidth or latency", fix, line=line)
     return found

@@ -1,7 +1,7 @@
-"""Matchings and how often each is switched on, as MATCHA's runtime takes them.
+"""Matchings and their activation probabilities, for MATCHA's runtime.
 
-`share` sums to 1, for rounds of one matching each; `activation` is the same scaled so that the most
-frequent matching is always on, for matchings that are switched on independently.
+`share` sums to 1, for one matching per round. `activation` is for independently activated
+matchings: the shares, scaled so that the most frequent matching is always active.
 """
 
 from pathlib import Path

@@ -1,16 +1,20 @@
-"""The matrix of `nvidia-smi topo -m`: how each two GPUs of a machine are joined.
+"""The matrix of `nvidia-smi topo -m`: the GPU interconnect of one machine.
 
-Every GPU becomes a worker, and every two of them may exchange at the rate of their class of link.
-The matrix names classes, not rates: NV# (# bonded NVLinks), PIX (one PCIe bridge), PXB (several),
+Every GPU becomes a worker, and any pair may exchange at the rate of their class of link.
+The matrix names classes, not rates: NV# (# bonded NVLinks), PIX (one PCIe bridge), PXB
+(several),
 PHB (a host bridge), NODE (host bridges of one NUMA node), SYS (between NUMA nodes; SOC in old
 drivers). An NVLink has 25 GB/s in one direction from V100 to H100, so that NV18 is 450 GB/s, and
-50 GB/s from B200 on: half of [what NVIDIA publishes](https://www.nvidia.com/en-us/data-center/nvlink/)
-for both. The name of a GPU anywhere in the text decides, else the number of links, and the instance
-says which it was. The other rates are what NCCL counts with (src/graph/topo.h): 12 GB/s for PCIe of
-the third generation, 10 GB/s between sockets. Of two entries of a pair the slower counts.
+50 GB/s from B200 on: half of [what NVIDIA
+publishes](https://www.nvidia.com/en-us/data-center/nvlink/)
+for both. The name of a GPU anywhere in the text decides, else the number of links, and the
+instance
+says which it was. The other rates are those that NCCL assumes (src/graph/topo.h): 12 GB/s for
+PCIe of
+the third generation, 10 GB/s between sockets. The slower direction of a pair counts.
 
-The text may be a log or a mail: network cards, affinities, the legend and other tables are passed
-over.
+The text may be part of a log or an email: NICs, affinities, the legend and other tables are
+ignored.
 """
 
 import logging
@@ -71,7 +75,9 @@ FORMAT = Format(
         },
     },
 )
-_FORM = "Give the output of `nvidia-smi topo -m` as it stands, from the line that names the GPUs."
+_FORM = (
+    "Give the output of `nvidia-smi topo -m` unchanged, starting at the line that names the GPUs."
+)
 _FORMS = "The classes are X on the diagonal, NV#, PIX, PXB, PHB, NODE and SYS."
 _NVLINKS = re.compile(r"nv([0-9]{1,3})")
 
@@ -133,7 +139,7 @@ def _classes(file: Source) -> tuple[list[str], dict[tuple[str, str], tuple[str, 
     for line, name, other, entry in read_entries(file, matrix, _FORM):
         kind = _class(entry)
         if kind is None or (kind == ("x", 1)) != (other == name):
-            message = f"`{entry[:20]}` between `{name}` and `{other}` is no class of link there"
+            message = f"`{entry[:20]}` between `{name}` and `{other}` is not a link class"
             file.fault("import-syntax", message, _FORMS, line=line)
         elif other != name:
             classes[name, other] = kind

@@ -1,8 +1,8 @@
-"""With whom each worker averages next: its own rate and the chance of each peer.
+"""Each worker's clock rate and the probability of calling each peer.
 
-Worker i wakes as often as its clock says and calls j with probability a_ij / sum_k a_ik, a_ij being
-the calls of the plan where the instance has `budget.clock`. Elsewhere each worker makes half of its
-exchanges, a_ij = rate_ij / 2.
+Worker i wakes at its clock rate and calls j with probability a_ij / sum_k a_ik. With
+`budget.clock`, a_ij is the plan's call rate. Otherwise each worker initiates half of its
+exchanges: a_ij = rate_ij / 2.
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Output of `rocm-smi --showtopo`, which tells the same as that of `amd-smi topology`."""
+"""Output of `rocm-smi --showtopo`, read like that of `amd-smi topology`."""
 
 from planner.formats.format import Format
 from planner.formats.gossip_rates import amd_smi_topo

@@ -24,7 +24,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
 
     plan = result.plan
     if plan is None or result.value is None or result.violations:
-        raise CapabilityError(f"the result is {result.status}; export a plan that keeps the limits")
+        raise CapabilityError(f"the result is {result.status}; export a feasible plan")
     fix = "solve with `--set scheduler=spark`"
     if plan.rule not in SPARK_RULES:
         fix += ", `--method fifo` or `--method fair`"

@@ -185,10 +185,10 @@ def _read(source: Path) -> _Log:
             except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
                 is_broken = isinstance(error, json.JSONDecodeError)
                 if is_broken and number > 1 and not line.endswith(b"\n"):
-                    log.doubts["Last lines that are cut off, left out"] += 1
+                    log.doubts["Truncated last lines, left out"] += 1
                     continue
                 why = f"{error} is missing" if isinstance(error, KeyError) else str(error)
-                message = "the line is no JSON" if is_broken else f"the event is unusable: {why}"
+                message = "the line is not JSON" if is_broken else f"the event is unusable: {why}"
                 fix = "Give the event log of one Spark application, or remove a damaged line."
                 raise refusal("import-syntax", message, fix, file, number) from None
     # A stage that starts late on an idle cluster waits for the driver, not for a core.
@@ -230,12 +230,12 @@ def _cluster(log: _Log, spans: list[tuple[int, int]]) -> tuple[int, int, str]:
     """Return executors, the tasks that each runs at once, and where these figures come from."""
     slots = [cores // log.task_cpus for cores in log.peak if cores >= log.task_cpus]
     if len(set(slots)) == 1:
-        return len(slots), slots[0], "The most that the application had at once."
+        return len(slots), slots[0], "The peak number of executors of the application."
     if slots:
         return sum(slots), 1, "The executors differ in size, so each core counts as one."
     steps = sorted(step for launch, finish in spans for step in ((launch, 1), (finish, -1)))
     most = max(1, *accumulate(change for _, change in steps))
-    return most, 1, "The log announces no executors: the most tasks that ran at once."
+    return most, 1, "The log lists no executors, so this is the peak number of concurrent tasks."
 
 
 def refusal(code: str, message: str, fix: str, file: Path, line: int | None = None) -> InputError:

@@ -1,4 +1,4 @@
-"""Where to cut the model: now, and at every other bandwidth."""
+"""The split point for the given bandwidth, and the best split at every other bandwidth."""
 
 from pathlib import Path
 from typing import Any
@@ -26,7 +26,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     from planner.solvers.network_split.min_cut import MOST_EDGES, by_bandwidth
 
     if result.value is None or result.violations:
-        raise CapabilityError("the result holds no split that keeps the limits; solve with `auto`")
+        raise CapabilityError("the result has no feasible split; solve with `auto`")
     view, names = instance.view, np.array(instance.view.names)
 
     def sides(local: Any) -> dict[str, Any]:

@@ -1,10 +1,14 @@
 """Paths of a multi-agent path finder, as text or as YAML.
 
-Text has a line `Agent 0: (1,2)->(1,3)->...` per robot, one `(row,column)` a step; or, from LaCAM
-and PIBT, a line `0:(2,1),(0,4),` per step with `(x,y)` of every robot, with or without the header
-up to `solution=`. A third value is a heading: turning on the spot counts as waiting. YAML or JSON
-has `schedule: {agent0: [{x, y, t}, ...]}`, where a gap in `t` is waiting. A cell becomes the place
-`row_column`, or `y_x`. Steps on one cell are one visit of one step: waiting is planned anew.
+Text has a line `Agent 0: (1,2)->(1,3)->...` per robot, one `(row,column)` per step; or, from
+LaCAM
+and PIBT, a line `0:(2,1),(0,4),` per step with `(x,y)` of every robot, with or without the
+header
+up to `solution=`. A third value is a heading: turning on the spot counts as waiting. YAML or
+JSON
+has `schedule: {agent0: [{x, y, t}, ...]}`, where a gap in `t` is waiting. A cell becomes the
+place
+`row_column`, or `y_x`. Steps on one cell are one visit of one step: waiting is replanned.
 """
 
 import logging
@@ -60,7 +64,7 @@ def read(source: Path, options: Options) -> InstanceData:
     stays = options.choice("at_goal", ("stay", "leave"), "stay") == "stay"
     paths = _schedule(file) if re.search(r'\bschedule"?\s*:', file.text) else _lines(file)
     if not paths:
-        file.stop("import-syntax", "the file holds no paths", _FORM)
+        file.stop("import-syntax", "the file has no paths", _FORM)
     robots = []
     for name, cells in paths:
         path = [
@@ -102,7 +106,7 @@ def _line_per_robot(file: Source, lines: dict[int, str]) -> Paths:
         for step, written in enumerate(rest.removesuffix("->").split("->")):
             cell = _CELL.fullmatch(written)
             if cell is None and not written.isdecimal():
-                message = f"`{(written or text)[:40]}` is no cell of a path"
+                message = f"`{(written or text)[:40]}` is not a cell of a path"
                 file.stop("import-syntax", message, _FORM, line=line)
             steps.append((f"{cell[1]}_{cell[2]}" if cell else written, step))
         paths.append((name.replace("Agent", "agent"), steps))
@@ -169,9 +173,9 @@ def _schedule(file: Source) -> Paths:
         steps: list[tuple[str, int]] = []
         for at, state in enumerate(states if isinstance(states, list) and states else [{}]):
             if not _is_state(state) or state["t"] <= (steps[-1][1] if steps else -1):
-                fix = "Write `{x: 1, y: 2, t: 0}` with whole numbers, and let `t` rise."
+                fix = "Write `{x: 1, y: 2, t: 0}` with integers and increasing `t`."
                 where = ("schedule", name, at)
-                raise document.error("import-syntax", where, "this is no next step", fix)
+                raise document.error("import-syntax", where, "this is not a valid next step", fix)
             steps.append(("_".join(str(state[k]) for k in "yxz" if k in state), state["t"]))
         paths.append((name, steps))
     return paths

@@ -1,6 +1,7 @@
 """Projects in Patterson's format (`.rcp`), as RanGen and the RG sets write them.
 
-The numbers follow each other freely over lines: jobs and resources, the capacities, and per job
+Line breaks are ignored. The file lists the numbers of jobs and resources, the capacities, and
+per job
 its duration, demands, number of successors and successors, counted from 1.
 """
 
@@ -23,7 +24,7 @@ FORMAT = Format(
     read="planner.formats.rcpsp.patterson:read",
     signature="planner.formats.rcpsp.patterson:signature",
 )
-_FIX = "Take a file in Patterson's format as it was published."
+_FIX = "Use an unmodified file in Patterson's format."
 
 
 def signature(sample: Sample) -> Match:
@@ -61,7 +62,7 @@ def read(source: Path, options: Options) -> InstanceData:
         followers = _take(file, numbers, after)
         for each in followers:
             if not 1 <= each <= count:
-                message = f"job {number} precedes job {each}, which is not there"
+                message = f"job {number} precedes job {each}, which does not exist"
                 file.fault("import-reference", message, _FIX)
         jobs.append(Job(f"job{number}", duration, demand, [f"job{each}" for each in followers]))
     for line, _ in islice(numbers, 1):

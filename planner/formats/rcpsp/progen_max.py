@@ -1,6 +1,6 @@
 """Projects with minimum and maximum time lags (RCPSP/max): `.sch` files of ProGen/max.
 
-The format is that of Schwindt's generator (Kolisch, Schwindt, Sprecher 1999): a head with the
+The format is that of Schwindt's generator (Kolisch, Schwindt, Sprecher 1999): a header with the
 number of jobs and resources, per job `number modes successors` with a lag from start to start in
 brackets for each successor, per job `number mode duration demand...`, and the capacities.
 """
@@ -23,7 +23,7 @@ FORMAT = Format(
     read="planner.formats.rcpsp.progen_max:read",
     signature="planner.formats.rcpsp.progen_max:signature",
 )
-_FIX = "Take a single-mode file of ProGen/max as it was published."
+_FIX = "Use an unmodified single-mode file of ProGen/max."
 
 
 def signature(sample: Sample) -> Match:
@@ -44,7 +44,7 @@ def read(source: Path, options: Options) -> InstanceData:
     rows = rows_of_numbers(file, _FIX)
     head = rows[0][1]
     if len(head) < 2:
-        file.stop("import-syntax", "the head holds fewer than two numbers", _FIX, line=rows[0][0])
+        file.stop("import-syntax", "the header has fewer than two numbers", _FIX, line=rows[0][0])
     if any(head[2:]):
         message = "the project has nonrenewable or doubly constrained resources"
         file.stop("import-unsupported", message, _FIX, line=rows[0][0])
@@ -72,7 +72,7 @@ def _lags(
 ) -> list[dict[str, Any]]:
     line, values = row
     if len(values) > 1 and values[1] != 1:
-        file.fault("import-unsupported", "a job can be done in several modes", _FIX, line=line)
+        file.fault("import-unsupported", "a job has several modes", _FIX, line=line)
         return []
     after = values[2] if len(values) > 2 else -1
     if after < 0 or values[0] != number or len(values) != 3 + 2 * after:
@@ -82,7 +82,7 @@ def _lags(
     lags: list[dict[str, Any]] = []
     for target, weight in zip(values[3 : 3 + after], values[3 + after :], strict=True):
         if not 0 <= target < count:
-            message = f"job {number} is bound to job {target}, which is not there"
+            message = f"job {number} has a lag to job {target}, which does not exist"
             file.fault("import-reference", message, _FIX, line=line)
         elif weight >= 0:
             lags.append({"from": f"job{number}", "to": f"job{target}", "min": weight})
@@ -98,5 +98,5 @@ def _job(file: Source, row: tuple[int, list[int]], number: int, resources: int) 
         file.fault("import-syntax", message, _FIX, line=line)
         return None
     if values[1] != 1:
-        file.fault("import-unsupported", "a job can be done in several modes", _FIX, line=line)
+        file.fault("import-unsupported", "a job has several modes", _FIX, line=line)
     return Job(f"job{number}", values[2], values[3:])

@@ -55,7 +55,7 @@ def project(
     }
     if lags:
         values["time_lags"] = list(lags)
-    comments = {"activities": "Durations in whole periods; those of none are milestones."}
+    comments = {"activities": "Durations in periods; activities of duration 0 are milestones."}
     return InstanceData(values, comments=comments)
 
 
@@ -73,8 +73,10 @@ def rows_of_numbers(file: Source, fix: str) -> list[tuple[int, list[int]]]:
         if all(re.fullmatch(r"-?[0-9]{1,9}", word) for word in words):
             rows.append((number, [int(word) for word in words]))
         else:
-            file.fault("import-syntax", "the line holds more than numbers", fix, line=number)
+            file.fault(
+                "import-syntax", "the line contains something other than numbers", fix, line=number
+            )
     if not rows:
-        file.fault("import-syntax", "the file holds no numbers", fix)
+        file.fault("import-syntax", "the file has no numbers", fix)
     file.stop_if_faulty()
     return rows

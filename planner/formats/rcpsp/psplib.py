@@ -32,7 +32,7 @@ FORMAT = Format(
     signature="planner.formats.rcpsp.psplib:signature",
     write="planner.formats.rcpsp.psplib:write",
 )
-_FIX = "Take a file of PSPLIB or MMLIB as it was published."
+_FIX = "Use an unmodified file of PSPLIB or MMLIB."
 _RELATIONS, _REQUESTS, _CAPACITIES = "PRECEDENCE", "REQUESTS", "RESOURCEAVAILABILITIES"
 
 
@@ -56,7 +56,7 @@ def read(source: Path, options: Options) -> InstanceData:
     budgets = _budgets(file, len(capacity))
     file.stop_if_faulty()
     if successors.keys() != requests.keys():
-        message = "precedence relations and requests are not about the same jobs"
+        message = "the precedence relations and the requests list different jobs"
         file.stop("import-count", message, _FIX)
     jobs = []
     for number, (line, count, after) in successors.items():
@@ -66,7 +66,7 @@ def read(source: Path, options: Options) -> InstanceData:
             file.fault("import-count", message, _FIX, line=line)
         for other in after:
             if other not in successors:
-                message = f"job {number} precedes job {other}, which is not there"
+                message = f"job {number} precedes job {other}, which does not exist"
                 file.fault("import-reference", message, _FIX, line=line)
         jobs.append(Job(f"job{number}", *modes[0], [f"job{each}" for each in after], modes[1:]))
     file.stop_if_faulty()
@@ -80,7 +80,9 @@ def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> 
     """
     bars, plan = timeline_of(result, instance), cast("RcpspPlan", result.plan)
     if len(bars) > len(bars.lanes):
-        raise CapabilityError("`psplib` cannot say that an activity pauses; export `gantt-csv`")
+        raise CapabilityError(
+            "`psplib` cannot represent an activity that pauses; export `gantt-csv`"
+        )
     view = instance.project.realised(plan)
     end = plan.start + view.duration
     columns = {"start": plan.start, "duration": view.duration, "end": end}
@@ -126,7 +128,7 @@ def _numbers(file: Source, line: int, words: list[str], least: int) -> list[int]
     values = [whole(word) for word in words]
     known = [value for value in values if value is not None]
     if len(known) < len(values) or len(known) < least:
-        message = "the line does not hold the whole numbers of its section"
+        message = "the line does not have the integers that its section requires"
         file.fault("import-syntax", message, _FIX, line=line)
         return None
     return known
@@ -143,7 +145,7 @@ def _relations(
             continue
         job, modes, count, *after = values
         if job in found or count != len(after):
-            message = f"job {job} stands twice, or does not have {count} successors"
+            message = f"job {job} is listed twice, or does not have {count} successors"
             file.fault("import-count", message, _FIX, line=line)
         found[job] = (line, modes, after)
     return found

@@ -71,7 +71,10 @@ class Queue:
         reason = self.run.stopping() or self.stopped_by
         notes = tuple[str, ...]()
         if self.untested:
-            notes = (f"{self.untested} demands were refused because their test took too long.",)
+            notes = (
+                f"{self.untested} demands were rejected because their admission test took too "
+                "long.",
+            )
         sure = self.run.budget.workers == 1 and reason is None
         return {
             "stopped_by": reason,

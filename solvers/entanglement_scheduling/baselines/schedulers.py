@@ -109,5 +109,5 @@ def _budget(run: Run) -> int:
     value = run.options.get("budget", BUDGET)
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
         message = f"{value!r} is not a number of slots"
-        raise refuse("option-value", message, "Give a whole number, 0 or more.", "options.budget")
+        raise refuse("option-value", message, "Give a non-negative integer.", "options.budget")
     return value

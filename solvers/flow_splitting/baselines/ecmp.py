@@ -192,7 +192,7 @@ def whole_option(run: Run, name: str, default: int) -> int:
     value = run.options.get(name, default)
     if isinstance(value, bool) or not isinstance(value, int) or value < 1:
         message = f"{value!r} is not a number of {name}"
-        raise refuse("option-value", message, "Give a whole number, at least 1.", f"options.{name}")
+        raise refuse("option-value", message, "Give an integer of at least 1.", f"options.{name}")
     return value
 
 
@@ -261,7 +261,7 @@ def _more_draws(
         batch = min(most, draws - len(thetas))
         columns = [draw_times(hashed, batch, rng) for hashed in hashes]
         thetas = np.concatenate([thetas, np.column_stack(columns)])
-        run.report(f"{len(thetas)} of {draws} draws")
+        run.report(f"{len(thetas)} of {draws} samples")
     return thetas, None
 
 

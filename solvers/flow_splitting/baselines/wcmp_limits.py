@@ -13,7 +13,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Return why no weights are found here, or `None`."""
     fabric = instance.view.fabric
     if fabric is None or instance.view.splitting != "free":
-        return "weights are for leaf-spine fabrics whose flows may be cut freely"
+        return "WCMP needs a leaf-spine fabric and `splitting: free`"
     if fabric.leaves**2 * fabric.spines > MOST:
         return f"there are more than {MOST:,} weights"
     return None

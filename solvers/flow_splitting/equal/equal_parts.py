@@ -44,7 +44,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     if is_infeasible(instance):
         return None
     if view.splitting == "whole":
-        return "it cuts flows, and splitting is `whole`"
+        return "it splits flows, and splitting is `whole`"
     for step in view.steps:
         if crosses_fabric(step.traffic) and (reason := _unfit(view.fabric, step)):
             return f"{reason} (step `{step.label}`)"

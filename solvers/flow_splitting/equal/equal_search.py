@@ -188,7 +188,7 @@ class State:
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why flows cannot be cut equally here, or `None`."""
     if instance.view.splitting == "whole":
-        return "it cuts flows, and splitting is `whole`"
+        return "it splits flows, and splitting is `whole`"
     return cannot_list(instance)
 
 

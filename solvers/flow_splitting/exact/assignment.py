@@ -65,7 +65,10 @@ def refuses(instance: FlowSplitting, most: int) -> str | None:
         return reason
     view = instance.view
     if view.splitting != "whole":
-        return "it places whole flows; set `workload.splitting` to `whole`, or use `splittable_lp`"
+        return (
+            "it routes unsplittable flows; set `workload.splitting` to `whole`, or use "
+            "`splittable_lp`"
+        )
     for step in view.steps:
         if view.fabric is None or not crosses_fabric(step.traffic):
             continue

@@ -40,13 +40,13 @@ def refuses(instance: FlowSplitting) -> str | None:
     if network is None:
         return "it plans general graphs; use `equal_search` for leaf-spine fabrics"
     if instance.view.splitting != "equal":
-        return "it cuts flows equally; use `multi_commodity` or `exact_paths`"
+        return "it splits flows equally; use `multi_commodity` or `exact_paths`"
     flows = listed(instance.view.steps[0])
     if len(flows) > FLOWS:
-        return f"it cuts flow by flow, and {len(flows)} flows are more than {FLOWS}"
+        return f"it splits flows one by one, and {len(flows)} flows exceed its limit of {FLOWS}"
     entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if entries > LARGEST:
-        return f"it would hold tables of {entries} entries, more than {LARGEST}"
+        return f"it would need tables of {entries} entries, more than {LARGEST}"
     return None
 
 
@@ -63,7 +63,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     for act in (search.improve, search.enumerate, search.solve, search.recreate, search.save):
         if run.stopping() is None:
             act()
-            run.report("equal cuts", answer=search.answer())
+            run.report("equal splits", answer=search.answer())
     return run.better(search.answer(is_final=True), search.claim)
 
 

@@ -85,7 +85,7 @@ class FlowSearch:
         for _ in deviation.sweeps():
             if self._run.stopping() is not None:
                 break
-            self._report_sometimes("exponential prices", reports=reports)
+            self._report_sometimes("multiplicative weights", reports=reports)
         start.learn(deviation.bound, deviation.length)
 
     def _report_sometimes(self, phase: str, *, reports: bool) -> None:

@@ -26,11 +26,11 @@ def refuses(instance: FlowSplitting) -> str | None:
     if network is None:
         return "it plans general graphs; use `splittable_lp` for leaf-spine fabrics"
     if instance.workload.splitting != "free":
-        return "it cuts flows freely; use `exact_paths` for whole flows"
+        return "it splits flows freely; use `exact_paths` for unsplittable flows"
     flows = listed(instance.view.steps[0])
     pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if pairs > LARGEST:
-        return f"it would hold tables of {pairs} entries, more than {LARGEST}; use `ecmp`"
+        return f"it would need tables of {pairs} entries, more than {LARGEST}; use `ecmp`"
     return None
 
 

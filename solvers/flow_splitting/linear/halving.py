@@ -41,12 +41,14 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Return why flows cannot be counted per pair of leaves, or `None`."""
     view = instance.view
     if view.fabric is None:
-        return "it deals flows to the spines of a leaf-spine fabric, and this topology is a graph"
+        return "it assigns flows to the spines of a leaf-spine fabric, and this topology is a graph"
     if is_infeasible(instance):
         return None
     for step in view.steps:
         if crosses_fabric(step.traffic) and equal_size(step.traffic) is None:
-            return f"the flows differ in size (step `{step.label}`); `local_search` takes any"
+            return (
+                f"the flows differ in size (step `{step.label}`); `local_search` handles any sizes"
+            )
     if view.fabric.lanes > 1 and not _is_listed(view):
         return "there are too many flows to list them on parallel links"
     pairs = len(view.steps) * view.fabric.leaves**2
@@ -71,7 +73,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (reason := refuses(instance)) is not None or view.fabric is None:
         raise CapabilityError(reason)
     steps = [_Step(view, step, run) for step in view.steps]
-    run.report("dealing in haste", answer=_answer(instance, steps))
+    run.report("fast round-robin", answer=_answer(instance, steps))
     for step in steps:
         step.improve(run)
     return _answer(instance, steps, stopped_by=run.stopping())

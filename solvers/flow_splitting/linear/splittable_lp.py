@@ -30,7 +30,10 @@ def refuses(instance: FlowSplitting) -> str | None:
     if instance.topology.kind != "leaf_spine":
         return "it plans leaf-spine fabrics; use `multi_commodity` for graphs"
     if instance.workload.splitting != "free":
-        return "it cuts flows freely; use `exact` for whole flows, `equal_parts` for equal cuts"
+        return (
+            "it splits flows freely; use `exact` for unsplittable flows, `equal_parts` for "
+            "equal splits"
+        )
     return None
 
 
@@ -106,7 +109,7 @@ class _State:
         if goal.is_reached:
             self._settle(number, goal)
         if server.has_small_flows and self._is_optimal(number):
-            run.report("placing flows whole", answer=self.answer())
+            run.report("routing flows unsplit", answer=self.answer())
             backends |= self._place_whole(number, run)
         return backends
 

@@ -60,7 +60,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     if is_infeasible(instance):
         return None
     if view.splitting != "free":
-        return f"it cuts flows into unequal parts, and splitting is `{view.splitting}`"
+        return f"it splits flows unequally, and splitting is `{view.splitting}`"
     for step in view.steps:
         pairs = count_pairs(step.traffic, view.fabric.leaves)
         if not len(pairs):
@@ -116,7 +116,7 @@ def _plan_step(view: View, fabric: Fabric, step: Step) -> StepParts:
     else:
         even = _even(fabric, pairs)
         if even is None:
-            raise CapabilityError("the spines are not alike for all leaves")
+            raise CapabilityError("the leaves differ in their links to the spines")
         busy = _pair_times(even, pairs, amount)
         time = max(nic, float(busy.max()))
         whole = ranked_colouring(fabric, flows)

@@ -29,7 +29,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Return why the instance is not for pouring, or `None`."""
     view, flows = instance.view, instance.view.steps[0].traffic
     if view.fabric is None or view.fabric.lanes > 1 or view.splitting != "free":
-        return "it cuts flows freely, on leaf-spine fabrics without parallel links"
+        return "it needs `splitting: free` and a leaf-spine fabric without parallel links"
     if len(view.steps) > 1 or not isinstance(flows, Flows) or len(flows.crosses) < MANY:
         return f"it is for one step of at least {MANY:,} listed flows; use `splittable_lp`"
     if is_infeasible(instance) or _dealt(view) is None:

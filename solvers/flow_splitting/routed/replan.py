@@ -60,7 +60,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
             raise CapabilityError("there is no previous plan for a fabric")
         olds, news = (list_parts(view, plan) for plan in (run.previous, fresh.plan))
     except CapabilityError as error:
-        return replace(fresh, notes=(*fresh.notes, f"Planned anew: {error}."))
+        return replace(fresh, notes=(*fresh.notes, f"Planned from scratch: {error}."))
     proofs, steps = fresh.certificate.steps, []
     for old, new, proof in zip(olds, news, proofs, strict=True):
         routes = Routes(view.fabric, new.flows)
@@ -72,7 +72,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
                 left = len(steps) - number
                 act(step, within(run, 0.8 / left, SECONDS * left / len(steps)))
     count, least, claim = np.sum([(each.count, each.least, each.claim) for each in steps], axis=0)
-    note = f"No plan whose steps are as fast changes fewer than {max(least, claim)} parts"
+    note = f"Every plan with equally fast steps changes at least {max(least, claim)} subflows"
     answer = answer_for(
         instance,
         plan_of(steps[0].routes, [step.best for step in steps]),

@@ -27,9 +27,8 @@ from planner.solvers.gossip_rates.refusals import no_rates, without_clocks
 
 MOST_EDGES = 2_500
 OPTIONS = {
-    "share": "Communication budget C_b: matchings switched on per round over all of them (0.5).",
-    "matchings": "Matchings to use, as `a,b c,d; e,f` in names of nodes; an edge colouring if not "
-    "given.",
+    "share": "Communication budget C_b: the share of matchings active per round (default 0.5).",
+    "matchings": "The matchings, as `a,b c,d; e,f` with node names (default: edge colouring).",
 }
 
 DECREMENT = 1e-9
@@ -43,7 +42,9 @@ def refuses(instance: GossipRates) -> str | None:
     if (wrong := no_rates(view.objective) or without_clocks(view)) is not None:
         return wrong
     if view.edges > MOST_EDGES:
-        return f"there are {view.edges:,} edges, more than {MOST_EDGES:,}; `uniform` takes them"
+        return (
+            f"there are {view.edges:,} edges, more than {MOST_EDGES:,}; `uniform` has no such limit"
+        )
     return None
 
 
@@ -65,7 +66,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         shape = np.where(colour >= 0, chance[colour], 0.0)
         plan = RatesPlan(rate=to_limits(view, shape), dropped=np.flatnonzero(colour < 0))
     shown = ", ".join(f"{p:.4f}" for p in chance[:12]) + (", ..." if len(chance) > 12 else "")
-    note = f"{len(chance)} matchings, switched on with probability {shown}."
+    note = f"{len(chance)} matchings, activated with probability {shown}."
     return Answer(
         plan=plan,
         certificate=cheap_proof(instance, run),
@@ -114,7 +115,7 @@ class _Chances:
         if components(view.nodes, self.ends).max() > 0:
             raise refuse(
                 "option-value",
-                "option `matchings`: together they leave the network in pieces",
+                "option `matchings`: together they leave the network disconnected",
                 "Give matchings that cover a connected network.",
                 path="matchings",
             )
@@ -211,11 +212,11 @@ def _given_matchings(instance: GossipRates, text: str) -> IntArray:
             pair = (-1, -1) if a is None or b is None else (min(a, b), max(a, b))
             edge = place_of.get(pair)
             if edge is None or not view.usable[edge]:
-                raise _fault(f"`{word}` is no edge that may be used")
+                raise _fault(f"`{word}` is not a usable edge")
             if colour[edge] >= 0:
-                raise _fault(f"`{word}` stands twice")
+                raise _fault(f"`{word}` is listed twice")
             if met & set(pair):
-                raise _fault(f"`{word}` meets another edge of its matching")
+                raise _fault(f"`{word}` shares a node with another edge of its matching")
             met |= set(pair)
             colour[edge] = number
     return colour
@@ -225,7 +226,7 @@ def _fault(message: str) -> InputError:
     return refuse(
         "option-value",
         f"option `matchings` of `matcha`: {message}",
-        "Write pairs of node names: blanks between edges, semicolons between matchings.",
+        "Write pairs of node names: spaces between edges, semicolons between matchings.",
         path="matchings",
     )
 

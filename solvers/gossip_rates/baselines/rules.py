@@ -33,7 +33,7 @@ NEWTON_EDGES = 1_500
 def refuses_rates(instance: GossipRates) -> str | None:
     """Return why equal rates are not for an instance, or `None`."""
     if instance.view.objective in SYNCHRONOUS:
-        return "weights of synchronous averaging that are all equal are for `best_constant`"
+        return "use `best_constant` for equal weights in synchronous averaging"
     return no_rates(instance.view.objective)
 
 
@@ -41,7 +41,7 @@ def refuses_weights(instance: GossipRates) -> str | None:
     """Return why one weight for all edges is not for an instance, or `None`."""
     if instance.view.objective not in SYNCHRONOUS:
         wrong = no_rates(instance.view.objective)
-        return wrong or "a weight that all edges share comes to `uniform` rates"
+        return wrong or "a constant weight is equivalent to `uniform` rates"
     return _refuses_size(instance)
 
 

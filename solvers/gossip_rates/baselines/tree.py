@@ -138,7 +138,7 @@ def _advice(view: View, rate: FloatArray) -> str:
     better = "fewer" if exact < gossip else "more"
     advice = "; gossip is the wrong tool unless workers must not wait" if exact < gossip else ""
     return (
-        f"A reduce and a broadcast along the tree average exactly with {exact:,} one-way messages, "
-        f"{better} than the {gossip:,.0f} within which gossip on it is sure to bring the energy "
-        f"down to 1e-6{advice}."
+        f"A reduce and a broadcast along the tree average exactly with {exact:,} one-way "
+        f"messages, {better} than the {gossip:,.0f} that gossip on it needs to guarantee a "
+        f"relative squared error of 1e-6{advice}."
     )

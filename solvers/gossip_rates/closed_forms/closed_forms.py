@@ -51,7 +51,7 @@ def refuses(instance: GossipRates) -> str | None:
         "total_resistance": _knows_resistance,
     }
     if view.objective not in known:
-        return f"no closed form of `{view.objective}` is known to it"
+        return f"it has no closed form for `{view.objective}`"
     if not known[view.objective](instance):
         return f"no closed form of `{view.objective}` is known for this network"
     return None
@@ -119,7 +119,7 @@ def _mixing(instance: GossipRates) -> tuple[FloatArray, Proof]:
     elif _is_complete(view):
         rate, points = np.ones(view.edges), complete(view.nodes).points
     else:
-        assert family is not None, "other structures are known by family alone"
+        assert family is not None, "other structures are recognised only when given as a `family`"
         factors = factors_of(family)
         if factors is None:
             left, right = family.size

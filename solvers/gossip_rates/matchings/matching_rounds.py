@@ -36,7 +36,7 @@ def refuses(instance: GossipRates) -> str | None:
     """Return why rounds of matchings are not for an instance, or `None`."""
     view = instance.view
     if not view.is_matching:
-        return "the instance does not ask for rounds: set `budget.matching`"
+        return "the instance does not use rounds: set `budget.matching`"
     if view.edges > MOST_EDGES or view.nodes > MOST_NODES:
         return f"more than {MOST_EDGES:,} edges or {MOST_NODES} nodes"
     return None
@@ -51,7 +51,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     while True:
         model = scaled(view, sets)
         if model is None:
-            note = "The least rates exceed what an odd number of nodes can do in rounds."
+            note = "The minimum rates within an odd set of nodes do not fit into matchings."
             return Answer(notes=(note,))
         found = newton.optimise(view, model, run, sets, quiet=True)
         used = _used(view, found.rate)

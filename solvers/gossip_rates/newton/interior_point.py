@@ -18,7 +18,7 @@ SHORTEST = 1e-7
 """A step below this gets nowhere."""
 
 
-NO_ROOM = "the limits leave no rates with room on all sides; widen the narrowest of them"
+NO_ROOM = "the limits leave no strictly feasible rates; relax the tightest one"
 
 
 @dataclass(frozen=True, slots=True)

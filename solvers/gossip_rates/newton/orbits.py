@@ -56,19 +56,20 @@ def refuses(instance: GossipRates) -> str | None:
     """Return why an instance is not for one rate per class of edges, or `None`."""
     view = instance.view
     if view.objective not in RATES:
-        return f"it does not know the objective `{view.objective}`"
+        return f"it does not support the objective `{view.objective}`"
     if (reason := limited(view)) is not None:
         return reason
     if _needs_two(view):
         two = (
-            f"above {MOST_NODES:,} nodes, and for `total_resistance`, it takes two classes of edges"
+            f"above {MOST_NODES:,} nodes, and for `total_resistance`, it supports only two "
+            "classes of edges"
         )
         return two if two_classes(view) is None else None
     if (least := _fewest_classes(view)) > MOST_CLASSES:
-        return f"there are at least {least:,} classes of edges; `newton` or `unfolding` take them"
+        return f"there are at least {least:,} classes of edges; use `newton` or `unfolding`"
     count = classes(view)
     if count > MOST_CLASSES or count * view.nodes**2 > MOST_ENTRIES:
-        return f"there are {count:,} classes of edges; `newton` or `unfolding` take them"
+        return f"there are {count:,} classes of edges; use `newton` or `unfolding`"
     return None
 
 

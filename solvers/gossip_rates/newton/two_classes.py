@@ -210,7 +210,7 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
                 break
         if space.shape[1] < width:
             return np.asarray(space / np.linalg.norm(space))
-    raise ArithmeticError("the second eigenspace cannot be told from the next")
+    raise ArithmeticError("the second eigenspace cannot be separated from the next")
 
 
 def _least_resistance(model: _Model, odds: float, end: Deadline) -> tuple[FloatArray, Proof]:

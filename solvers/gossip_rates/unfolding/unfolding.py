@@ -40,11 +40,11 @@ def refuses(instance: GossipRates) -> str | None:
     """Return why reweighting is not for an instance, or `None`."""
     view = instance.view
     if view.objective not in RATES:
-        return f"it knows {', '.join(f'`{name}`' for name in RATES)}, not `{view.objective}`"
+        return f"it supports {', '.join(f'`{name}`' for name in RATES)}, not `{view.objective}`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
     if view.least.any() and (Allotment(view).spare < 1e-6).any():
-        return "least rates fill a limit and leave other edges nothing; `newton` takes that"
+        return "minimum rates use up a budget and leave nothing for other edges; use `newton`"
     return without_clocks(view)
 
 

@@ -88,7 +88,7 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     search.sample(3, 1.0 if is_large else 0.5)
     if search.outgrows_solver():
         search.sample(_LAST_SAMPLES if left is None else sys.maxsize, 1.0)
-        note = f"The modes meet too many breaks for {_NAME}; schedules were only sampled."
+        note = f"The modes overlap too many breaks for {_NAME}; schedules were only sampled."
         answer = replace(search.answer(), notes=(note,))
         return answer if search.is_closed() else replace(answer, stopped_by=run.stopping())
     if not is_large or search.plan is None:
@@ -218,7 +218,7 @@ class _Search:
         """Return what all steps together found."""
         answer = replace(self._found(), deterministic=self.deterministic, backends=self.backends)
         if self.floor > self._proved[0]:
-            says = f"{_NAME} says that no plan is shorter than {self.floor} periods."
+            says = f"{_NAME} reports that no plan is shorter than {self.floor} periods."
             answer = replace(answer, solver_bound=float(self.floor), solver=_NAME, notes=(says,))
         if self.is_closed():
             return replace(answer, stopped_by="gap" if self.floor < self._ceiling else None)

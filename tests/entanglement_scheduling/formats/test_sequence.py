@@ -42,7 +42,7 @@ def test_memories_are_the_storage_qubits(exported):
 
 def test_rigid_tasks_have_no_links(rigid, tmp_path):
     """Tasks that name no nodes cannot be reserved, and say so."""
-    with pytest.raises(pl.InputError, match="do not say how their links are made"):
+    with pytest.raises(pl.InputError, match="do not specify their link operations"):
         pl.export(rigid, "sequence", tmp_path / "r.json", options={"reserve": "links"})
     with pytest.raises(pl.CapabilityError, match="which nodes it joins"):
         pl.export(rigid, "sequence", tmp_path / "r.json")

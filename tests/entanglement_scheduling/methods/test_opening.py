@@ -41,7 +41,7 @@ def test_plan_of_what_is_known_in_time(instance, monkeypatch):
     answer = opening(instance, Run(Budget(time_limit=60)))
     assert answer is not None
     assert answer.stopped_by == "time"
-    assert "Protocols were searched for 1 of 3 demands in time." in answer.notes
+    assert "The time limit allowed a protocol search for 1 of 3 demands." in answer.notes
     found = evaluate(instance, answer.plan)
     assert found.violations == ()
     assert found.metrics["demands"] == ["demand1"]

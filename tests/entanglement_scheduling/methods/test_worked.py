@@ -81,5 +81,5 @@ def test_stopped_solver_vouches_for_its_bound_only(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(exact, "has_sequences", lambda view: False)
     answer = exact.windows(instance, run_for())
     assert answer.solver_bound == 25.0
-    said = "CP-SAT says that no schedule of uninterrupted tasks exceeds 25."
+    said = "CP-SAT reports that no schedule of uninterrupted tasks exceeds 25."
     assert answer.notes == (said,)

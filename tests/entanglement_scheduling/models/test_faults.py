@@ -198,4 +198,4 @@ def test_fault_of_the_hyperperiod_offers_periods():
     (issue,) = EntanglementScheduling.model_validate(data).cross_check()
     assert "72 slots" in issue.message
     assert "9 to 8 slots" in issue.fix
-    assert "it has 8 slots" in issue.fix
+    assert "is then 8 slots" in issue.fix

@@ -36,7 +36,7 @@ def test_lower_rate_and_one_more_qubit(one_qubit, plan):
     assert not longer.fits
     assert longer.qubit == 0
     assert (long.fits, long.rate, long.qubit) == (False, None, 0)
-    assert "0-C0 is held 50.0% of the time" in long.message
+    assert "0-C0 is 50.0% utilised" in long.message
     assert "one more qubit in 0-C0" in long.message
 
 
@@ -64,7 +64,7 @@ def test_no_claim_beyond_what_was_tried(one_qubit, plan):
     instance = one_qubit((3, 4), (6, 8), (3, 4))
     _, found = rejections(instance.view, plan((0, [0, 4])))
     assert (found.period, found.qubit) == (None, 0)
-    assert "None of the lower rates" not in found.message
+    assert "no lower rate or fidelity" not in found.message
     message = rejections(instance.view, plan((0, [0, 4])))[0].message
     assert "one more qubit" in message
 

@@ -201,7 +201,7 @@ def test_a_lost_flow_is_spread_over_the_links_that_are_left_and_that_is_proved()
     topology["failed_links"] = [{"leaf": "leaf0", "spine": "spine0"}]
     new = replan.solve(load(topology, workload), Run(previous=old))
     assert (new.objective, room.changes(old, new.plan)) == pytest.approx((8 / 7, 14))
-    assert "fewer than 14 parts (by counting)" in new.notes[0]
+    assert "at least 14 subflows (by counting)" in new.notes[0]
 
 
 def test_a_rule_is_repaired_by_moving_only_what_lost_its_path():
@@ -235,7 +235,7 @@ def test_a_budget_on_64_links_of_different_rates_takes_the_fastest():
 def test_explain_does_not_give_the_time_within_servers_as_that_of_nics():
     topology = TWO | {"rails": {"count": 2, "scale_up_rate": 4}}
     result = pl.solve(load(topology, listed([(0, 7, 1)])))
-    assert "links within servers 0.25" in str(pl.explain(result))
+    assert "intra-server links 0.25" in str(pl.explain(result))
 
 
 @pytest.mark.parametrize("half", [3, 4, 5])

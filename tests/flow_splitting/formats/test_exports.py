@@ -285,7 +285,7 @@ def test_nccl_variables(tmp_path, result_of, make, most, splitting, expected):
     text = path.read_text()
     assert f"NCCL_IB_QPS_PER_CONNECTION={expected[0]}\n" in text
     assert f"NCCL_IB_SPLIT_DATA_ON_QPS={expected[1]}\n" in text
-    assert ("different sizes" in text) == (splitting == "free")
+    assert ("unequal subflows" in text) == (splitting == "free")
 
 
 def test_a_name_of_several_lines_stays_a_comment_of_nccl_variables(tmp_path, result_of, make):

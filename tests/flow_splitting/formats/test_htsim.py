@@ -203,7 +203,7 @@ def test_everything_that_htsim_reads(read):
     )
     values = read(THREE_TIERS, text)
     assert [flow["size"] for flow in values["workload"]["flows"]] == ["10 B", "20 B"]
-    assert "start times differ" in values.comments["workload"]
+    assert "different start times" in values.comments["workload"]
     assert ends(values).count(("agg1", "core3")) == 1
     assert ends(values).count(("agg3", "core3")) == 2
     load_instance(dict(values))
@@ -214,13 +214,13 @@ def test_everything_that_htsim_reads(read):
     [
         (("Radix_Down 4\nBundle 2", "Radix_Down 3\nBundle 2"), "needs Radix_Down 4"),
         (("Podsize 8", "Podsize 4"), "one pod"),
-        (("Podsize 8", "Podsize 3"), "no multiple"),
+        (("Podsize 8", "Podsize 3"), "not a multiple"),
         (("Radix_Up 4", "Radix_Up 3"), "bundles"),
         (("Nodes 8", "Nodes 0"), "missing or zero"),
         (("Nodes 8", "Nodes 800000"), "more than"),
         (("Tiers 2", "Tiers 4"), "tiers [0, 1]"),
-        (("Radix_Down 4\nRadix_Up", "Radix_Down x\nRadix_Up"), "not a name and a whole number"),
-        (("Oversubscribed 1", "Colour 1"), "`Colour` is not known"),
+        (("Radix_Down 4\nRadix_Up", "Radix_Down x\nRadix_Up"), "not a name and an integer"),
+        (("Oversubscribed 1", "Colour 1"), "`Colour` is not a known setting"),
         (("Radix_Down 4\nRadix_Up 4", "Radix_Up 4"), "tier 0: down"),
         (("Tier 1\n", ""), "tiers [0]"),
     ],

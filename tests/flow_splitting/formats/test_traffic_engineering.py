@@ -88,7 +88,7 @@ def test_repetita(read):
     data = read("repetita", files)
     assert data["topology"]["arcs"][2] == {"from": "1_Chicago", "to": "2_Denver", "rate": 400}
     assert "Ring.0000.demands" in data["source"]
-    assert "There are 2 files of demands" in " ".join(data.header)
+    assert "There are 2 demand files" in " ".join(data.header)
     view = pl.load(dict(data)).view
     assert view.network.rate.tolist() == [1000, 1000, 400, 100]
     assert len(view.steps[0].traffic) == 2
@@ -103,7 +103,7 @@ def test_sndlib_in_both_forms(read):
             {"from": "C", "to": "B", "size": 3},
         ]
         assert data["topology"]["link_rate"] == 1
-        assert "installed on 1 of 2 links" in " ".join(data.header)
+        assert "installed capacities of 1 of 2 links" in " ".join(data.header)
         data = read("sndlib", {name: text}, capacity="installed")
         assert data["topology"]["links"] == [{"a": "A", "b": "B", "rate": 40}]
 

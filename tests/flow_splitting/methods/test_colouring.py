@@ -129,7 +129,7 @@ def test_all_to_all_of_uneven_leaves_is_never_listed(on_fabric):
                 "failed_links": [{"leaf": "leaf0", "spine": "spine0"}],
                 "demands": {"uniform": 1.0},
             },
-            "not alike",
+            "differ in their links",
         ),
     ],
 )

@@ -39,7 +39,7 @@ def test_busiest_host_binds() -> None:
     data = instance(8.0, [("host0", "host2", 4.0), ("host1", "host3", 2.0), ("host0", "host3", 1)])
     assert reasons(data) == [("topology.nic_rate", "host0")]
     (reason,) = pl.explain(pl.solve(data)).reasons
-    assert reason.message == "The NICs bind: they need 5, the fabric 0.875."
+    assert reason.message == "The NICs are the bottleneck: they need 5, the fabric 0.875."
 
 
 def test_receiver_may_bind() -> None:

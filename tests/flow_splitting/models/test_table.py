@@ -45,6 +45,6 @@ def test_rows_and_flows_within_racks_are_all_parts() -> None:
     result = pl.solve(fabric(flows=listed))
     found = table(instance_of(result), result.plan)
     assert (len(found), result.metrics["parts"]) == (2, 3)
-    assert found.head(1).unlisted.endswith("within a rack, which have no row: 1")
+    assert found.head(1).unlisted.endswith("count as subflows but have no row: 1")
     result = pl.solve(fabric(flows=listed[1:]))
     assert table(instance_of(result), result.plan).unlisted == ""

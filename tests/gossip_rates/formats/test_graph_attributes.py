@@ -132,10 +132,10 @@ def test_what_is_assumed_is_told(read, caplog):
     data = read("topohub", text, problem="gossip_rates")
     assert [edge.get("cost") for edge in data["topology"]["edges"]] == [2.5, None]
     assert "`bandwidth` of links has no unit and is read in bit/s" in data.comments["topology"]
-    assert "weight of a link is taken for the cost" in caplog.text
+    assert "weight of a link is used as the cost" in caplog.text
     data = read("topohub", text, problem="gossip_rates", costs="time", message_size="1 GB")
     assert [edge["cost"] for edge in data["topology"]["edges"]] == [1000, 2000]
-    assert "costs that the file gives are left out" in data.comments["topology"]
+    assert "costs in the file are ignored" in data.comments["topology"]
 
 
 def test_faults_of_attributes_have_a_place(read):

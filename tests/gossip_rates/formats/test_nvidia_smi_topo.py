@@ -143,7 +143,7 @@ def test_without_a_message_all_links_are_alike(read):
     [
         ("GPU0\tGPU1\tGPU2\t", "", "import-syntax", "no line names the GPUs"),
         ("GPU0\tGPU1\tGPU2\t", "GPU0\tGPU1\tGPU1\t", "import-syntax", "named twice"),
-        ("GPU2\tSYS", "GPU1\tSYS", "import-count", "`GPU1`, which is not due"),
+        ("GPU2\tSYS", "GPU1\tSYS", "import-count", "unexpected line for `GPU1`"),
         ("GPU2\tSYS", "TPU2\tSYS", "import-count", "no line of GPU2"),
         ("GPU2\tSYS\tNODE\t X \tSYS\t24-47,72-95\t1\t\tN/A", "GPU2\tSYS", "import-count",
          "1 entries for 3 GPUs"),

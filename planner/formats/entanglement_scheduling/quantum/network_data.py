@@ -16,8 +16,8 @@ _LIST_MARK = "_networkx_list_start"
 """What networkx writes before the values of a list."""
 _FALSE = ("0", "false", "False")
 _COMMENTS = {
-    "hardware": "The file does not say what links can do: one capability for all of them.",
-    "workload": "The file has no demands: pairs of end nodes at random, up to the load.",
+    "hardware": "The file has no link capabilities: all links get the same one.",
+    "workload": "The file has no demands: random pairs of end nodes are sampled up to the load.",
 }
 
 
@@ -120,7 +120,7 @@ def check_lengths(graph: "GraphFile") -> None:
             Finding(
                 code="import-syntax",
                 path=f"edge[{place}].{key}",
-                message=f"the {key} `{row[key][0][:60]}` is not a number from 0 on",
+                message=f"the {key} `{row[key][0][:60]}` is not a non-negative number",
                 fix="Give kilometres, or leave it out for the default of the instance.",
             )
         )

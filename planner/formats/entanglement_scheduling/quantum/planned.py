@@ -48,5 +48,5 @@ def planned(result: "Result", instance: "EntanglementScheduling") -> Planned:
         found = read(instance.view, result.plan)
         if found.rows is not None:
             return Planned(instance.view, result.plan, found.rows, found.protocols)
-    message = f"the result of `{instance.name}` is {result.status} and holds no schedule"
+    message = f"the result of `{instance.name}` is {result.status} and has no schedule"
     raise CapabilityError(f"{message}; export one that has a plan")

@@ -41,7 +41,9 @@ def link_windows(found: "Planned") -> tuple[list[Window], IntArray]:
     from planner.models.entanglement_scheduling.protocols.validity import Trail, follow
 
     if not isinstance(found.plan, SchedulePlan):
-        raise CapabilityError("protocols that pause have no windows per link; reserve protocols")
+        raise CapabilityError(
+            "preempted protocols have no windows per link; use `reserve=protocols`"
+        )
     network = found.view.network
     memories = network.storage.copy()
     pairs: dict[int, list[tuple[int, int, int, int, float]]] = {}

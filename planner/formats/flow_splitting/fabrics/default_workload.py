@@ -28,7 +28,7 @@ def default_workload(shape: Shape, options: Options) -> tuple[dict[str, object],
     fill = _on_leaf_spine if shape.is_leaf_spine else _on_graph
     workload, what = fill(shape, asked, size)
     if asked == "auto":
-        what += ". The file says nothing of traffic: this is a default, put your own workload here"
+        what += ". The file has no traffic, so this is a default: replace it with your own workload"
     return workload, what + "."
 
 
@@ -53,7 +53,7 @@ def _on_graph(shape: Shape, asked: str, size: Fraction) -> tuple[dict[str, objec
         pairs = [(a, b) for a in hosts for b in hosts if a != b]
         what = "An all-to-all exchange"
     else:
-        message = f"the workload `{asked}` is not written for a graph with {len(hosts)} hosts"
+        message = f"the workload `{asked}` cannot be generated for a graph with {len(hosts)} hosts"
         fix = f"Ask for `ring`, or for `all_to_all` up to {LISTED} hosts, and edit the file."
         raise refuse("option-value", message, fix, path="workload")
     share = size_text(size / len(hosts))

@@ -219,7 +219,7 @@ def _rounds(file: Source, rows: list[_Line], triggers: dict[int, _Trigger]) -> l
         after += 1
     if -1 in rounds:
         message = f"{rounds.count(-1)} connections never start, this one first: "
-        message += "their triggers run in a circle, or wait for more than fire them"
+        message += "their triggers form a cycle, or wait for more activations than occur"
         line = rows[rounds.index(-1)].number
         file.stop("import-reference", message, _TRIGGER, line=line)
     return rounds

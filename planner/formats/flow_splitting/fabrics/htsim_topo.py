@@ -109,7 +109,7 @@ def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
     for number, words in file.lines():
         key, value = words[0].lower(), whole(words[1]) if len(words) == 2 else None
         if value is None:
-            message = f"`{' '.join(words)[:60]}` is not a name and a whole number"
+            message = f"`{' '.join(words)[:60]}` is not a name and an integer"
             file.fault("import-syntax", message, _FORM, line=number)
         elif key == "tier":
             values = tiers.setdefault(value, {"bundle": 1, "latency": 0, "switch_latency": 0})
@@ -118,7 +118,7 @@ def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
         elif key in ("nodes", "tiers", "podsize") and values is head:
             head[key] = value
         elif key not in _UNUSED:
-            file.fault("import-syntax", f"`{words[0]}` is not known here", _FORM, line=number)
+            file.fault("import-syntax", f"`{words[0]}` is not a known setting", _FORM, line=number)
     file.stop_if_faulty()
     if sorted(tiers) != list(range(head.get("tiers", 0))) or len(tiers) not in (2, 3):
         message = f"there are values for the tiers {sorted(tiers)}"
@@ -146,7 +146,7 @@ def _sizes(file: Source, head: dict[str, int], tiers: list[dict[str, int]]) -> _
     """Return the numbers of switches; note where radixes, bundles and hosts do not fit."""
     hosts, podsize = head["nodes"], head["podsize"]
     checks = [
-        (hosts % podsize, f"{hosts} nodes are no multiple of the pod size {podsize}"),
+        (hosts % podsize, f"{hosts} nodes are not a multiple of the pod size {podsize}"),
         (podsize % tiers[0]["down"], f"a pod of {podsize} hosts does not fill its ToR switches"),
         (tiers[0]["bundle"] - 1, "hosts with several links are not supported"),
         (tiers[0]["up"] % tiers[1]["bundle"], "the ToR uplinks do not fill their bundles"),

@@ -69,11 +69,11 @@ def _tiers(wiring: Wiring) -> _Tiers:
             continue
         host, switch = ends[0], cable.b if cable.a == ends[0] else cable.a
         if len(ends) == 2 or host in leaf_of:
-            raise NotLeafSpine(f"host {host} does not hang off one switch by one link")
+            raise NotLeafSpine(f"host {host} is not attached to exactly one switch by one link")
         leaf_of[host] = switch
         nics.append(cable.rate)
     if len(leaf_of) < len(is_host) or not is_host:
-        raise NotLeafSpine("some host hangs off no switch")
+        raise NotLeafSpine("a host is not attached to any switch")
     if len(set(nics)) > 1:
         raise NotLeafSpine("the links of the hosts have different rates")
     below: defaultdict[int, list[int]] = defaultdict(list)

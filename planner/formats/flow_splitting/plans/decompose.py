@@ -88,7 +88,7 @@ def _decompose(
             left -= taken
             found.append((taken, path))
         if left > LEFT_OVER * wanted or not found:
-            message = "the amounts on the arcs are no flow; evaluate the plan first"
+            message = "the amounts on the arcs violate flow conservation; evaluate the plan first"
             raise CapabilityError(message)
         scale = wanted / (wanted - left)
         parts += [PathPart(int(flow), size * scale, path) for size, path in _merged(found)]

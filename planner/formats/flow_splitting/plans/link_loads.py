@@ -41,7 +41,7 @@ def fabric_loads(view: View, plan: FabricPlan) -> list[Loads]:
             loads.append(part_loads(fabric, (source, target), entries.spine, lanes, entries.size))
     else:
         if len(plan.rules) != len(steps):
-            raise CapabilityError("the plan has another number of steps than the workload")
+            raise CapabilityError("the plan and the workload have different numbers of steps")
         for rule, step in zip(plan.rules, steps, strict=True):
             reason = why_not(rule, fabric, step.traffic)
             if reason is not None:

@@ -57,7 +57,7 @@ def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
         return (row for number, parts in enumerate(steps) for row in _rows(instance, number, parts))
     if isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return _path_rows(instance, plan)
-    raise CapabilityError("the result holds no plan, so there is nothing to export")
+    raise CapabilityError("the result has no plan, so there is nothing to export")
 
 
 def queue_pairs(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:

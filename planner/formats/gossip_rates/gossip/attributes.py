@@ -66,10 +66,10 @@ def links_of(
         log.warning(doubt)
     if is_directed:
         links, is_uneven = _both_ways(links)
-        notes += ["Of the two directions of a link the slower counts."] if is_uneven else []
+        notes += ["The slower direction of a link counts."] if is_uneven else []
     if is_weighted and options.text("costs", "unit") == "unit":
         # A weight may as well say how strong a link is.
-        notes.append("The weight of a link is taken for the cost of an average.")
+        notes.append("The weight of a link is used as the cost of an exchange.")
         log.warning(notes[-1])
     return links, notes
 

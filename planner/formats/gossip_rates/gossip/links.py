@@ -14,11 +14,11 @@ from planner.models.base.readable import readable
 
 OPTIONS = {
     "costs": (
-        "what an average costs: unit (1, which counts messages), latency (0.0085 ms/km + 4 ms) or "
-        "time (latency and transfer, in ms) (default unit)"
+        "cost of an exchange: unit (1, which counts messages), latency (0.0085 ms/km + 4 "
+        "ms) or time (latency and transfer, in ms) (default unit)"
     ),
-    "message_size": "what a worker sends in one average, for example 45 Mbit (default: not given)",
-    "bandwidth": "rate of every link whose rate the file does not say (default: none)",
+    "message_size": "data sent in one exchange, for example 45 Mbit (default: not given)",
+    "bandwidth": "rate of links that have none in the file (default: none)",
     "objective": "objective of the instance (default fewest_messages)",
 }
 """Options of every format that reads a network of workers."""
@@ -103,7 +103,7 @@ def network(
         log.warning(unused)
         comments.append(unused)
     if costs != "unit" and any(link.cost is not None for link in links):
-        comments.append("The costs that the file gives are left out; `costs=unit` takes them.")
+        comments.append("The costs in the file are ignored; `costs=unit` uses them.")
     return InstanceData(
         values,
         header=changed(labels, names, ends),
@@ -113,8 +113,8 @@ def network(
 
 _COMMENTS = {
     "unit": "Edges without a cost cost 1: the objective counts messages.",
-    "latency": "Costs are latencies in ms: 0.0085 per km and 4 more.",
-    "time": "Costs are the ms that one average takes, latency and transfer.",
+    "latency": "Costs are latencies: 0.0085 ms per km plus 4 ms.",
+    "time": "Costs are the duration of one exchange in ms: latency plus transfer.",
 }
 
 
@@ -134,7 +134,7 @@ def _unused(links: Sequence[Link], rate: float | None, objective: str) -> str | 
         given.insert(0, "`objective=fastest_mixing`")
     return (
         f"`{objective}` does not count the {' and '.join(found)} of links. With "
-        f"{' and '.join(given)} an average costs the time that it takes."
+        f"{' and '.join(given)} an exchange costs its duration."
     )
 
 

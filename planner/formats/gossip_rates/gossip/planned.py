@@ -67,10 +67,10 @@ def planned(result: "Result", instance: "GossipRates", *, rates: bool = False) -
     """
     plan, view = result.plan, instance.view
     if not isinstance(plan, RatesPlan | MatchingPlan):
-        raise CapabilityError("the result holds no plan, so there is nothing to export")
+        raise CapabilityError("the result has no plan, so there is nothing to export")
     if rates and view.objective in SYNCHRONOUS:
         raise CapabilityError(
-            f"a plan for `{view.objective}` holds weights, not rates; export `mixing-matrix`"
+            f"a plan for `{view.objective}` has weights, not rates; export `mixing-matrix`"
         )
     every = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     names = instance.topology.names()

@@ -89,7 +89,7 @@ def _from_matrices(source: Source) -> Machine:
     types, rates = (only_matrix(source, matrices, kind) for kind in ("links", "rates"))
     if types is None:
         refuse_known(source, matrices)
-        source.stop("import-syntax", "there is no table of the types of links", _GIVE)
+        source.stop("import-syntax", "there is no table of link types", _GIVE)
     entries = read_entries(source, types, _GIVE)
     machine = Machine(types.names, _ROCM_TOOL if types.names[0].startswith("GPU") else _AMD_TOOL)
     machine.types = {(a, b): entry.upper() for _, a, b, entry in entries if a != b}
@@ -108,7 +108,7 @@ def _json(source: Source) -> Any:
     try:
         return json.JSONDecoder().raw_decode(source.text, start.end() - 1 if start else 0)[0]
     except (ValueError, RecursionError):
-        source.stop("import-syntax", "this is no whole JSON", _GIVE)
+        source.stop("import-syntax", "the JSON is incomplete", _GIVE)
 
 
 def _unflatten(cells: Mapping[str, str]) -> dict[str, Any]:

@@ -103,7 +103,7 @@ def only_matrix(source: Source, matrices: Iterable[Matrix], kind: str) -> Matrix
     for other in found[1:]:
         if _entries(other) != _entries(found[0]):
             message = f"the table differs from that in line {found[0].line}"
-            fix = "Give one machine at a time: each is a network of its own."
+            fix = "Import one machine at a time."
             source.stop("import-count", message, fix, line=other.line)
     return found[0] if found else None
 
@@ -116,7 +116,7 @@ def read_entries(source: Source, matrix: Matrix, fix: str) -> Iterator[tuple[int
     if len(set(matrix.names)) < len(matrix.names):
         source.stop("import-syntax", "a GPU is named twice", fix, line=matrix.line)
     for line, name in matrix.surplus:
-        source.fault("import-count", f"a line of `{name}`, which is not due", fix, line=line)
+        source.fault("import-count", f"unexpected line for `{name}`", fix, line=line)
     if missing := [name for name in matrix.names if name not in matrix.rows]:
         message = f"there is no line of {', '.join(missing[:8])}"
         source.fault("import-count", message, fix, line=matrix.line)
