@@ -31,7 +31,7 @@ class Robot(Record):
     start: Time = 0.0
     """Earliest time at which it can start."""
     starts_inside: bool = False
-    """Whether it stands in the places of its first visit from time 0 on."""
+    """Whether it occupies the places of its first visit from time 0."""
     ends_inside: bool = False
     """Whether it stays permanently in the places of its last visit."""
     path: Annotated[tuple[Visit, ...], Field(min_length=1)]
