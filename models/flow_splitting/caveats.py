@@ -57,14 +57,14 @@ def overload_warnings(instance: FlowSplitting, busiest: Busiest) -> Iterator[Pla
     others = f"; {overloaded:,} directed links are overloaded in all" if overloaded > 1 else ""
     # The share is that of this plan's paths, so it is also true of a plan that is not optimal.
     message = (
-        f"{busiest.link} is at {_percent(peak)}, overloaded: at most {_percent(1 / peak)} of the "
+        f"{busiest.link} is at {share_words(peak)}, overloaded: at most {share_words(1 / peak)} of the "
         "demand fits on this plan's paths (all demands scaled alike). "
         f"Raise `{field}` to {rate} or lower the demands{others}."
     )
     yield PlanWarning(code="link-overloaded", field=field, message=message)
 
 
-def _percent(share: float) -> str:
+def share_words(share: float) -> str:
     """Return a percentage with enough digits to tell it from 100 % and from 0 %."""
     digits = 7 if abs(share - 1) < 0.01 else 3
     return f"{100 * share:,.0f} %" if share >= 2 else f"{100 * share:.{digits}g} %"

@@ -10,6 +10,7 @@ from planner.models.operator_sharding.graph import Node
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import text
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
+from planner.models.operator_sharding.strategy import batch_letters, describe
 
 
 def table(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Table:
@@ -39,12 +40,16 @@ def table(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Table:
         parameters = [each for each in node.operands if each.role == "parameter"]
         return ", ".join(text(sharding.states[each]) for each in parameters) or None
 
+    batch = batch_letters(instance.view)
+
     def make(places: IntArray) -> list[Column]:
         cells = np.array([row(nodes[at]) for at in places], object).reshape(-1, len(heads)).T
         texts = [Column(head, cells[at]) for at, head in enumerate(heads[:5])]
         if has_own_states:
             states = np.array([optimizer_state(nodes[at]) for at in places], object)
             texts.insert(heads.index("output"), Column("optimizer state", states))
+        strategies = [describe(sharding, nodes[at], batch[nodes[at]]) for at in places]
+        texts.insert(1, Column("strategy", np.array(strategies, object)))
         return texts + [Column(heads[at], cells[at].astype(float), DURATION) for at in (5, 6)]
 
     return Table("operators", 0 if faults else len(nodes), make)

@@ -1,25 +1,105 @@
 """The headline of a result: the decision, its objective, and the gain over the usual baseline."""
 
+import importlib
+import importlib.util
+import logging
+import re
+from collections.abc import Callable
+
+from planner.catalog import get
+from planner.models.base.artefacts import Plan
+from planner.models.base.instance import Instance
+from planner.models.base.readable import counted
 from planner.results import shown
+from planner.results.gain import gain_words
+from planner.results.instance import known_instance
 from planner.results.result import Result
 from planner.results.warnings import is_outdated, warnings_of
 from planner.results.wording import STOPS, no_plan
+from planner.solvers.headline import Headline, Outcome
+
+log = logging.getLogger(__name__)
+
+Hook = Callable[[Instance, Plan, Outcome], Headline]
 
 
 def headline(result: Result) -> str:
     """Return what a result says to do, or why it has no plan, in one or two sentences."""
     if result.is_infeasible:
-        cause = f" {result.why[0].message}" if result.why else ""
-        return f"Infeasible: {no_plan(result.bound_scope)} meets the constraints.{cause}"
+        return _infeasible(result)
     if result.plan is None:
         if result.stopped_by is None:
             return f"No plan found: `{result.method}` ended without one."
         return f"No plan found: `{result.method}` was stopped by {STOPS[result.stopped_by]}."
-    if result.objective is None:
+    objective = result.objective
+    if objective is None:
         return f"The plan of `{result.method}` has not been verified; run `planner verify`."
     if is_outdated(warnings_of(result)):
         return "The stored plan is no longer valid: solve the instance again."
     if result.violations:
-        return f"The plan of `{result.method}` violates constraints."
-    value = shown.predicted(result.objective, result.problem, result.metrics)
-    return f"The plan of `{result.method}` has {shown.label(result.objective.name)} {value}."
+        return _violating(result)
+    instance = known_instance(result)
+    parts = None if instance is None else parts_of(result, instance)
+    is_share = parts is not None and parts.is_share
+
+    def text_of(value: float | None) -> str:
+        return shown.brief(value, result.problem, objective, result.metrics, is_share=is_share)
+
+    value = text_of(objective.value) + shown.error_words(result.metrics)
+    if instance is None or parts is None:
+        label = "predicted " * (shown.ERROR in result.metrics) + shown.label(objective.name)
+        return f"The plan of `{result.method}` has {label} {value}."
+    gain = gain_words(instance, parts, objective, result.method, text_of)
+    return (
+        f"{parts.decision}: {parts.outcome.replace('{}', value, 1)}{gain}. {parts.remark}".strip()
+    )
+
+
+def parts_of(result: Result, instance: Instance) -> Headline | None:
+    """Return what the problem's hook says of a feasible plan; `None` where it has none."""
+    hook = _hook(result.problem)
+    if hook is None or result.plan is None or result.objective is None or result.value is None:
+        return None
+    outcome = Outcome(
+        method=result.method,
+        objective=result.objective.name,
+        value=result.value,
+        metrics={**result.metrics, **{each.name: each.value for each in result.objectives}},
+    )
+    try:
+        return hook(instance, result.plan, outcome)
+    except (LookupError, ValueError):
+        # A result file is read without verification, so its plan need not fit its instance.
+        log.debug("the plan has no headline of its problem", exc_info=True)
+        return None
+
+
+def _hook(name: str) -> Hook | None:
+    """Return the `headline` that a package of the problem exports or has in `headline.py`."""
+    problem = get(name)
+    for package in (problem.solver_room(), problem.model_room()):
+        hook: Hook | None = getattr(package, "headline", None)
+        module = f"{package.__name__}.headline"
+        if not callable(hook) and hasattr(package, "__path__") and importlib.util.find_spec(module):
+            hook = importlib.import_module(module).headline
+        if callable(hook):
+            return hook
+    return None
+
+
+def _infeasible(result: Result) -> str:
+    verdict = f"Infeasible: {no_plan(result.bound_scope)} satisfies the constraints."
+    if not result.why:
+        return verdict
+    cause = result.why[0]
+    sentence = re.split(r"(?<=\.) (?=[A-Z`])", cause.message)[0].removesuffix(".")
+    return f"{verdict} First cause (`{cause.constraint}`, {cause.where}): {sentence}."
+
+
+def _violating(result: Result) -> str:
+    first, *others = result.violations
+    amount = "" if first.amount is None else f" by {shown.quantity(first.amount, first.unit)}"
+    more = f", and has {counted(len(others), 'more violation')}" if others else ""
+    return (
+        f"The plan is not feasible: it violates `{first.constraint}`{amount} ({first.where}){more}."
+    )

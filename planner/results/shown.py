@@ -112,6 +112,25 @@ def judged(
     return f"{rounded(value / factor, expected_error(metrics))} {name}"
 
 
+def brief(
+    value: float | None,
+    problem: str,
+    objective: Objective,
+    metrics: Mapping[str, Metric],
+    *,
+    is_share: bool = False,
+) -> str:
+    """Return a value of the first objective for a headline, in about three digits."""
+    if value is None or ERROR in metrics:
+        return judged(value, problem, objective, metrics)
+    unit = "%" if is_share else objective_unit(problem, objective)
+    if dimension_of(unit) is not None:
+        return quantity(value, unit)
+    # Just above or below 1, as of a utilisation or a convergence factor, the distance matters.
+    digits = MORE_DIGITS if abs(value - 1) < 0.005 else DIGITS - 1
+    return quantity(100 * value if is_share else value, unit, digits)
+
+
 def predicted(objective: Objective | None, problem: str, metrics: Mapping[str, Metric]) -> str:
     """Return the first objective of a plan, a prediction with its error: `7.9 s ± 13 %`."""
     if objective is None or objective.value is None:

@@ -77,10 +77,15 @@ def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> Uniform
     return min(candidates, key=lambda x: evaluate(instance, x).objective.value or 0, default=plan)
 
 
+def fitting_plan(instance: HierarchicalSharding, name: str) -> UniformPlan:
+    """Return a named plan with a schedule that fits in memory, if there is one."""
+    return _within_memory(instance, plan_of(instance.view, name))
+
+
 def _solve(name: str, instance: HierarchicalSharding, run: Run) -> Answer:
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    return answer_with(instance, run, _within_memory(instance, plan_of(instance.view, name)))
+    return answer_with(instance, run, fitting_plan(instance, name))
 
 
 # The entries of `METHODS`, which says what each of them is.

@@ -18,6 +18,7 @@ from planner.models.operator_sharding.input.fields import Policy
 from planner.models.operator_sharding.input.named import role_of
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout
+from planner.models.operator_sharding.strategy import batch_letters
 from planner.models.operator_sharding.tables.costs import Costs, Memo, Point, Variable
 from planner.models.operator_sharding.tables.factors import Region
 from planner.models.operator_sharding.view import View
@@ -127,13 +128,7 @@ def _wishes(name: str, instance: OperatorSharding) -> Iterator[Layout]:
         alone = [_alone(instance, at) for at in range(len(view.sizes))]
         yield from map(layouts.in_order, zip(*alone, strict=False))
     elif name != "propagate":
-        # The batch is the first axis of the inputs, followed through the graph.
-        batch = {x: 0 for x in view.tensors.values() if x.role == "input" and x.shape}
-        for node in view.nodes:
-            pairs = zip(node.operands, node.form.letters, strict=False)
-            letter = next((letters[batch[x]] for x, letters in pairs if x in batch), "B")
-            if letter in node.output.letters:
-                batch[node.output] = node.output.letters.index(letter)
+        for letter in batch_letters(view).values():
             yield layouts.in_order([letter] * len(view.sizes))
 
 

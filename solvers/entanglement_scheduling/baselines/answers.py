@@ -35,21 +35,27 @@ def scheduled(instance: EntanglementScheduling, admitted: Admitted[int], run: Ru
     if proof.infeasible:
         return Answer(infeasible=True, certificate=proof.certificate)
     tasks = [task for task, _, _ in rows]
-    starts = [_tiled(view, found, hyperperiod) for _, found, hyperperiod in rows]
-    protocol, protocols = _protocols(tasks)
-    plan = SchedulePlan(
-        demand=np.array([task.place for task in tasks], dtype=np.int64),
-        start=np.concatenate([np.zeros(0, np.int64), *starts]),
-        protocol=None if view.is_rigid else protocol,
-        protocols=protocols,
-    )
     is_offered = all(task.offer is None or _offers(view, task) for task in tasks)
     return Answer(
-        plan=plan,
+        plan=schedule_of(view, admitted),
         objective=_objective(instance, tasks, [task.length for task in tasks]),
         certificate=proof.certificate if is_offered else widened(view, proof.certificate),
         stopped_by=admitted.stopped_by,
         deterministic=admitted.stopped_by is None,
+    )
+
+
+def schedule_of(view: View, admitted: Admitted[int]) -> SchedulePlan:
+    """Return the plan whose repetitions start at the slots found."""
+    rows = _rows(admitted)
+    tasks = [task for task, _, _ in rows]
+    starts = [_tiled(view, found, hyperperiod) for _, found, hyperperiod in rows]
+    protocol, protocols = _protocols(tasks)
+    return SchedulePlan(
+        demand=np.array([task.place for task in tasks], dtype=np.int64),
+        start=np.concatenate([np.zeros(0, np.int64), *starts]),
+        protocol=None if view.is_rigid else protocol,
+        protocols=protocols,
     )
 
 

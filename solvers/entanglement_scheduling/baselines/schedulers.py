@@ -6,6 +6,7 @@ with others on the same offers; `published` takes the protocols of the published
 
 from planner.models.base.errors import refuse
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines import (
     pts,
@@ -14,7 +15,11 @@ from planner.solvers.entanglement_scheduling.baselines import (
     rcpsp_pb,
 )
 from planner.solvers.entanglement_scheduling.baselines.admission import Scheduler, admit
-from planner.solvers.entanglement_scheduling.baselines.answers import preempted, scheduled
+from planner.solvers.entanglement_scheduling.baselines.answers import (
+    preempted,
+    schedule_of,
+    scheduled,
+)
 from planner.solvers.entanglement_scheduling.baselines.pieces import Course, Reserves
 from planner.solvers.entanglement_scheduling.baselines.rcpsp_cedf import look_ahead
 from planner.solvers.entanglement_scheduling.baselines.tasks import (
@@ -51,6 +56,12 @@ def rcpsp_np_fpr(instance: EntanglementScheduling, run: Run) -> Answer:
 def rcpsp_np_edf(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the schedule by earliest deadline first on every qubit."""
     return _rigid(instance, run, rcpsp.np_edf)
+
+
+def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
+    """Return the plan of `rcpsp_np_edf` alone; its bound would need a solver."""
+    tasks = periodic_tasks(instance, shortest)
+    return schedule_of(instance.view, admit(tasks, rcpsp.np_edf, Run(), together=False))
 
 
 def rcpsp_cedf(instance: EntanglementScheduling, run: Run) -> Answer:

@@ -1,0 +1,97 @@
+"""The gain of a plan over the baselines that its headline names."""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from planner.catalog import get
+from planner.catalog.problem import resolve
+from planner.models.base.errors import PlannerError
+from planner.models.base.evaluation import Objective, Violation
+from planner.models.base.instance import Instance
+from planner.models.base.rounding import CONTINUOUS
+from planner.results import shown
+from planner.results.recheck import recompute
+from planner.solvers.contract import Answer, Run
+from planner.solvers.headline import FASTER, Baseline, Headline
+
+FACTOR_FROM = 2.0
+"""Ratio from which a gain is a factor rather than a percentage."""
+SPEEDUP_FROM = 1.1
+"""The same for times."""
+NEGLIGIBLE = 0.001
+"""Relative difference below which no percentage is given."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reached:
+    """What a baseline reaches; of a random one the mean over its samples."""
+
+    value: float | None
+    violation: Violation | None
+
+
+def reached(instance: Instance, baseline: Baseline) -> Reached | None:
+    """Run a baseline in this process and evaluate its plan; `None` where it has no plan."""
+    problem = get(instance.problem)
+    methods = {each.name: each for each in problem.solver_room().METHODS}
+    method = None if baseline.method is None else methods[baseline.method]
+    if method is not None and method.refuses(instance) is not None:
+        return None
+    try:
+        if baseline.plan is not None:
+            answer = Answer(plan=baseline.plan())
+        else:
+            assert method is not None, "a baseline has a method or a plan"
+            answer = resolve(method.entry)(instance, Run(options=baseline.options))
+        evaluation, _ = recompute(problem, instance, Answer(plan=answer.plan))
+    except PlannerError:
+        return None
+    if evaluation is None:
+        return None
+    spread = answer.statistics.get(evaluation.objective.name)
+    value = evaluation.objective.value if spread is None else spread.mean
+    return Reached(value, next(iter(evaluation.violations), None))
+
+
+def gain_words(
+    instance: Instance,
+    parts: Headline,
+    objective: Objective,
+    method: str,
+    text_of: Callable[[float], str],
+) -> str:
+    """Return what follows the objective: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
+
+    `method` made the plan, and `text_of` writes a value of the objective.
+    """
+    own = objective.value if parts.compared is None else parts.compared
+    assert own is not None
+    failed = ""
+    for baseline in parts.baselines:
+        found = None if baseline.method == method else reached(instance, baseline)
+        if found is None:
+            continue
+        if found.violation is not None:
+            general = f"violates `{found.violation.constraint}`"
+            failed += f"; {baseline.name} {parts.failures.get(found.violation.code, general)}"
+        elif found.value is not None:
+            if math.isclose(own, found.value, rel_tol=CONTINUOUS):
+                return f", the same as {baseline.name}{failed}"
+            is_better = (own < found.value) == (objective.sense == "min")
+            word = parts.comparative[0 if is_better else 1]
+            amount = _amount(own, found.value, is_speed=parts.comparative == FASTER)
+            return f", {amount}{word} than {baseline.name} ({text_of(found.value)}){failed}"
+    return failed
+
+
+def _amount(own: float, other: float, *, is_speed: bool) -> str:
+    """Return `1.4x ` or `12 % `; nothing where one of the two is zero."""
+    low, high = sorted((own, other))
+    if low <= 0:
+        return ""
+    ratio = high / low
+    if ratio >= (SPEEDUP_FROM if is_speed else FACTOR_FROM):
+        return f"{ratio:.1f}x " if ratio < 10 else f"{shown.number(ratio, 2)}x "
+    share = ratio - 1 if is_speed else abs(own - other) / other
+    return "under 0.1 % " if share < NEGLIGIBLE else f"{shown.number(100 * share, 2)} % "

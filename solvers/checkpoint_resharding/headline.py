@@ -1,0 +1,31 @@
+"""The headline: how the state reaches its new shards, against placing them in rank order."""
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted, readable
+from planner.models.checkpoint_resharding.instance import CheckpointResharding
+from planner.models.checkpoint_resharding.plan import ReshardingPlan, StoragePlan
+from planner.solvers.headline import LESS, Baseline, Headline, Outcome
+
+MOST_RANGES = 5_000
+"""Ranges of the old and the new layout up to which the baseline is planned."""
+
+
+def headline(instance: CheckpointResharding, plan: ReshardingPlan, outcome: Outcome) -> Headline:
+    """Return the way of resharding, and the bytes that it moves."""
+    view = instance.view
+    shards = counted(view.slots, "shard")
+    if isinstance(plan, StoragePlan):
+        decision = f"Convert the checkpoint in storage and load {shards}"
+    elif len(plan.sender):
+        decision = f"Reshard into {shards} with {counted(len(plan.sender), 'direct transfer')}"
+    else:
+        decision = f"Assign {shards} to the devices that already hold the data"
+    seconds = outcome.metrics["resharding_time"]
+    duration = f" (predicted {readable(seconds, DURATION)})" if seconds else ""
+    baseline = Baseline(name="assigning shards in rank order", method="in_place")
+    return Headline(
+        decision=decision,
+        outcome="{} moved" + duration,
+        baselines=[baseline] if len(view.shards) + len(view.stored) <= MOST_RANGES else [],
+        comparative=LESS,
+    )

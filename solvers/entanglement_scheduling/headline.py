@@ -1,0 +1,53 @@
+"""The headline: which demands are admitted, against earliest deadline first."""
+
+from planner.models.base.readable import counted
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
+from planner.solvers.entanglement_scheduling.sizes import intervals
+from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
+
+MOST_TASKS = 30
+MOST_DEMANDS = 8
+MOST_INTERVALS = 20_000
+MOST_SLOTS = 20_000
+"""Sizes up to which the baseline is scheduled; each demand needs a search for its protocols."""
+
+_OUTCOMES = {
+    "throughput": "throughput {}",
+    "goodput": "goodput {}",
+    "latency": "total protocol latency {}",
+    "demands": "{} served",
+    "weight": "admitted weight {}",
+}
+
+
+def headline(
+    instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
+) -> Headline:
+    """Return the admitted demands, and say so if some miss their fidelity."""
+    view = instance.view
+    admitted = len(plan.demand)
+    demands = counted(len(view.demands), "task" if view.is_rigid else "demand")
+    cycle = counted(view.hyperperiod, "slot")
+    is_latency = outcome.objective == "latency"
+    is_small = (
+        len(view.demands) <= (MOST_TASKS if view.is_rigid else MOST_DEMANDS)
+        and view.hyperperiod <= MOST_SLOTS
+        and intervals(instance) <= MOST_INTERVALS
+    )
+    # Latencies are sums, and comparable only over the same demands.
+    is_comparable = not is_latency or all(want.mandatory for want in view.demands)
+    baseline = Baseline(
+        name="earliest deadline first", method="rcpsp_np_edf", plan=lambda: edf_plan(instance)
+    )
+    below = outcome.metrics.get("below_fidelity")
+    remark = f"After decoherence, {below} of {admitted} will miss the minimum fidelity."
+    return Headline(
+        decision=f"Admit {admitted:,} of {demands} in a cycle of {cycle}",
+        outcome=_OUTCOMES[outcome.objective],
+        baselines=[baseline] if is_small and is_comparable else [],
+        comparative=LOWER if is_latency else HIGHER,
+        failures={"mandatory-missing": "rejects a mandatory demand"},
+        remark=remark if below else "",
+    )

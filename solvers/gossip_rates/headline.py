@@ -1,0 +1,53 @@
+"""The headline: the gossip rates or weights, against equal ones on every edge."""
+
+from planner.models.base.readable import counted
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.solvers.gossip_rates.baselines.rules import equal_plan
+from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
+
+MOST_NODES = 400
+MOST_EDGES = 3_000
+"""Sizes up to which the eigenvalues of the baseline are computed."""
+
+_OUTCOMES = {
+    "fastest_mixing": ("algebraic connectivity {}", HIGHER),
+    "edge_selection": ("algebraic connectivity {}", HIGHER),
+    "gradient_rate": ("sustainable gradient rate {}", HIGHER),
+    "fewest_messages": ("communication cost {} per gradient round", LOWER),
+    "total_resistance": ("total effective resistance {}", LOWER),
+    "fdla": ("convergence factor {} per step", LOWER),
+    "fmmc": ("second-largest eigenvalue modulus {}", LOWER),
+}
+
+
+def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
+    """Return which edges gossip, and how fast the workers then agree."""
+    view = instance.view
+    baseline = Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view))
+    if isinstance(plan, MatchingPlan):
+        decision = (
+            f"Gossip in {counted(len(plan.share), 'matching')} over {_edges(instance, outcome)}"
+        )
+    elif outcome.objective in ("fdla", "fmmc"):
+        decision = (
+            f"Average with weights on {(plan.rate != 0).sum():,} of {counted(view.edges, 'edge')}"
+        )
+        baseline = Baseline(name="the best constant weight", method="best_constant")
+    elif outcome.objective == "edge_selection":
+        decision = f"Select {_edges(instance, outcome)}"
+    else:
+        highest = f"{float(f'{plan.rate.max():.3g}'):g}" + "/s" * (view.unit == "1/s")
+        decision = f"Gossip on {_edges(instance, outcome)} at rates up to {highest}"
+    words, comparative = _OUTCOMES[outcome.objective]
+    is_small = view.nodes <= MOST_NODES and view.edges <= MOST_EDGES
+    return Headline(
+        decision=decision,
+        outcome=words,
+        baselines=[baseline] if is_small else [],
+        comparative=comparative,
+    )
+
+
+def _edges(instance: GossipRates, outcome: Outcome) -> str:
+    return f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"

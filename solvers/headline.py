@@ -1,0 +1,79 @@
+"""What the `headline(instance, plan, outcome)` hook of a problem is given, and what it returns.
+
+The hook is only called for a plan that satisfies every constraint.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from planner.models.base.artefacts import Plan
+
+FASTER = ("faster", "slower")
+LESS = ("less", "more")
+HIGHER = ("higher", "lower")
+LOWER = ("lower", "higher")
+
+NAMED = 3
+"""Names that a headline lists."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """What the evaluator found for the plan."""
+
+    method: str
+    objective: str
+    """Name of the first objective."""
+    value: float
+    metrics: Mapping[str, Any]
+    """The metrics and the values of all objectives, by name."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Baseline:
+    """A usual way to decide. It must be deterministic, take well under a second, and use no solver.
+
+    The hook leaves it out where the instance is too large for that.
+    """
+
+    name: str
+    """As it stands in a sentence: `ECMP`, `an even layer split`."""
+    method: str | None = None
+    """The method that is run, unless it refuses the instance or has made the result itself."""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    plan: Callable[[], Plan] | None = None
+    """Makes the plan in place of the method, which would also spend time on a bound."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Headline:
+    """The parts of `<decision>: <outcome>, <gain over a baseline>. <remark>`."""
+
+    decision: str
+    """What to do, without a full stop."""
+    outcome: str
+    """The objective in words; the first `{}` stands for its value."""
+    is_share: bool = False
+    """Whether the objective is shown as a percentage."""
+    baselines: Sequence[Baseline] = ()
+    """The first that satisfies the constraints is compared with; those before it are named."""
+    comparative: tuple[str, str] = FASTER
+    """The words for a better and for a worse objective."""
+    compared: float | None = None
+    """The figure of the plan that is comparable with the baseline's, if not its objective."""
+    failures: Mapping[str, str] = field(default_factory=dict)
+    """What to say of a baseline by the code of its violation: `does not fit in memory`."""
+    remark: str = ""
+    """A second sentence."""
+
+
+def joined(words: Sequence[str]) -> str:
+    """Return `a, b and c`."""
+    return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
+
+
+def named(names: Sequence[str]) -> str:
+    """Return the first of the user's names in backticks, and the count of the others."""
+    more = [f"{len(names) - NAMED:,} more"] if len(names) > NAMED else []
+    return joined([*(f"`{name}`" for name in names[:NAMED]), *more])

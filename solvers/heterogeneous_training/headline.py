@@ -1,0 +1,87 @@
+"""The headline: the parallelism degrees and the layer split, against an even split."""
+
+from planner.models.base.readable import counted
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
+from planner.solvers.headline import Baseline, Headline, Outcome
+
+MOST_GPUS = 64
+MOST_CLUSTERS = 2
+MOST_SAMPLES = 1_024
+"""GPUs, clusters and global batch up to which the best degrees of an even split are searched for."""
+MOST_PASSES = 20_000
+"""Forward passes of a step up to which the plan is simulated again with an even split."""
+LISTED_STAGES = 8
+
+_SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
+
+
+def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Headline:
+    """Return the layout and its predicted time."""
+    if isinstance(plan, GridPlan):
+        regions = counted(len({name for stage in plan.regions for name in stage}), "region")
+        degrees = f"PP {len(plan.regions)}, DP {len(plan.regions[0])}"
+        return Headline(
+            decision=f"Train with {degrees} across {regions}",
+            outcome="predicted {} of communication per step",
+        )
+    if isinstance(plan, GraphPlan):
+        layers = _by_stage([len(stage.layers) for stage in plan.stages])
+        tensor = _degree([stage.tensor for stage in plan.stages])
+        data = _degree([stage.data for stage in plan.stages])
+        return Headline(
+            decision=f"Train with TP {tensor}, PP {len(plan.stages)}, DP {data}, layers {layers}",
+            outcome="predicted {} per micro-batch",
+        )
+    decision = f"Train on {counted(outcome.metrics['gpus'], 'GPU')} with {_degrees(plan)}"
+    if len(plan.stages) > 1:
+        decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
+    return Headline(
+        decision=decision,
+        outcome="predicted {} per step",
+        baselines=[] if outcome.method == "uniform" else _baselines(instance, plan, outcome),
+        failures={"memory-over-limit": "does not fit in memory"},
+    )
+
+
+def _degrees(plan: PipelinePlan) -> str:
+    words = [f"TP {_degree([stage.tensor for stage in plan.stages])}", f"PP {len(plan.stages)}"]
+    optional = {"VPP": plan.interleave, "CP": plan.context, "EP": plan.expert}
+    words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
+    sharding = _SHARDINGS.get(plan.effective_sharding) if plan.data * plan.context > 1 else None
+    words.append(f"DP {plan.data}" + (f" ({sharding})" if sharding else ""))
+    return ", ".join(words)
+
+
+def _degree(degrees: list[int]) -> str:
+    return str(degrees[0]) if len(set(degrees)) == 1 else _by_stage(degrees)
+
+
+def _by_stage(counts: list[int]) -> str:
+    if len(counts) <= LISTED_STAGES:
+        return "/".join(map(str, counts))
+    return " to ".join(map(str, sorted({min(counts), max(counts)}))) + " per stage"
+
+
+def _baselines(
+    instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
+) -> list[Baseline]:
+    """Return the even split at its best degrees; on larger clusters, at those of the plan."""
+    view = instance.view
+    layers = [stage.layers for stage in plan.stages]
+    is_even = max(layers) - min(layers) <= 1
+    if is_even and len(view.alive) == 1:
+        return []
+    is_small = view.gpus <= MOST_GPUS and view.training.global_batch <= MOST_SAMPLES
+    if is_small and len(view.alive) <= MOST_CLUSTERS:
+        return [Baseline(name="the best even layer split", method="uniform")]
+    passes = outcome.metrics["micro_batches"] * len(layers) * plan.interleave
+    if is_even or passes > MOST_PASSES:
+        return []
+    each, left_over = divmod(sum(layers), len(layers))
+    stages = tuple(
+        stage.model_copy(update={"layers": each + (at < left_over)})
+        for at, stage in enumerate(plan.stages)
+    )
+    even = plan.model_copy(update={"stages": stages})
+    return [Baseline(name="an even layer split at these degrees", plan=lambda: even)]

@@ -1,0 +1,29 @@
+"""The headline: the passing orders, against first come, first served."""
+
+from planner.models.base.readable import counted
+from planner.models.passing_order.instance import PassingOrder
+from planner.models.passing_order.plan import OrdersPlan
+from planner.solvers.headline import Baseline, Headline, Outcome, named
+
+MOST_STAYS = 2_000
+"""Stays in shared places up to which the baseline books the paths."""
+
+
+def headline(instance: PassingOrder, plan: OrdersPlan, outcome: Outcome) -> Headline:
+    """Return the order at the only shared place, or else how many orders there are."""
+    view = instance.view
+    robots = counted(len(view.names), "robot")
+    places = list(view.stays_in)
+    if not places:
+        decision = f"Let {robots} drive without waiting, as no place is shared"
+    elif len(places) == 1:
+        decision = f"Pass `{places[0]}` in the order {named(plan.orders[places[0]])}"
+    else:
+        decision = f"Fix the passing order of {robots} at {len(places):,} shared places"
+    baseline = Baseline(name="first come, first served", method="first_come")
+    return Headline(
+        decision=decision,
+        outcome="makespan {}" if outcome.objective == "makespan" else "mean arrival time {}",
+        baselines=[baseline] if places and len(view.stays) <= MOST_STAYS else [],
+        failures={"deadlock": "ends in a deadlock"},
+    )
