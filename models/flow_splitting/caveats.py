@@ -57,8 +57,8 @@ def overload_warnings(instance: FlowSplitting, busiest: Busiest) -> Iterator[Pla
     others = f"; {overloaded:,} directed links are overloaded in all" if overloaded > 1 else ""
     # The share is that of this plan's paths, so it is also true of a plan that is not optimal.
     message = (
-        f"{busiest.link} is at {share_words(peak)}, overloaded: at most {share_words(1 / peak)} of the "
-        "demand fits on this plan's paths (all demands scaled alike). "
+        f"{busiest.link} is at {share_words(peak)}, overloaded: at most {share_words(1 / peak)} "
+        "of the demand fits on this plan's paths (all demands scaled alike). "
         f"Raise `{field}` to {rate} or lower the demands{others}."
     )
     yield PlanWarning(code="link-overloaded", field=field, message=message)

@@ -113,7 +113,7 @@ class Comparison(Record):
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        from planner.results.html import table
+        from planner.results.html import lead, table
 
         first = next((row.objective for row in self.rows if row.objective), None)
         name = "objective" if first is None else label(first.name)
@@ -134,7 +134,7 @@ class Comparison(Record):
         if self.bound is not None:
             who = source_words(str(self.bound_source), self.bound_scope)
             bound = f"bound {judged(self.bound, self.problem, first)} ({who})"
-        return table(columns, rows, f"{self.name}: {bound}", self.warning_lines())
+        return lead(f"{self.name}: {bound}", self.warning_lines()) + table(columns, rows)
 
 
 def compare(

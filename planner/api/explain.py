@@ -1,6 +1,7 @@
-"""`explain`: what binds a plan, why there is none, and how far the proof reaches, in words."""
+"""`explain`: the bottlenecks of a plan or why there is none, and what is proved, in words."""
 
 from collections.abc import Iterator
+from html import escape
 from pathlib import Path
 
 from planner.api.solve import solve
@@ -11,28 +12,17 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.results import shown
 from planner.results.instance import instance_of
+from planner.results.proof import bounds
 from planner.results.records import Status
 from planner.results.result import Result
 from planner.results.warnings import is_outdated, warnings_of
-from planner.results.wording import no_plan, optimal_plan
+from planner.results.wording import reported_by, status_words
 
 REASONS = {
     "busiest": (
-        "What limits the plan: the busiest link or NIC (`planner explain`).",
+        "The bottleneck of the plan: the busiest link or NIC (`planner explain`).",
         "`leaf3 -> spine0`",
     ),
-}
-
-_PROOFS = {
-    "certificate": "proved by a certificate that was re-checked without a solver",
-    "enumeration": "proved by trying all plans, which was repeated without a solver",
-}
-_STOPS = {
-    "time": "the time limit",
-    "gap": "the gap that was asked for",
-    "interrupt": "an interruption",
-    "memory": "a lack of memory",
-    "crash": "a crash of the solver",
 }
 
 _SHOWN = 10
@@ -47,11 +37,11 @@ class Explanation(Record):
     """Name of the instance."""
     status: Status
     headline: str
-    """One sentence: what came out."""
+    """The decision and its gain over the usual baseline, as `Result.headline`."""
     proof: str
-    """One or two sentences: what is proved, and by whom."""
+    """One or two sentences: the bound, its source, and whether it is verified."""
     reasons: tuple[Reason, ...] = ()
-    """What binds the plan, what it breaks, or why there is none; the most important first."""
+    """Bottlenecks, violations, or causes of infeasibility; the most important first."""
     warnings: tuple[PlanWarning, ...] = ()
     """Why the headline may not hold in the real system."""
 
@@ -60,32 +50,33 @@ class Explanation(Record):
             f"{reason.constraint} ({reason.where}): {reason.message}" for reason in self.reasons
         ]
         warnings = [f"Warning: {each}" for each in self.warnings]
-        return "\n".join((self.headline, *warnings, self.proof, *lines))
+        return "\n".join((self.headline, *warnings, *lines, self.proof))
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        from planner.results.html import table
+        from planner.results.html import lead, table
 
         rows = [(reason.constraint, reason.where, reason.message) for reason in self.reasons]
-        return table(("what", "where", "why"), rows, f"{self.headline} {self.proof}", self.warnings)
+        reasons = table(("what", "where", "why"), rows) if rows else ""
+        return f"{lead(self.headline, self.warnings)}{reasons}<p>{escape(self.proof)}</p>"
 
 
 def explain(
     source: ResultSource | InstanceSource, *, data_dir: str | Path | None = None
 ) -> Explanation:
-    """Say what binds the plan of a result, or why there is none.
+    """Return the headline of a result, its bottlenecks or why it has no plan, and its proof.
 
     Parameters
     ----------
     source
         A result or the path of its file; or an instance, its path or data, which is solved first.
     data_dir
-        Folder of the side-cars of a result's instance; beside the result if not given.
+        Folder with the data files of a result's instance; by default that of the result.
 
     Raises
     ------
     InputError
-        For a file that is neither a result nor an instance, or whose side-cars are missing.
+        For a file that is neither a result nor an instance, or whose data files are missing.
     AuditError
         For a result file that was edited.
 
@@ -95,10 +86,8 @@ def explain(
     holds = result.plan is not None and not result.violations
     instance = _instance_of(result, data_dir) if holds else None
     warnings = warnings_of(result)
-    headline = _headline(result)
     proof = _proof(result)
     if is_outdated(warnings):
-        headline = f"`{result.instance.name}` has a stored plan that is no longer valid."
         proof = "Its stored values are those of the version that solved it."
     elif holds:
         reasons += [] if instance is None else _hook(result, instance)
@@ -107,7 +96,7 @@ def explain(
         problem=result.problem,
         name=result.instance.name,
         status=result.status,
-        headline=headline,
+        headline=result.headline,
         proof=proof,
         reasons=tuple(reasons),
         warnings=warnings,
@@ -169,46 +158,22 @@ def _broken(violation: Violation) -> Reason:
         code=violation.code,
         constraint=violation.constraint,
         where=violation.where,
-        message=f"The plan breaks this limit{amount}.",
+        message=f"The plan violates this constraint{amount}.",
     )
-
-
-def _headline(result: Result) -> str:
-    name, objective = result.instance.name, result.objective
-    if result.status == "infeasible":
-        return f"{name} has {no_plan(result.bound_scope)}."
-    if objective is None and result.plan is not None:
-        return f"The plan of `{result.method}` for {name} was not re-checked; `planner verify` can."
-    if objective is None:
-        stop = _STOPS.get(result.stopped_by or "", "its own decision")
-        return f"No plan was found for {name}: `{result.method}` was ended by {stop}."
-    if result.status == "violates_limits":
-        return f"The plan of `{result.method}` for {name} breaks limits."
-    kind = optimal_plan(result.bound_scope) if result.is_optimal else "a plan"
-    value = shown.predicted(objective, result.problem, result.metrics)
-    return f"{name} has {kind} with {shown.label(objective.name)} {value}."
 
 
 def _proof(result: Result) -> str:
     if result.status == "infeasible":
-        return (
-            "That is proved, and the proof was re-checked without a solver."
-            if result.verified
-            else "That is the word of a solver, which cannot be re-checked."
-        )
+        if result.verified:
+            return "The proof of infeasibility was verified without a solver."
+        return f"Infeasibility is {reported_by(result.provenance.solver)}."
     if result.bound is None:
-        return "How good a plan could be is not known."
-    value = shown.judged(result.bound, result.problem, result.objective, result.metrics)
-    solver = result.provenance.solver or "a solver"
-    proof = _PROOFS.get(result.bound_source or "", f"the word of {solver}, not re-checked")
-    reach = ""
-    if result.gap is not None and not result.is_optimal:
-        reach = f" The plan is within {shown.percent(result.gap)} of it."
-    if result.solver_bound is not None:
-        tighter = shown.judged(result.solver_bound, result.problem, result.objective)
-        reach += f" {result.solver_bound_by} says {tighter}, which was not re-checked."
-    if result.checked_bound is not None:
-        looser = shown.judged(result.checked_bound, result.problem, result.objective)
-        reach += f" A certificate that was re-checked without a solver proves {looser}."
-    plan = no_plan(result.bound_scope).capitalize()
-    return f"{plan} can be better than {value}: {proof}.{reach}"
+        return "No bound is known, so a better plan may exist."
+    first, *others = bounds(result)
+    if result.is_optimal:
+        status = status_words(result.status, result.bound_scope)
+        text = f"The plan is {status}: the bound is {first.value} ({first.source})."
+    else:
+        text = f"No plan can be better than {first.value} ({first.source})."
+        text += "" if result.gap is None else f" The gap is {shown.percent(result.gap)}."
+    return text + "".join(f" Another bound is {each.value} ({each.source})." for each in others)

@@ -1,4 +1,4 @@
-"""The report of a result: what came out, who vouches for it, and how to get it again."""
+"""The report of a result: headline, plan, proof, plots, and how to reproduce it."""
 
 import json
 import shlex
@@ -13,9 +13,10 @@ from planner.pictures import pictures_of
 from planner.pictures.page import Report, Section, page
 from planner.results import shown
 from planner.results.plan_table import cells, plan_table
+from planner.results.proof import bounds
 from planner.results.result import Result
 from planner.results.warnings import is_outdated
-from planner.results.wording import plans_with, source_words
+from planner.results.wording import plans_with, reported_by
 
 PLAN_ROWS = 500
 LIMITS = ("method", "time_limit", "gap", "workers")
@@ -25,7 +26,7 @@ LIMITS = ("method", "time_limit", "gap", "workers")
 def result_report(result: Result) -> Report:
     """Return the report of a result; raises `InputError` where side-cars are missing."""
     told = explain(result)
-    why = "What binds it" if result.has_plan else "Why there is no plan"
+    why = "Bottlenecks" if result.has_plan else "Why there is no plan"
     reasons = [
         (
             each.where
@@ -46,19 +47,21 @@ def result_report(result: Result) -> Report:
     return page(
         title=result.instance.name,
         kind=get(result.problem).title,
-        sentences=[f"{told.headline} {told.proof}", result.instance.data.get("description")],
+        headline=told.headline,
+        description=result.instance.data.get("description"),
+        leading=Section("Plan") if is_outdated(told.warnings) else _plan(result),
+        proof=told.proof if is_outdated(told.warnings) else "",
         figures=[] if is_outdated(told.warnings) else list(_figures(result)),
         warnings=told.warnings,
         draw=lambda: pictures_of(result),
         sections=[
-            Section("What it breaks" if result.violations else why, rows=reasons),
+            Section("Violations" if result.violations else why, rows=reasons),
             _baselines(result),
             Section(
-                "All figures", rows=[*later, *shown.metrics(result, every=True)], is_folded=True
+                "All metrics", rows=[*later, *shown.metrics(result, every=True)], is_folded=True
             ),
-            Section("Plan") if is_outdated(told.warnings) else _plan(result),
             Section("Instance", listing=instance_text(written), is_folded=True),
-            Section("How it was made", rows=list(_provenance(result)), listing=_commands(result)),
+            Section("Provenance", rows=list(_provenance(result)), listing=_commands(result)),
         ],
     )
 
@@ -68,19 +71,15 @@ def _figures(result: Result) -> Iterator[tuple[str, str, str]]:
     remarks = []
     if result.is_optimal or result.is_infeasible:
         remarks += [f"among {plans_with(result.bound_scope)}"] if result.bound_scope else []
-        is_proved = result.bound_verified if result.is_optimal else result.verified
-        remarks += [] if is_proved else ["by a solver's word"]
+    if result.is_infeasible:
+        remarks.append("verified" if result.verified else reported_by(result.provenance.solver))
     remarks += [f"stopped by {result.stopped_by}"] if result.stopped_by else []
     yield "status", status, "; ".join(remarks)
     if first is not None:
         value = shown.predicted(first, result.problem, result.metrics)
         yield shown.label(first.name), value, f"method: {result.method}"
-    if result.bound is not None:
-        who = f"the word of {result.provenance.solver or 'a solver'}, not re-checked"
-        if result.bound_verified:
-            who = f"{result.bound_source}, re-checked without a solver"
-        bound = shown.judged(result.bound, result.problem, first, result.metrics)
-        yield "bound", bound, source_words(who, result.bound_scope)
+    for place, bound in enumerate(bounds(result)):
+        yield "another bound" if place else "bound", bound.value, bound.source
     if result.gap is not None:
         yield "gap", shown.percent(result.gap), ""
 
@@ -91,9 +90,9 @@ def _baselines(result: Result) -> Section:
         name = each.objective.name
         value = shown.predicted(each.objective, result.problem, each.metrics)
         if draws := each.metrics.get(f"{name}_draws"):
-            value += f", mean of {draws} draws"
+            value += f", mean of {draws} samples"
         rows.append((method, value, shown.metric(each.keeps_limits)))
-    return Section("Baselines", ("method", "objective", "keeps the limits"), rows)
+    return Section("Baselines", ("method", "objective", "feasible"), rows)
 
 
 def _plan(result: Result) -> Section:
@@ -103,7 +102,7 @@ def _plan(result: Result) -> Section:
     note = f"{whole.unlisted}. " if whole.unlisted else ""
     if len(whole) > PLAN_ROWS:
         note += f"The first of {len(whole):,} {whole.entity}; `planner export table` writes more."
-    return Section("Plan", head, rows, note, is_folded=True)
+    return Section("Plan", head, rows, note)
 
 
 def _provenance(result: Result) -> Iterator[tuple[str, str]]:
@@ -111,7 +110,7 @@ def _provenance(result: Result) -> Iterator[tuple[str, str]]:
     yield "method", result.method
     yield from (("note", note) for note in made.notes)
     asked = {"seed": made.seed, **made.options}
-    yield "asked for", ", ".join(f"{a} {b}" for a, b in asked.items() if b is not None)
+    yield "options", ", ".join(f"{a} {b}" for a, b in asked.items() if b is not None)
     if not result.deterministic:
         yield "repeatable", "another run may find another plan"
     versions = {"planner": made.planner, **made.backends}

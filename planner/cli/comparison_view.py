@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from planner.cli import show
-from planner.cli.result_view import bound_source, warnings, word_of
+from planner.cli.result_view import warnings
 from planner.results import shown
 from planner.results.instance import known_instance
-from planner.results.wording import plans_with, status_words
+from planner.results.wording import bound_source, plans_with, reported_by, status_words
 
 if TYPE_CHECKING:
     from planner.api.compare import Comparison, Row
@@ -120,7 +120,7 @@ def _remarks(found: "Comparison") -> Iterator[str]:
         result = found.results.get(row.method.partition(" ")[0])
         if result is not None and result.solver_bound is not None:
             value = shown.judged(result.solver_bound, found.problem, result.objective)
-            yield f"{row.method}: tighter bound {value} ({word_of(result.solver_bound_by)})"
+            yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
         if any(name.endswith("_draws") for name in row.metrics):
             text = "mean [5th to 95th percentile] over random samples"
             yield f"{row.method}: {text}; values without brackets are those of one sample"

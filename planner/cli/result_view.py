@@ -1,20 +1,18 @@
-"""A result in a few lines of text: what was found, how good it is, the plan, and what binds it."""
+"""A result as text: the headline, its warnings, the plan, and the proof."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from planner.cli import show
 from planner.results import shown
 from planner.results.instance import known_instance
 from planner.results.plan_table import LONGEST, cells, plan_table
-from planner.results.wording import source_words, status_words
+from planner.results.proof import bounds
+from planner.results.wording import STOPS, status_words
 
 if TYPE_CHECKING:
     from planner.models.base.evaluation import Reason, Violation
-    from planner.results.records import BoundedObjective
     from planner.results.result import Result
 
 MOST_ROWS = 20
@@ -24,37 +22,29 @@ PLAN_ROWS = 10
 SOME = "rows=100000"
 
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
-_WHO = {
-    "certificate": "certificate, re-checked without a solver",
-    "enumeration": "complete enumeration, repeated without a solver",
-}
-_STOPS = {
-    "time": "the time limit",
-    "gap": "the gap asked for",
-    "interrupt": "an interrupt (Ctrl-C or SIGTERM)",
-    "memory": "lack of memory",
-    "crash": "a crash of the solver",
-}
 
 
 def result(found: "Result", *, file: Path | None = None, all_metrics: bool = False) -> None:
-    """Write a result to stdout: the plan and its main figures, or (`all_metrics`) every figure.
+    """Write a result to stdout: headline, warnings, plan, metrics, and then the proof.
 
-    `file` is where the result was saved.
+    `file` is where the result was saved. With `all_metrics` every metric replaces the plan.
     """
-    status = status_words(found.status, found.bound_scope)
     colour = _COLOURS.get(found.status, "red")
     if found.warnings and colour == "green":
         colour = "yellow"
-    show.line(f"{show.plain(found.instance.name)}: {click.style(status, fg=colour, bold=True)}")
+    show.wrapped(found.headline, colour=colour)
     warnings(found.warnings)
-    show.facts([*_worth(found), *shown.metrics(found, every=all_metrics), *_spreads(found)])
     violations(found.violations)
     reasons(found.why)
     if found.has_plan and not all_metrics:
         _plan(found, file)
+    if metrics := [*_later(found), *shown.metrics(found, every=all_metrics), *_spreads(found)]:
+        show.line()
+        show.facts(metrics)
     show.line()
-    show.facts(_run(found))
+    status = status_words(found.status, found.bound_scope)
+    show.wrapped(f"{found.instance.name}: {status}", indent=2)
+    show.facts([*_proof(found), *_run(found)])
 
 
 def warnings(found: Sequence[object]) -> None:
@@ -63,7 +53,7 @@ def warnings(found: Sequence[object]) -> None:
         show.wrapped(str(each), "warning: ", indent=2)
 
 
-def violations(found: "Sequence[Violation]", title: str = "Broken:") -> None:
+def violations(found: "Sequence[Violation]", title: str = "Violations:") -> None:
     """Write what is broken, one line each, after an empty line."""
     _rows(title, [f"[{one.code}] {one.constraint}: {one.where}{_amount(one)}" for one in found])
 
@@ -81,48 +71,29 @@ def binding(found: "Sequence[Reason]") -> None:
         "" if one.constraint.startswith("metrics.") else f"{one.constraint}, " for one in found
     )
     rows = [f"{field}{one.where}: {one.message}" for field, one in zip(fields, found, strict=True)]
-    _rows("What binds it:", rows)
+    _rows("Bottlenecks:", rows)
 
 
-def bound_source(source: str | None, solver: str | None = None, *, scope: str | None = None) -> str:
-    """Return who vouches for a bound and for which plans it holds, in words."""
-    who = word_of(solver) if source == "solver" else _WHO.get(source or "", "unproved")
-    return source_words(who, scope)
-
-
-def word_of(solver: str | None) -> str:
-    """Return that a solver alone vouches for something."""
-    return f"the word of {solver or 'the solver'}, not re-checked"
-
-
-def _worth(found: "Result") -> Iterator[tuple[str, str]]:
-    """Yield the first objective, the bounds on it, and what the plan reaches in the later ones."""
-    first, problem = found.objective, found.problem
+def _proof(found: "Result") -> Iterator[tuple[str, str]]:
+    """Yield the first objective, the bounds on it, and the gap."""
+    first = found.objective
     if first is not None:
-        yield shown.label(first.name), shown.predicted(first, problem, found.metrics)
-    if found.bound is not None:
-        who = bound_source(found.bound_source, found.provenance.solver, scope=found.bound_scope)
-        yield "bound", f"{shown.judged(found.bound, problem, first, found.metrics)} ({who})"
-    elif first is not None:
-        yield "bound", "none known"
-    if found.solver_bound is not None:
-        who = word_of(found.solver_bound_by)
-        yield "", f"{shown.judged(found.solver_bound, problem, first)} ({who})"
-    if found.checked_bound is not None:
-        who = bound_source("certificate")
-        yield "", f"{shown.judged(found.checked_bound, problem, first)} ({who})"
+        yield shown.label(first.name), shown.predicted(first, found.problem, found.metrics)
+        if found.bound is None:
+            yield "bound", "none known"
+    yield from show.under("bound", [f"{each.value} ({each.source})" for each in bounds(found)])
     if found.gap is not None:
         yield "gap", shown.percent(found.gap)
+
+
+def _later(found: "Result") -> Iterator[tuple[str, str]]:
+    """Yield what the plan reaches in the objectives after the first."""
     for objective in found.objectives[1:]:
-        yield shown.label(objective.name), _later(found.problem, objective)
-
-
-def _later(problem: str, objective: "BoundedObjective") -> str:
-    unit = shown.objective_unit(problem, objective)
-    text = shown.quantity(objective.value, unit)
-    if objective.bound is None:
-        return text
-    return f"{text} (bound {shown.quantity(objective.bound, unit)})"
+        unit = shown.objective_unit(found.problem, objective)
+        text = shown.quantity(objective.value, unit)
+        if objective.bound is not None:
+            text += f" (bound {shown.quantity(objective.bound, unit)})"
+        yield shown.label(objective.name), text
 
 
 def _spreads(found: "Result") -> Iterator[tuple[str, str]]:
@@ -148,7 +119,7 @@ def _plan(found: "Result", file: Path | None) -> None:
     if columns < len(headings):
         missing.append(f"{columns} of {len(headings)} columns")
     if table.unlisted:
-        show.line(f"{table.unlisted}.")
+        show.wrapped(f"{table.unlisted}.")
     if not missing:
         return
     # Rules may stand for billions of rows, of which some have to do.
@@ -162,7 +133,7 @@ def _run(found: "Result") -> Iterator[tuple[str, str]]:
     """Yield how the result came about; notes on the instance went to stderr when it was read."""
     yield "method", found.method
     if found.stopped_by is not None:
-        yield "stopped by", _STOPS.get(found.stopped_by, found.stopped_by)
+        yield "stopped by", STOPS.get(found.stopped_by, found.stopped_by)
     yield "verified", "yes" if found.verified else "no"
     yield "time", _times(found)
     instance = known_instance(found)
@@ -172,7 +143,7 @@ def _run(found: "Result") -> Iterator[tuple[str, str]]:
 
 def _times(found: "Result") -> str:
     timing = found.provenance.timing
-    parts = {"load": timing.load, "solve": timing.solve, "re-check": timing.evaluate}
+    parts = {"load": timing.load, "solve": timing.solve, "verify": timing.evaluate}
     known = {name: seconds for name, seconds in parts.items() if seconds is not None}
     return ", ".join(f"{name} {seconds:.3f} s" for name, seconds in known.items()) or shown.UNKNOWN
 

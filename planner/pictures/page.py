@@ -65,13 +65,20 @@ def page(
     *,
     title: str,
     kind: str,
-    sentences: Sequence[str | None],
+    headline: str,
+    description: str | None,
+    leading: Section,
+    proof: str,
     figures: Sequence[tuple[str, str, str]],
     draw: Callable[[], Sequence[Picture]],
     sections: Sequence[Section],
     warnings: Sequence[PlanWarning] = (),
 ) -> Report:
-    """Return a report: `figures` (label, value, remark), what `draw` makes, then the sections."""
+    """Return a report.
+
+    In order: headline, warnings, description, the `leading` section, `figures` (label, value,
+    remark), the `proof`, what `draw` makes, and the other sections.
+    """
     try:
         pictures = draw()
     except Exception as error:  # A picture that fails must not hide the plan.
@@ -86,7 +93,10 @@ def page(
     text = templates.get_template("report.html").render(
         title=title,
         kind=kind,
-        sentences=sentences,
+        headline=headline,
+        description=description,
+        leading=leading,
+        proof=proof,
         warnings=[str(each) for each in warnings],
         figures=figures,
         pictures=drawn,

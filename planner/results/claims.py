@@ -16,26 +16,25 @@ from planner.results.result import Result
 
 CLAIMS = {
     "instance-mismatch": (
-        "Name, problem or version of the instance is told wrongly.",
+        "The name, problem or version of the instance is wrong.",
         "another `problem`",
     ),
     "bound-mismatch": (
-        "The claimed bound, its source or the class of plans it speaks of does not "
+        "The claimed bound, its source or the class of plans it is valid for does not "
         "follow from the certificate.",
         "`bound: 2.0`",
     ),
     "gap-mismatch": ("The gap does not follow from objective and bound.", "`gap: 0`"),
     "metric-mismatch": ("A metric is not what the plan evaluates to.", "`parts: 3`"),
     "status-mismatch": ("The status does not follow from plan and bound.", "`optimal` with a gap"),
-    "verified-mismatch": ("`verified` is told wrongly.", "`verified: true`"),
+    "verified-mismatch": ("`verified` is wrong.", "`verified: true`"),
     "violations-mismatch": ("The listed violations are not the ones found.", "one left out"),
     "why-mismatch": (
         "The reasons are not exactly the ones the certificate proves.",
         "another host",
     ),
     "baseline-mismatch": (
-        "A stored baseline measures something else than the plan, or is better than the "
-        "proven bound.",
+        "A stored baseline measures a different objective, or is better than the proven bound.",
         "`ecmp: 1.0` with a bound of 2.0",
     ),
 }

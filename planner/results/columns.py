@@ -31,7 +31,7 @@ FAULTS = {
 
 CLAIMS = {
     "digest-sidecar": (
-        "A side-car or stored array is not the one that was read.",
+        "A data file or stored array differs from the one that was used.",
         "another `.npz`",
     ),
 }

@@ -34,17 +34,17 @@ FAULTS = {
         "Upgrade topoplan.",
     ),
     "result-malformed": (
-        "A field of the result is not as it should be.",
+        "A field of the result is invalid.",
         '`gap: "small"`',
         "Solve again.",
     ),
     "result-unwritable": (
         "The result cannot be written.",
-        "a name that a side-car has",
+        "the name of a data file",
         "Choose another place.",
     ),
     "certificate-malformed": (
-        "A certificate is not as its kind asks.",
+        "A certificate does not match its kind.",
         "`steps` missing",
         "Solve again.",
     ),

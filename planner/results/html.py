@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from planner.models.base.errors import PlannerError
 from planner.results import shown
-from planner.results.wording import source_words
+from planner.results.wording import reported_by, source_words, status_words
 
 if TYPE_CHECKING:
     from planner.results.records import BoundedObjective
@@ -16,12 +16,7 @@ MOST_ROWS = 12
 """Rows of the plan, of violations and of reasons that are shown."""
 
 
-def table(
-    columns: Sequence[str],
-    rows: Iterable[Sequence[object]],
-    caption: str = "",
-    warnings: Sequence[object] = (),
-) -> str:
+def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str = "") -> str:
     """Return an HTML table; every cell is escaped, `None` is left empty."""
     texts = [[cell_text(cell) for cell in row] for row in rows]
     # Notebooks set everything flush right, which suits numbers alone.
@@ -34,10 +29,15 @@ def table(
         return "".join(f"<{tag}{style}>{escape(cell)}</{tag}>" for cell, style in marked)
 
     body = "".join(f"<tr>{line(row, 'td')}</tr>" for row in texts)
-    warned = "".join(f"<p><b>Warning.</b> {escape(str(each))}</p>" for each in warnings)
-    top = f"<caption>{escape(caption)}{warned}</caption>" if caption else ""
+    top = f"<caption>{escape(caption)}</caption>" if caption else ""
     head = f"<thead><tr>{line(columns, 'th')}</tr></thead>"
     return f"<table>{top}{head}<tbody>{body}</tbody></table>"
+
+
+def lead(headline: str, warnings: Sequence[object]) -> str:
+    """Return a headline with its warnings below it, escaped."""
+    warned = "".join(f"<p><b>Warning.</b> {escape(str(each))}</p>" for each in warnings)
+    return f"<p><b>{escape(headline)}</b></p>{warned}"
 
 
 def cell_text(value: object) -> str:
@@ -50,10 +50,8 @@ def cell_text(value: object) -> str:
 
 
 def result_table(result: "Result") -> str:
-    """Return a result as tables: its figures, the first rows of the plan, and what is wrong."""
-    figures = list(_figures(result))
-    columns = ("", "value", "bound", "proved by") if figures else ()
-    parts = [table(columns, figures, result.summary, result.warnings), _plan(result)]
+    """Return the headline, warnings, the first rows of the plan, what is wrong, and the proof."""
+    parts = [lead(result.headline, result.warnings), _plan(result)]
     if result.violations:
         broken = [
             (each.code, each.constraint, each.where, _amount(each.amount, each.unit))
@@ -63,7 +61,12 @@ def result_table(result: "Result") -> str:
     if result.why:
         why = [(reason.constraint, reason.where, reason.message) for reason in result.why]
         parts.append(table(("why", "where", ""), why[:MOST_ROWS]))
-    return "".join(parts)
+    figures = list(_figures(result))
+    columns = ("", "value", "bound", "source") if figures else ()
+    status = status_words(result.status, result.bound_scope)
+    checked = "verified" if result.verified else "not verified"
+    caption = f"{result.instance.name}: {status}, {checked} [{result.method}]"
+    return "".join([*parts, table(columns, figures, caption)])
 
 
 def _figures(result: "Result") -> Iterator[tuple[str | None, ...]]:
@@ -78,10 +81,10 @@ def _figures(result: "Result") -> Iterator[tuple[str | None, ...]]:
         if not place and value is not None:
             value = shown.predicted(found, result.problem, result.metrics)
             bound = bound and shown.judged(found.bound, result.problem, found, result.metrics)
-        yield shown.label(found.name), value, bound, _proved_by(found, result.bound_scope)
+        yield shown.label(found.name), value, bound, _source(found, result)
     if result.solver_bound is not None:
         bound = shown.judged(result.solver_bound, result.problem, result.objective)
-        yield "", None, bound, f"{result.solver_bound_by}, not re-checked"
+        yield "", None, bound, reported_by(result.solver_bound_by)
     if result.checked_bound is not None:
         bound = shown.judged(result.checked_bound, result.problem, result.objective)
         yield "", None, bound, "certificate"
@@ -109,6 +112,9 @@ def _amount(value: float | None, unit: str) -> str | None:
     return None if value is None else shown.quantity(value, unit)
 
 
-def _proved_by(objective: "BoundedObjective", scope: str | None) -> str | None:
+def _source(objective: "BoundedObjective", result: "Result") -> str | None:
     source = objective.bound_source
-    return None if source is None else source_words(source, scope)
+    if source is None:
+        return None
+    words = "solver-reported" if source == "solver" else source
+    return source_words(words, None if result.is_optimal else result.bound_scope)

@@ -38,7 +38,7 @@ CLAIMS = {
         "1.0 claimed, 1.5 found",
     ),
     "infeasible-unproved": (
-        "Neither a certificate nor a solver that is named stands for it that there is no plan.",
+        "Infeasibility is claimed without a certificate or a named solver.",
         "`status: infeasible` alone",
     ),
 }
@@ -50,7 +50,7 @@ DISTRIBUTION = "topoplan"
 _CUT = {
     "time": "within the time limit",
     "interrupt": "before the interrupt",
-    "memory": "in the memory there is",
+    "memory": "with the available memory",
     "crash": "because the check failed",
 }
 """Why a re-check came to no end, in words."""
@@ -193,7 +193,7 @@ def _unchecked(answer: Answer, findings: Findings) -> str:
     what = "plan and its proof" if is_plan_left and is_proof_left else "proof"
     what = "plan" if is_plan_left and not is_proof_left else what
     note = (
-        f"The {what} could not be re-checked {_CUT.get(findings.stopped_by or '', '')}; "
+        f"The {what} could not be verified {_CUT.get(findings.stopped_by or '', '')}; "
         "`planner verify` does that."
     )
     if is_plan_left and answer.objective is not None:
@@ -270,7 +270,7 @@ def _audit(
     if evaluation is None:
         return
     if evaluation.violations and not about.may_break_limits:
-        raise _defect(about.method, "gave a plan that breaks limits", evaluation.violations)
+        raise _defect(about.method, "gave a plan that violates constraints", evaluation.violations)
     value = evaluation.objective.value
     is_claimed = answer.objective is not None and not evaluation.violations
     if is_claimed and not matches(answer.objective, value, tolerance_of(problem)):

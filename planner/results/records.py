@@ -12,28 +12,28 @@ Status = Literal["optimal", "feasible", "infeasible", "unknown", "violates_limit
 
 
 class InstanceRecord(Record):
-    """The instance inside its result: all that `verify` needs, but for side-cars."""
+    """The instance inside its result: all that `verify` needs, except data files."""
 
     name: str
     schema_version: int
     sha256: str
-    """Digest of the canonical JSON of the instance together with the digests of its side-cars."""
+    """Digest of the canonical JSON of the instance together with the digests of its data files."""
     source: str | None = None
     """Name of the file it was read from, without its folder."""
     overrides: Mapping[str, Any] = {}
     """Values changed with `--set` or `replace`, by path."""
     data: Mapping[str, Any]
-    """Canonical JSON of the validated instance, overrides applied, with the figures behind every
+    """Canonical JSON of the validated instance, overrides applied, with the values behind every
     name."""
     written: Mapping[str, Any] | None = None
     """What the user wrote, overrides applied; a field above 100 kB is `{"same_as": "data"}`.
     Results of earlier versions lack it, and their `data` holds names."""
     sidecars: Mapping[str, str] = {}
-    """SHA-256 of every side-car by the file name the instance gives."""
+    """SHA-256 of every data file by the file name the instance gives."""
 
 
 class BoundedObjective(Objective):
-    """One figure of merit of the plan, with the bound on it where one is known.
+    """One objective of the plan, with the bound on it where one is known.
 
     The bound of a later objective holds among plans that are as good in the earlier ones.
     """
@@ -48,10 +48,10 @@ class Baseline(Record):
 
     objective: Objective
     metrics: Mapping[str, Metric] = {}
-    """Metrics of its plan. A stochastic method gives `<name>` as the mean over its draws, and
+    """Metrics of its plan. A stochastic method gives `<name>` as the mean over its samples, and
     `<name>_p5`, `<name>_p95`, `<name>_stderr`, `<name>_draws` and `<name>_seed` beside it."""
     keeps_limits: bool = True
-    """Whether its plan breaks nothing; one that does may be better than any bound."""
+    """Whether its plan is feasible; an infeasible one may be better than any bound."""
 
 
 class Point(Record):
@@ -81,7 +81,7 @@ class Provenance(Record):
     backends: Mapping[str, str] = {}
     """Version of each library that took part."""
     solver: str | None = None
-    """The solver whose word the bound is, if `bound_source` is `solver`."""
+    """The solver that reported the bound, if `bound_source` is `solver`."""
     seed: int = 0
     options: Mapping[str, Any] = {}
     """The method and limits that were asked for, and the method's own options."""

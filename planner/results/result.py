@@ -57,7 +57,7 @@ def _artefact(what: str) -> WithJsonSchema:
 class Result(Record):
     """A plan with everything known about it, or the reasons why there is none.
 
-    Every figure in it was recomputed from the instance, the plan and the certificate; a claim that
+    Every value in it was recomputed from the instance, the plan and the certificate; a claim that
     could not be recomputed says so (`bound_source: solver`, `verified: false`).
     """
 
@@ -77,22 +77,22 @@ class Result(Record):
     bound_verified: bool = False
     """Whether the bound was recomputed without a solver."""
     bound_scope: str | None = None
-    """Class of plans that the bound, or that there is no plan, speaks of; `None` for every plan.
+    """Class of plans that the bound or the infeasibility is valid for; `None` for all plans.
 
     A file of an earlier version does not say it."""
     solver_bound: float | None = None
-    """A tighter bound than `bound`, in the unit of `objective`, that only a solver vouches for.
+    """A solver-reported bound that is tighter than `bound`, in the unit of `objective`.
 
-    `None` where there is none, also where `bound` itself is a solver's word."""
+    `None` where there is none, also where `bound` itself is solver-reported."""
     solver_bound_by: str | None = None
-    """That solver, with the class of plans it speaks of where that is narrower than
+    """That solver, with the class of plans it is valid for where that is narrower than
     `bound_scope`."""
     checked_bound: float | None = None
-    """What the certificate proves, where `bound` is a solver's word that closes the gap."""
+    """What the certificate proves, where `bound` is solver-reported and closes the gap."""
     gap: float | None = None
     """|objective - bound| / |bound|."""
     verified: bool = False
-    """Whether everything that can be re-checked was, and held."""
+    """Whether everything that can be verified was, and held."""
     deterministic: bool = True
     """Whether the same seed gives the same plan again."""
     metrics: Mapping[str, Metric] = {}
@@ -131,7 +131,7 @@ class Result(Record):
 
     @property
     def has_plan(self) -> bool:
-        """Whether there is a plan, be it one that breaks limits."""
+        """Whether there is a plan, even one that violates constraints."""
         return self.plan is not None
 
     @property
@@ -193,14 +193,14 @@ class Result(Record):
         rows
             Only the first ones; all of them if not given.
         data_dir
-            Folder of the side-cars of the instance; beside the result file if not given.
+            Folder with the data files of the instance; by default that of the result file.
 
         Raises
         ------
         CapabilityError
             Without a plan, and for more than ten million rows.
         InputError
-            Where side-cars are missing.
+            Where data files are missing.
 
         """
         from planner.results.instance import instance_of
@@ -230,7 +230,7 @@ class Result(Record):
 
     @classmethod
     def load(cls, path: str | Path) -> "Result":
-        """Read a result file without re-checking it; `planner.verify` does that.
+        """Read a result file without verifying it; `planner.verify` does that.
 
         Raises `InputError` where the file is missing, malformed or of an unknown format.
         """

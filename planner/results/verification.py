@@ -7,7 +7,7 @@ from planner.results.wording import status_words
 
 
 class Verification(Record):
-    """The outcome of re-checking one result without a solver."""
+    """The outcome of verifying one result without a solver."""
 
     ok: bool
     """Whether nothing in the result was found to be wrong."""
@@ -25,12 +25,12 @@ class Verification(Record):
     """The bound as recomputed; a solver's bound is only repeated."""
     bound_source: BoundSource | None = None
     bound_scope: str | None = None
-    """Class of plans that the bound, or that there is no plan, speaks of; `None` for every plan."""
+    """Class of plans that the bound or the infeasibility is valid for; `None` for all plans."""
     gap: float | None = None
     taken_on_trust: tuple[str, ...] = ()
-    """Claims that cannot be recomputed, for example a bound that is a solver's word."""
+    """Claims that cannot be recomputed, for example a solver-reported bound."""
     word_of: str | None = None
-    """The solver whose word the bound is, or that there is no plan; `None` if both are proved."""
+    """The solver that reported an unverified bound or infeasibility; else `None`."""
     warnings: tuple[PlanWarning, ...] = ()
     """The warnings of the plan, as recomputed."""
     seconds: float = 0.0
@@ -41,19 +41,19 @@ class Verification(Record):
 
     @property
     def verdict(self) -> str:
-        """What came out, in a few words; `verified` only where no solver's word is needed."""
+        """The outcome in a few words; `verified` only if nothing rests on a solver's report."""
         if not self.ok:
             return "refuted"
         if self.word_of is None:
             return "verified"
         if self.objective is not None:
-            return f"plan verified, bound NOT re-checked: word of {self.word_of}"
-        claim = "that there is no plan" if self.status == "infeasible" else "bound"
-        return f"{claim} NOT re-checked: word of {self.word_of}"
+            return f"plan verified, bound NOT verified: reported by {self.word_of}"
+        claim = "infeasibility" if self.status == "infeasible" else "bound"
+        return f"{claim} NOT verified: reported by {self.word_of}"
 
     @property
     def status_words(self) -> str:
-        """The status the result claims, with the class of plans that it speaks of."""
+        """The status the result claims, with the class of plans that it is valid for."""
         return "" if self.status is None else status_words(self.status, self.bound_scope)
 
     @property
@@ -63,7 +63,7 @@ class Verification(Record):
         if not self.ok:
             codes = ", ".join(dict.fromkeys(found.code for found in self.violations))
             return f"{name}: refuted ({codes})"
-        trust = f"; on trust: {', '.join(self.taken_on_trust)}" if self.taken_on_trust else ""
+        trust = f"; not verified: {', '.join(self.taken_on_trust)}" if self.taken_on_trust else ""
         status = "" if self.bound_scope is None else f" ({self.status_words})"
         return f"{name}: every claim that can be recomputed holds{status}{trust}"
 
@@ -72,9 +72,8 @@ class Verification(Record):
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        from planner.results.html import table
+        from planner.results.html import lead, table
 
         rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in self.violations]
-        return table(
-            ("violation", "claim", "where", "amount", "unit"), rows, self.summary, self.warnings
-        )
+        broken = table(("violation", "claim", "where", "amount", "unit"), rows)
+        return lead(self.summary, self.warnings) + broken

@@ -28,7 +28,7 @@ CLAIMS = {
         "an edited rate",
     ),
     "not-computable": (
-        "The result cannot be re-checked: evaluating it fails, or leads to numbers that "
+        "The result cannot be verified: evaluating it fails, or leads to numbers that "
         "are not finite.",
         "sizes of 1e308",
     ),
@@ -41,21 +41,21 @@ CLAIMS = {
         "a wrong certificate",
     ),
     "bound-unproved": (
-        "Neither a certificate nor a solver that is named stands for the bound.",
-        "`bound_source: solver` of nobody",
+        "The bound has neither a certificate nor a named solver.",
+        "`bound_source: solver` without a solver",
     ),
 }
 
 
 def verify(result: Result | str | Path, data_dir: str | Path | None = None) -> Verification:
-    """Re-check every claim of a result: digests, plan, proof, and each figure.
+    """Verify every claim of a result: digests, plan, proof and each metric.
 
     Parameters
     ----------
     result
         A result, or the path of its file.
     data_dir
-        Folder of the side-cars of the instance; beside the result file if not given.
+        Folder with the data files of the instance; by default that of the result file.
 
     Returns
     -------
@@ -237,17 +237,17 @@ def _unvouched(result: Result, checked: CheckedBound | None) -> Iterator[Violati
 
 def _trusted(result: Result, checked: CheckedBound | None) -> Iterator[str]:
     """Yield the claims of a result that no re-check reaches."""
-    solver = result.provenance.solver or "nobody"
+    solver = result.provenance.solver or "no named solver"
     if result.bound_source == "solver":
-        yield f"the bound, which is the word of {solver}"
+        yield f"the bound, reported by {solver}"
     if result.solver_bound is not None:
-        yield f"the tighter bound {result.solver_bound!r}, the word of {result.solver_bound_by}"
+        yield f"the tighter bound {result.solver_bound!r}, reported by {result.solver_bound_by}"
     if _claims_no_plan(result, checked):
-        yield f"that there is no plan, which is the word of {solver}"
+        yield f"infeasibility, reported by {solver}"
     if result.why and (checked is None or not checked.infeasible):
-        yield "the reasons, which no proof gives"
+        yield "the reasons, which have no proof"
     if result.baselines:
-        yield "the figures of the baselines, whose plans are not kept"
+        yield "the values of the baselines, whose plans are not stored"
 
 
 def _header(result: Result) -> dict[str, str]:

@@ -14,22 +14,30 @@ STOPS = {
 }
 """What ended a run, by `Result.stopped_by`."""
 
+_SCOPES = {
+    "clusters filled in turn": "contiguous stage placement",
+    "offered protocols": "candidate protocols",
+    "offered protocols and shortened periods": "candidate protocols and shortened periods",
+    "uninterrupted tasks": "non-preemptive tasks",
+    "plans that dispatch by rank": "a fixed job priority order",
+    "every edge": "every edge kept",
+}
+"""How a stored `bound_scope` is shown, where not as it is stored."""
+
+_VERIFIED = {
+    "certificate": "certificate, verified without a solver",
+    "enumeration": "complete enumeration, verified without a solver",
+}
+
 
 def plans_with(scope: str | None) -> str:
-    """Return the plans that a claim speaks of: `plans with offered protocols`, or `plans`."""
-    return "plans" if scope is None else f"plans with {scope}"
+    """Return the plans that a claim is valid for: `plans with candidate protocols`, or `plans`."""
+    return "plans" if scope is None else f"plans with {_SCOPES.get(scope, scope)}"
 
 
 def no_plan(scope: str | None) -> str:
-    """Return `no plan`, or `no plan with offered protocols`."""
-    return "no plan" if scope is None else f"no plan with {scope}"
-
-
-def optimal_plan(scope: str | None) -> str:
-    """Return `an optimal plan`, or `a plan, optimal among those with offered protocols,`."""
-    if scope is None:
-        return "an optimal plan"
-    return f"a plan, optimal among those with {scope},"
+    """Return `no plan`, or `no plan with candidate protocols`."""
+    return "no plan" if scope is None else f"no plan with {_SCOPES.get(scope, scope)}"
 
 
 def status_words(status: "Status", scope: str | None) -> str:
@@ -42,5 +50,16 @@ def status_words(status: "Status", scope: str | None) -> str:
 
 
 def source_words(words: str, scope: str | None) -> str:
-    """Return who vouches for a bound, with the class of plans that the bound speaks of."""
+    """Return the source of a bound, with the class of plans that the bound is valid for."""
     return words if scope is None else f"{words}; for {plans_with(scope)}"
+
+
+def bound_source(source: str | None, solver: str | None = None, *, scope: str | None = None) -> str:
+    """Return where a bound comes from, whether it is verified, and for which plans it is valid."""
+    who = reported_by(solver) if source == "solver" else _VERIFIED.get(source or "", "not verified")
+    return source_words(who, scope)
+
+
+def reported_by(solver: str | None) -> str:
+    """Return that a claim rests on a solver alone."""
+    return f"solver-reported{f' by {solver}' if solver else ''}, not verified"

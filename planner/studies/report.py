@@ -31,7 +31,7 @@ def study_report(run: StudyRun) -> Report:
         _section(views.cases(run, study.fields.show.value), 500, "Table of the cases"),
         Section("Study", listing=instance_text(written), is_folded=True),
         Section("Instance", listing=instance_text(study.instance.data()), is_folded=True),
-        Section("How it was made", rows=list(_provenance(run)), listing=command),
+        Section("Provenance", rows=list(_provenance(run)), listing=command),
     ]
     counts = {"cases": len(run), **run.statuses}
     if run.warned:
@@ -39,7 +39,10 @@ def study_report(run: StudyRun) -> Report:
     return page(
         title=study.name,
         kind=f"Study · {study.problem.title}",
-        sentences=[study.fields.description, " ".join(_proofs(run))],
+        headline=run.headline,
+        description=study.fields.description,
+        leading=Section("Cases"),
+        proof=" ".join(_proofs(run)),
         figures=[(name.replace("_", " "), f"{count:,}", "") for name, count in counts.items()],
         warnings=run.warnings,
         draw=lambda: pictures(run),
@@ -59,13 +62,13 @@ def _section(sheet: Sheet, most: int, folded_as: str = "") -> Section:
 def _proofs(run: StudyRun) -> Iterator[str]:
     proofs = Counter(map(views.proof, run))
     yield (
-        f"In {proofs['re-checked']:,} of {len(run):,} cases the bound, or that there is no plan, "
-        "was re-checked without a solver."
+        f"In {proofs['re-checked']:,} of {len(run):,} cases the bound or the infeasibility "
+        "was verified without a solver."
     )
     if words := proofs["solver's word"]:
-        yield f"In {words:,} it is only the word of a solver."
+        yield f"In {words:,} it is solver-reported and not verified."
     for scope, count in Counter(row.bound_scope for row in run.rows if row.bound_scope).items():
-        yield f"In {count:,} it speaks of {plans_with(scope)} only."
+        yield f"In {count:,} it is valid for {plans_with(scope)} only."
 
 
 def _provenance(run: StudyRun) -> Iterator[tuple[str, str]]:

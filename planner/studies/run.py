@@ -17,6 +17,7 @@ from planner.results import shown
 from planner.results.result import Result
 from planner.studies import across_cases, views
 from planner.studies.cases import Base, Variant
+from planner.studies.headline import headline
 from planner.studies.rows import Row, relabelled, unpack
 from planner.studies.schedule import Tally
 from planner.studies.store import Store
@@ -144,11 +145,17 @@ class StudyRun:
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        from planner.results.html import table
+        from planner.results.html import lead, table
 
         sheet = views.view(self)
         head, lines, left_out = sheet.text()
-        return table(head, lines, f"{self.study.name}: {self.summary}. {left_out}", self.warnings)
+        caption = f"{self.study.name}: {self.summary}. {left_out}"
+        return lead(self.headline, self.warnings) + table(head, lines, caption)
+
+    @property
+    def headline(self) -> str:
+        """The best and the worst case, and how many are infeasible, failed or have warnings."""
+        return headline(self)
 
     @property
     def statuses(self) -> dict[str, int]:

@@ -95,6 +95,11 @@ class Study:
     def __repr__(self) -> str:
         return f"<Study {self.name}: {len(self):,} cases>"
 
+    @property
+    def headline(self) -> str:
+        """The best and the worst of the cases in the default store, as `StudyRun.headline`."""
+        return self.results().headline
+
     def check(self) -> list[tuple[str, str | None]]:
         """Validate all variants and return what `identify` returns; raises `InputError`."""
         self._refresh()

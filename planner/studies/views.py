@@ -25,6 +25,8 @@ WARNED = "(!)"
 """Marks a case with a warning."""
 METRICS = 4
 """Metrics beside the objective that a table for people has."""
+_PROOFS = {"re-checked": "verified", "solver's word": "solver-reported", None: shown.NOTHING}
+"""How the values of the column `proof` are shown."""
 
 
 def view(run: "StudyRun", value: str | None = None) -> Sheet:
@@ -83,7 +85,7 @@ def failed(run: "StudyRun") -> Sheet:
 
 def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | None) -> Sheet:
     """Return one figure by two axes; further axes become rows, and seeds are averaged."""
-    series = _comparable(run, value, is_numeric=False)
+    series = comparable(run, value, is_numeric=False)
     named = [_axis(run, rows)] if rows else []
     others = [name for name in run.axes if name not in (rows, columns, "seed")]
     top = _axis(run, columns) if columns else None
@@ -107,8 +109,8 @@ def pivot(run: "StudyRun", rows: str | None, columns: str | None, value: str | N
 
 def best(run: "StudyRun", by: str | None, value: str | None) -> Sheet:
     """Return the best cases, of all or for each value of an axis; its first where none holds."""
-    series, rows = _comparable(run, value), []
-    cost = _costs(run, series)
+    series, rows = comparable(run, value), []
+    cost = costs(run, series)
     for group in grouped(run, [_axis(run, by)] if by else []).values():
         least = min(cost[entry.number] for entry in group)
         ties = [entry.number for entry in group if cost[entry.number] == least]
@@ -120,8 +122,8 @@ def best(run: "StudyRun", by: str | None, value: str | None) -> Sheet:
 
 def pareto(run: "StudyRun", x: str, y: str, by: str | None) -> Sheet:
     """Return the cases that no other beats in one figure without losing in the other."""
-    both, rows = [_comparable(run, x), _comparable(run, y)], []
-    points = list(zip(*(_costs(run, series) for series in both), strict=True))
+    both, rows = [comparable(run, x), comparable(run, y)], []
+    points = list(zip(*(costs(run, series) for series in both), strict=True))
     for group in grouped(run, [_axis(run, by)] if by else []).values():
         last = (math.inf, math.inf)
         for point, number in sorted((points[entry.number], entry.number) for entry in group):
@@ -159,8 +161,8 @@ def baselines(
 
 def against(run: "StudyRun", case: int | Mapping[str, Any] | None, value: str | None) -> Sheet:
     """Return how far each case is from its baseline, the worst first; no plan is worst."""
-    series, (name, others) = _comparable(run, value), baselines(run, case)
-    cost, sign = _costs(run, series), 1 if series.sense == "min" else -1
+    series, (name, others) = comparable(run, value), baselines(run, case)
+    cost, sign = costs(run, series), 1 if series.sense == "min" else -1
     steps: list[float | None] = []
     shares: list[float | None] = []
     for own, other in enumerate(others):
@@ -229,6 +231,7 @@ def _columns(
     def gap(row: int) -> str:
         return shown.NOTHING if gaps.values[row] is None else shown.percent(gaps.values[row])
 
+    proofs = [proof(entry) for entry in run]
     named = {series.name: series for series in first if series.name != "gap"}
     if len(run.objectives) > 1:
         named.pop("objective", None)
@@ -245,7 +248,7 @@ def _columns(
         ),
         *more,
         replace(gaps, words=gap),
-        Column("proof", [proof(entry) for entry in run]),
+        Column("proof", proofs, words=lambda row: _PROOFS[proofs[row]]),
         *map(_column, varying[:METRICS]),
     ]
 
@@ -289,7 +292,8 @@ def _mean(entries: Sequence["Entry"], series: "Series") -> tuple[Any, str]:
     return mean, f"{cell(mean, series.unit)}{mark} ({spread}; {len(good)} of {len(entries)})"
 
 
-def _comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -> "Series":
+def comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -> "Series":
+    """Return a metric that cases can be compared by; raises `CapabilityError` for others."""
     series = run.series(name)
     if series.name == "objective" and len(run.objectives) > 1:
         raise CapabilityError("the cases have different objectives; name a metric with --value.")
@@ -300,7 +304,7 @@ def _comparable(run: "StudyRun", name: str | None, *, is_numeric: bool = True) -
     return series
 
 
-def _costs(run: "StudyRun", series: "Series") -> list[float]:
+def costs(run: "StudyRun", series: "Series") -> list[float]:
     """Return for each case a number of which less is better; infinity without a plan."""
     sign = 1 if series.sense == "min" else -1
     return [

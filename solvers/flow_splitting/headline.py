@@ -29,8 +29,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     elif split is None:
         decision = f"Spread {counted(flows, 'flow')} over the spines"
     elif split:
-        most = outcome.metrics["max_parts"]
-        decision = f"Pin {counted(flows, 'flow')} to paths, splitting {split:,.0f} into up to {most:.0f} subflows"
+        splits = f"splitting {split:,.0f} into up to {outcome.metrics['max_parts']:.0f} subflows"
+        decision = f"Pin {counted(flows, 'flow')} to paths, {splits}"
     else:
         decision = f"Pin {counted(flows, 'flow')} to one path each"
     return Headline(

@@ -8,7 +8,7 @@ from planner.solvers.headline import Baseline, Headline, Outcome
 MOST_GPUS = 64
 MOST_CLUSTERS = 2
 MOST_SAMPLES = 1_024
-"""GPUs, clusters and global batch up to which the best degrees of an even split are searched for."""
+"""GPUs, clusters and global batch up to which an even split is given its best degrees."""
 MOST_PASSES = 20_000
 """Forward passes of a step up to which the plan is simulated again with an even split."""
 LISTED_STAGES = 8

@@ -35,6 +35,7 @@ _SHARDINGS = {
     "gradients": "FSDP (ZeRO-2)",
     "parameters": "FSDP (ZeRO-3)",
 }
+_DEGREES = ("TP", "PP", "CP", "DP", "EP")
 _CHANGE = (
     "--set 'cluster.pools[0].nics[0].count=4', --set job.overlap_tensor=true and the like; "
     "or --save-instance FILE, edit it, and solve it."
@@ -53,12 +54,11 @@ def text(summary: TrainingSummary) -> str:
         ]
     else:
         blocks = [list(_no_plan(summary))]
-    blocks += [
-        [("warning", str(each)) for each in result.warnings],
-        [*_under("assumed", summary.assumptions), ("to change", _CHANGE)],
-    ]
+    blocks.append([*_under("assumed", summary.assumptions), ("to change", _CHANGE)])
+    warnings = [_filled(str(each), "warning: ", 2) for each in result.warnings]
+    lead = "\n".join([_filled(result.headline, "", 0), *warnings])
     head = "\n".join(_filled(line, "", 2) for line in _head(instance))
-    return "\n\n".join([head, *(_rows(block) for block in blocks if block)])
+    return "\n\n".join([lead, head, *(_rows(block) for block in blocks if block)])
 
 
 def _rows(rows: Iterable[Row]) -> str:
@@ -70,7 +70,7 @@ def _filled(line: str, start: str, indent: int) -> str:
     line = _GLUE.join(map(printable, line.split(_GLUE)))
     line = line.replace(" %", f"{_GLUE}%").replace(" x ", f"{_GLUE}x{_GLUE}")
     line = re.sub(r"(?<=\d) (?=[GT]bit/s|[GT]B)", _GLUE, line)
-    for word in ("--set", "--gpus", "--batch", "--save-instance", "±", "micro-batch"):
+    for word in ("--set", "--gpus", "--batch", "--save-instance", "±", "micro-batch", *_DEGREES):
         line = line.replace(f"{word} ", f"{word}{_GLUE}")
     filled = textwrap.fill(
         line, WIDTH, initial_indent=start, subsequent_indent=" " * indent, break_on_hyphens=False
@@ -241,7 +241,7 @@ def _quality(summary: TrainingSummary) -> Iterator[Row]:
     if summary.idle:
         yield "idle", summary.idle
     for broken in result.violations:
-        yield "breaks", f"[{broken.code}] {broken.constraint}: {broken.where}"
+        yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
     if result.gap is None:
         proof = "unknown: there is no bound"
     else:

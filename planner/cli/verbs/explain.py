@@ -49,9 +49,10 @@ def command(
 
         show.wrapped(found.headline)
         result_view.warnings(found.warnings)
-        show.wrapped(found.proof)
         has_plan = found.status in ("optimal", "feasible")
         (result_view.binding if has_plan else result_view.reasons)(found.reasons)
+        show.line()
+        show.wrapped(found.proof)
     is_interrupted = not isinstance(source, Path) and source.stopped_by == "interrupt"
     return Exit.INTERRUPTED if is_interrupted else Exit.FINE
 

@@ -54,8 +54,8 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
 
 def _facts(found: "Recertification") -> Iterator[tuple[str, str]]:
     from planner.api.recertify import verdicts
-    from planner.cli.result_view import bound_source
     from planner.results import shown
+    from planner.results.wording import bound_source
 
     plan, proof = verdicts(found)
     yield "plan", plan or "there was none"

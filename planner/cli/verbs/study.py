@@ -219,9 +219,11 @@ def _show(found: "StudyRun", sheet: "Sheet", *, as_json: bool) -> None:
             }
         )
         return
+    show.wrapped(found.headline)
+    warnings(found.warnings)
+    show.line()
     show.wrapped(found.study.name)
     show.wrapped(found.summary)
-    warnings(found.warnings)
     if tally is not None:
         show.wrapped(f"{_counts(tally)} in {quantity(tally.seconds, 's')}")
     elif versions:

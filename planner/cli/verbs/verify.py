@@ -72,9 +72,8 @@ def _rank(violation: "Violation") -> int:
 
 
 def _facts(found: "Verification") -> Iterator[tuple[str, str]]:
-    from planner.cli.result_view import bound_source
     from planner.results import shown
-    from planner.results.wording import no_plan
+    from planner.results.wording import bound_source, no_plan
 
     if found.status is not None:
         yield "claims", f"{found.status_words}, by {found.method}"

@@ -1,0 +1,33 @@
+"""What is proved of a result, as every view lists it."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from planner.results import shown
+from planner.results.result import Result
+from planner.results.wording import bound_source, reported_by
+
+
+class Bound(NamedTuple):
+    """A bound on the first objective, and where it comes from."""
+
+    value: str
+    source: str
+
+
+def bounds(result: Result) -> Iterator[Bound]:
+    """Yield the bound, then a tighter solver-reported or a looser verified one.
+
+    The scope is left out where the status `optimal` names it already.
+    """
+    problem, objective = result.problem, result.objective
+    if result.bound is not None:
+        scope = None if result.is_optimal else result.bound_scope
+        source = bound_source(result.bound_source, result.provenance.solver, scope=scope)
+        yield Bound(shown.judged(result.bound, problem, objective, result.metrics), source)
+    if result.solver_bound is not None:
+        value = shown.judged(result.solver_bound, problem, objective)
+        yield Bound(value, reported_by(result.solver_bound_by))
+    if result.checked_bound is not None:
+        value = shown.judged(result.checked_bound, problem, objective)
+        yield Bound(value, bound_source("certificate"))

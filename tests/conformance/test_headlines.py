@@ -1,0 +1,47 @@
+"""Every problem states its decision in a headline that all views share."""
+
+import re
+
+import pytest
+from suite import KINDS, PROBLEMS, SOLVES, result_of, run_with
+
+import planner as pl
+from planner.results.headline import parts_of
+from planner.results.instance import instance_of
+
+OURS = {each.name for each in PROBLEMS if each.models.startswith("planner.")}
+"""Our own problems must have the hook, those of other packages may."""
+LONGEST = 330
+
+
+def check(result):
+    """Assert what holds for every headline."""
+    headline = result.headline
+    assert headline[0].isupper()
+    assert headline.endswith(".")
+    assert not re.search(
+        r"\b(nan|inf|None|unknown)\b|[{}\n]|  ", headline.replace("error unknown", "")
+    )
+    assert headline.startswith("Infeasible: ") == result.is_infeasible
+    assert headline.startswith("The plan is not feasible") == bool(result.violations)
+    if result.status in ("optimal", "feasible") and result.problem in OURS:
+        parts = parts_of(result, instance_of(result))
+        assert headline.startswith(f"{parts.decision}: ")
+        assert "{}" in parts.outcome
+        assert len(headline) <= LONGEST
+    return headline
+
+
+@pytest.mark.parametrize(("problem", "kind"), KINDS)
+def test_every_kind_of_plan_has_a_headline(problem, kind):
+    result = result_of(run_with(problem, kind))
+    assert check(result) not in str(result.data())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("run", [run for run in SOLVES if run.get("exit") != 2], ids=str)
+def test_headline_of_every_shipped_run_survives_saving(run, tmp_path):
+    result = result_of(run)
+    result.save(tmp_path / "result.json")
+    told = pl.explain(tmp_path / "result.json", data_dir=run.folder)
+    assert told.headline == check(result)

@@ -1,0 +1,199 @@
+"""Headlines: each stated gain is that over the baseline method, and nothing is glossed over."""
+
+import re
+import subprocess
+import sys
+from html import escape
+from pathlib import Path
+
+import pytest
+
+import planner as pl
+from planner.models.base.evaluation import Objective
+from planner.results import gain, shown
+from planner.results.headline import parts_of
+from planner.results.instance import instance_of
+from planner.solvers.headline import FASTER, HIGHER, LESS, Baseline, Headline
+
+ROOT = Path(__file__).parents[2]
+RELEASED = ROOT / "tests" / "released"
+
+
+def shipped(name):
+    problem, _, stem = name.partition("/")
+    if stem == "template":
+        return ROOT / "models" / problem / "template.yaml"
+    return ROOT / "instances" / f"{name}.yaml"
+
+
+def slow(*values):
+    return pytest.param(*values, marks=pytest.mark.slow)
+
+
+@pytest.mark.parametrize(
+    ("name", "method"),
+    [
+        ("batch_overlap/template", "whole"),
+        ("checkpoint_resharding/two_to_four", "in_place"),
+        slow("entanglement_scheduling/edf_fails", "rcpsp_np_edf"),
+        ("expert_placement/template", "contiguous"),
+        ("expert_placement/few_moves", "in_force"),
+        ("flow_splitting/template", "ecmp"),
+        slow("flow_splitting/sndlib_abilene", "ecmp"),
+        ("gossip_rates/four_sites", "uniform"),
+        ("gossip_rates/cut_grid_8", "best_constant"),
+        ("gradient_compression/three_layers", "uniform"),
+        ("heterogeneous_training/holmes_30_layers", "uniform"),
+        slow("heterogeneous_training/template", "uniform"),
+        ("hierarchical_sharding/w5_mixed", "zero3"),
+        ("job_scheduling/template", "fifo"),
+        slow("model_placement/template", "lru"),
+        ("network_split/template", "device"),
+        ("operator_sharding/partial_sums", "data_parallel"),
+        ("passing_order/four_agents", "first_come"),
+        slow("rcpsp/one_crane", "sgs"),
+        ("wan_training/template", "diloco"),
+    ],
+)
+def test_gain_is_that_over_the_baseline_method(name, method):
+    result = pl.solve(shipped(name))
+    instance = instance_of(result)
+    parts = parts_of(result, instance)
+    (baseline,) = (each for each in parts.baselines if each.method == method)
+    other = pl.solve(instance, method=method, options=dict(baseline.options))
+    headline = result.headline
+    if other.violations:
+        assert f"; {baseline.name} " in headline
+        return
+    theirs = other.baselines[method].objective.value if other.baselines else other.value
+    own = result.value if parts.compared is None else parts.compared
+    if theirs == pytest.approx(own, rel=1e-6):
+        assert f"the same as {baseline.name}" in headline
+        return
+    pattern = rf", ([\d.,]+)(x| %) (\w+) than {re.escape(baseline.name)} \((.+?)\)"
+    number, kind, word, value = re.search(pattern, headline).groups()
+    ratio = max(own, theirs) / min(own, theirs)
+    percent = 100 * (ratio - 1 if word in FASTER else abs(own / theirs - 1))
+    half_digit = 0.5 * 10 ** -len(number.partition(".")[2])
+    expected = ratio if kind == "x" else percent
+    assert float(number.replace(",", "")) == pytest.approx(expected, abs=half_digit)
+    assert (word == parts.comparative[0]) == ((own < theirs) == (result.objective.sense == "min"))
+    assert value == shown.brief(
+        theirs, result.problem, result.objective, result.metrics, is_share=parts.is_share
+    )
+
+
+@pytest.mark.parametrize(
+    ("own", "sense", "words", "expected"),
+    [
+        (5.0, "min", FASTER, ", 2.0x faster than X (10)"),
+        (9.5, "min", FASTER, ", 5.3 % faster than X (10)"),
+        (13.0, "min", FASTER, ", 1.3x slower than X (10)"),
+        (7.0, "min", LESS, ", 30 % less than X (10)"),
+        (0.0, "min", LESS, ", less than X (10)"),
+        (8.0, "max", HIGHER, ", 20 % lower than X (10)"),
+        (10.001, "max", HIGHER, ", under 0.1 % higher than X (10)"),
+        (10.0, "max", HIGHER, ", the same as X"),
+    ],
+)
+def test_gains_ties_and_losses(monkeypatch, own, sense, words, expected):
+    monkeypatch.setattr(gain, "reached", lambda *_: gain.Reached(10.0, None))
+    parts = Headline(decision="", outcome="", baselines=[Baseline(name="X")], comparative=words)
+    objective = Objective(name="cost", value=own, unit="1", sense=sense)
+    assert gain.gain_words(None, parts, objective, "own", shown.number) == expected
+
+
+def test_baseline_is_not_compared_with_itself():
+    headline = pl.solve(shipped("job_scheduling/template"), method="fifo").headline
+    assert headline.endswith("first in, first out: mean job completion time 30.9 s.")
+
+
+def test_baseline_that_does_not_fit_says_so():
+    stored = pl.Result.load(RELEASED / "0b6399a/hierarchical_sharding/template.json")
+    assert stored.headline == (
+        "Use ZeRO-3 (FSDP) on 128 GPUs: predicted 1.44 s per step; DDP does not fit in memory."
+    )
+    ddp = pl.solve(instance_of(stored), method="ddp")
+    assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
+
+
+def test_overloaded_network_says_so():
+    data = {
+        "problem": "flow_splitting",
+        "topology": {"kind": "graph", "links": [{"a": "a", "b": "b", "rate": "100 Gbit/s"}]},
+        "workload": {"demands": {"pairs": [{"from": "a", "to": "b", "rate": "180 Gbit/s"}]}},
+    }
+    headline = pl.solve(data, method="ecmp").headline
+    assert "utilisation 180 %. The network is overloaded: 55.6 % of the demand fits" in headline
+
+
+def test_infeasible_and_outdated_results():
+    infeasible = pl.Result.load(RELEASED / "0b6399a/rcpsp/positive_cycle.json")
+    assert "First cause (`time_lags[1].max`, cable to trench)" in infeasible.headline
+    outdated = pl.Result.load(RELEASED / "0b6399a/entanglement_scheduling/template.json")
+    assert outdated.headline == "The stored plan is no longer valid: solve the instance again."
+
+
+def test_missing_data_files_leave_the_objective(tmp_path):
+    pl.solve(shipped("gradient_compression/three_layers")).save(tmp_path / "result.json")
+    headline = pl.Result.load(tmp_path / "result.json").headline
+    assert re.fullmatch(r"The plan of `pareto` has size [\d.]+ .?B\.", headline)
+
+
+def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
+    name = "<b>{0}{}"
+    text = shipped("network_split/template").read_text(encoding="utf-8")
+    (tmp_path / "split.yaml").write_text(re.sub(r"\bpool\b", f'"{name}"', text), encoding="utf-8")
+    result = pl.solve(tmp_path / "split.yaml")
+    headline = result.headline
+    assert (
+        headline
+        == f"Split after `{name}`: latency 44 ms, 1.9x faster than all on the device (84 ms)."
+    )
+    told = pl.explain(result)
+    assert str(told).startswith(headline)
+    assert str(told).endswith(told.proof)
+    for html in (result._repr_html_(), told._repr_html_()):
+        assert html.startswith(f"<p><b>{escape(headline)}")
+
+
+def test_operator_table_names_the_strategy():
+    stored = pl.Result.load(RELEASED / "4103c48/operator_sharding/two_matrices_sharded.json")
+    assert stored.headline.startswith("Use FSDP over `gpu` (4): predicted ")
+    strategies = stored.to_frame()["strategy"].tolist()
+    assert strategies == ["FSDP", "data parallel", "FSDP", "data parallel", "data parallel"]
+
+
+def test_study_names_its_best_and_worst_case():
+    rates = ["1 Mbit/s", "10 Mbit/s", "1 Gbit/s"]
+    file = shipped("network_split/template")
+    study = pl.study(
+        {
+            "study": 1,
+            "instance": str(file),
+            "axes": {"uplink.bandwidth": rates},
+            "methods": ["cloud"],
+        }
+    )
+    assert study.headline == "The study has not been run."
+    run = study.run(1)
+    slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
+    assert study.headline.startswith(
+        f"Best: latency {fastest} (uplink.bandwidth = 1 Gbit/s). "
+        f"Worst: {slowest} (uplink.bandwidth = 1 Mbit/s)."
+    )
+    assert escape(run.headline) in run._repr_html_()
+
+
+@pytest.mark.slow
+def test_headlines_import_no_solver():
+    code = (
+        "import sys, planner\n"
+        "for file in sys.argv[1:]: planner.Result.load(file).headline\n"
+        "print(*{'scipy.optimize', 'ortools', 'highspy', 'pulp', 'cvxpy'} & set(sys.modules))"
+    )
+    files = [each for each in RELEASED.glob("[047]*/*/*.json") if each.parts[-3] != "01090e9"]
+    done = subprocess.run(
+        [sys.executable, "-c", code, *map(str, files)], capture_output=True, text=True, check=True
+    )
+    assert not done.stdout.strip()
