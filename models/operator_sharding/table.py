@@ -49,7 +49,9 @@ def table(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Table:
             states = np.array([optimizer_state(nodes[at]) for at in places], object)
             texts.insert(heads.index("output"), Column("optimizer state", states))
         strategies = [describe(sharding, nodes[at], batch[nodes[at]]) for at in places]
-        texts.insert(1, Column("strategy", np.array(strategies, object)))
-        return texts + [Column(heads[at], cells[at].astype(float), DURATION) for at in (5, 6)]
+        times = [Column(heads[at], cells[at].astype(float), DURATION) for at in (5, 6)]
+        # What needs no knowledge of the notation comes first: narrow terminals hide the rest.
+        operator, *notation = texts
+        return [operator, Column("strategy", np.array(strategies, object)), *times, *notation]
 
     return Table("operators", 0 if faults else len(nodes), make)
