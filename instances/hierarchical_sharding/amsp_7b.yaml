@@ -1,4 +1,4 @@
-# The test-bed of AMSP with 64 nodes, two micro-batches and a 7B model; 42 GB are set aside for
+# The AMSP testbed with 64 nodes, two micro-batches and a 7B model; 42 GB are reserved for
 # activations.
 
 problem: hierarchical_sharding

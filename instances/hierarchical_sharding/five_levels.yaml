@@ -1,4 +1,4 @@
-# 147,456 devices in five levels: 3,920,000 ways to split the three states without a second copy.
+# 147,456 devices in five levels: 3,920,000 ways to shard the three states without a secondary copy.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# Layers may have shardings of their own, on a machine with too many shardings for each of them. Its
-# three outer levels give a device the same rate, so that groups of neighbours are not the best.
+# Per-layer shardings on a cluster with too many candidates per layer. The three outer levels have
+# the same bandwidth per device, so groups of consecutive ranks are not optimal.
 
 problem: hierarchical_sharding
 schema_version: 1

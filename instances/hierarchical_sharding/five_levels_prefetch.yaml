@@ -1,5 +1,5 @@
-# The machine of five_levels_second_copy.yaml with communication that hides behind computation: a
-# step is then no sum over levels, and there are too many plans to look at one by one.
+# The cluster of five_levels_second_copy.yaml with overlap. The step time is then not a sum over
+# levels, and there are too many plans to enumerate.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# The machine of five_levels.yaml with a second copy of the parameters and kept gathers allowed:
-# 138,915,000 plans, too many to look at one by one.
+# The cluster of five_levels.yaml with hpZ and kept parameters allowed: 138,915,000 plans, too many
+# to enumerate.
 
 problem: hierarchical_sharding
 schema_version: 1

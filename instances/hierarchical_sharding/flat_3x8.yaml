@@ -1,5 +1,5 @@
-# Both levels give a device 100 GB/s. Splitting only inside the outer level is then as good as
-# inside the inner one, and divisors of 24 that fill the inner level first miss the best plan.
+# Both levels give a device 100 GB/s. Sharding over the outer level alone is then as good as over
+# the inner one, and groups of consecutive ranks miss the best plan.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# A model of 20 billion parameters on 48 Frontier nodes, one micro-batch, memory aside. A gather
-# over all 384 devices takes 0.1 + 0.12 + 0.391667 s.
+# A 20B model on 48 Frontier nodes, with one micro-batch and no memory limit. An all-gather over all
+# 384 devices takes 0.1 + 0.12 + 0.391667 s.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# Llama 3 8B on 64 H100. Compute times and activations are estimated from the descriptions; with
-# another `problem`, the same file is an instance of operator_sharding or heterogeneous_training.
+# Llama 3 8B on 64 H100 GPUs, with estimated compute times and activations. Change `problem` to
+# solve the same file as operator_sharding or heterogeneous_training.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,4 +1,4 @@
-# Llama 3 8B on an 8 x 8 slice of TPU v5e, whose rings carry all axes at once.
+# Llama 3 8B on an 8 x 8 TPU v5e slice, where collectives use all torus axes at once.
 
 problem: hierarchical_sharding
 schema_version: 1

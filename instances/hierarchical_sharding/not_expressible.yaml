@@ -1,5 +1,5 @@
-# A model that is gathered as a whole. With a split optimizer and replicated parameters it fits 48
-# GB, but FSDP2 splits all three states alike, and then the buffers are too large.
+# A model that is gathered as one unit. It fits in 48 GB with a sharded optimizer and replicated
+# parameters, but FSDP2 shards all three states alike, and its buffers are then too large.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# Four devices in two pairs and a billion parameters, small enough to check by hand. A gather of all
-# 2 GB takes 2/100 (1 - 1/2) + 1/10 (1 - 1/2) = 0.06 s; one micro-batch per step.
+# Four devices in two pairs and a billion parameters, small enough to check by hand. An all-gather
+# of all 2 GB takes 2/100 (1 - 1/2) + 1/10 (1 - 1/2) = 0.06 s; one micro-batch per step.
 
 problem: hierarchical_sharding
 schema_version: 1

@@ -1,4 +1,4 @@
-# The memory example of ZeRO: 7.5 billion parameters on 64 devices.
+# The memory example of the ZeRO paper: 7.5 billion parameters on 64 devices.
 
 problem: hierarchical_sharding
 schema_version: 1

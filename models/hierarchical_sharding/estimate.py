@@ -60,8 +60,8 @@ def estimated_batch(
         saving = 1 - at_once.total / (sequences * single.total)
         if saving > NOTICEABLE_SHARE:
             notes.append(
-                "Compute time is that of micro-batches of one sequence. Larger ones spread the "
-                f"fixed time of a pass and take up to {saving:.0%} less."
+                "Compute time assumes micro-batches of one sequence. Larger micro-batches "
+                f"amortise the fixed cost of a pass and take up to {saving:.0%} less time."
             )
     batch = {
         "sequences": sequences,
@@ -88,13 +88,13 @@ def _model_notes(model: Transformer) -> list[str]:
     notes = []
     features = model.features
     if features.pop("prediction_layers", None):
-        notes.append("The multi-token prediction layers are left out of state, time and memory.")
+        notes.append("Multi-token prediction layers are not counted in time or memory.")
     if features.pop("sparse_attention", None):
-        notes.append("Sparse attention is priced as full attention.")
+        notes.append("Sparse attention is costed as full attention.")
     if unfitted := [each.phrase for name, each in features.items() if name not in _DENSE_FEATURES]:
         notes.append(
-            f"Estimates for {', '.join(unfitted)} count the matrices that a token passes, and "
-            "are less certain than those for dense layers. A measured "
-            "`job.step_time` replaces the time."
+            f"Estimates for {', '.join(unfitted)} count the matrix multiplications per token and "
+            "are less certain than those for dense layers. Set a measured `job.step_time` to "
+            "replace the compute estimate."
         )
     return notes

@@ -19,7 +19,7 @@ from planner.models.hierarchical_sharding.warnings import (
 
 VIOLATIONS = {
     "memory-over-limit": (
-        "A device needs more memory than it has; the amount is what is missing.",
+        "The plan exceeds the device memory; the amount is the excess.",
         "120 GB of 80 GB",
     ),
 }
@@ -159,37 +159,39 @@ def _memory(meaning: str, *, is_main: bool = False) -> Measure:
 
 
 METRICS = {
-    "communication_time": _time("All collectives, one after the other.", is_main=True),
+    "communication_time": _time("Total time of all collectives, without overlap.", is_main=True),
     "compute_time": _time("Forward and backward passes.", is_main=True),
-    "step_time": _time("The whole step, what overlaps counted once."),
-    "forward_time": _time("Gathering parameters for the forward pass."),
-    "backward_time": _time("Gathering parameters for the backward pass."),
-    "gradients_time": _time("Reducing gradients after each micro-batch."),
-    "sync_time": _time("Reducing gradients between replicas, once per step."),
-    "update_time": _time("Gathering updated parameters, once per step."),
-    "memory": _memory("All memory in use."),
+    "step_time": _time("Duration of one optimizer step, with overlap."),
+    "forward_time": _time("Parameter all-gathers for the forward pass."),
+    "backward_time": _time("Parameter all-gathers for the backward pass."),
+    "gradients_time": _time("Gradient reduce-scatters after each micro-batch."),
+    "sync_time": _time("Gradient reduction across replicas, once per step."),
+    "update_time": _time("All-gather of updated parameters, once per step."),
+    "memory": _memory("Total memory per device."),
     "memory_parameters": _memory("Parameters."),
-    "memory_secondary": _memory("Second copy of the parameters, for the backward pass."),
+    "memory_secondary": _memory("Secondary parameter copy for the backward pass (hpZ)."),
     "memory_gradients": _memory("Gradients."),
     "memory_optimizer": _memory("Optimizer state."),
-    "memory_kept": _memory("Gathered parameters that stay until the backward pass."),
-    "memory_gather_buffer": _memory("Buffers for gathered parameters."),
-    "memory_scatter_buffer": _memory("Buffer for gradients that are reduced."),
+    "memory_kept": _memory("Gathered parameters kept until the backward pass."),
+    "memory_gather_buffer": _memory("All-gather buffers for parameters."),
+    "memory_scatter_buffer": _memory("Reduce-scatter buffer for gradients."),
     "memory_activations": _memory("Activations."),
     "memory_reserve": _memory("Set aside by `limits.reserve`."),
     "memory_headroom": Measure(
-        meaning="What is left of the limit.", unit=SIZE, sense="max", is_main=True
+        meaning="Memory limit minus memory in use.", unit=SIZE, sense="max", is_main=True
     ),
     "microbatches": Measure(meaning="Micro-batches per step.", is_main=True),
-    "schedule": Measure(meaning="The schedule of `training` that was chosen."),
-    "devices": Measure(meaning="Devices of the machine."),
-    "communicators": Measure(meaning="Distinct groups of more than one device."),
-    "padded_parameters": Measure(meaning="Parameters added so that every state splits evenly."),
-    "levels": Measure(meaning="Levels of the machine, innermost first."),
+    "schedule": Measure(meaning="The chosen micro-batch and recomputation schedule of `training`."),
+    "devices": Measure(meaning="Number of devices."),
+    "communicators": Measure(meaning="Distinct process groups of more than one device."),
+    "padded_parameters": Measure(
+        meaning="Padding parameters added so that every state shards evenly."
+    ),
+    "levels": Measure(meaning="Levels of the cluster, innermost first."),
     "device_bytes": Measure(
-        meaning="Most bytes that a device receives at each level.", unit=SIZE, names=_levels
+        meaning="Maximum bytes received by a device at each level.", unit=SIZE, names=_levels
     ),
     "unit_egress_bytes": Measure(
-        meaning="Most bytes that a child unit of each level sends.", unit=SIZE, names=_levels
+        meaning="Maximum bytes sent by a child unit at each level.", unit=SIZE, names=_levels
     ),
 }

@@ -40,7 +40,7 @@ def expand(
     if recipe.overlap_gradients:
         expansion.fields["training"]["overlap"] = "prefetch"
         expansion.notes.append(
-            "`job.overlap_gradients` hides the collectives of each micro-batch behind its "
+            "`job.overlap_gradients` overlaps the collectives of each micro-batch with its "
             "compute. Those at the end of the step (`sync`, `update`) still count in full."
         )
     expansion.uses.add("job.overlap_gradients")
@@ -48,7 +48,7 @@ def expand(
         _add_batch(expansion, tiers, model, recipe, given)
     elif model is not None and given_at(given, "training.batch.forward") is not None:
         expansion.notes.append(
-            "Compute times and activations are those of `training.batch`; they do not follow "
+            "Compute times and activations come from `training.batch` and do not change with "
             "`model`."
         )
     return expansion
@@ -99,8 +99,8 @@ def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> Non
         ]
         if model.moe_layers:
             expansion.notes.append(
-                "Experts are sharded and gathered like all other weights: there is no expert "
-                "parallelism. For that, list `model.classes` with `expert_parallel`."
+                "Experts are sharded like all other weights, without expert parallelism. To use "
+                "it, list `model.classes` with `expert_parallel`."
             )
     expansion.fields["model"] = fields
     expansion.sources |= {"model": "model"} | {f"model.{name}": f"job.{name}" for name in _BYTES}

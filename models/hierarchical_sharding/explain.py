@@ -16,16 +16,16 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES
 
 REASONS = {
     "memory-binds": (
-        "Memory keeps a plan from being faster (`planner explain`).",
+        "The memory limit rules out faster plans (`planner explain`).",
         "79.9 of 80 GB in use",
     ),
     "compute-binds": (
-        "Computing takes longer than all collectives (`planner explain`).",
-        "a prefetched step",
+        "The step is compute-bound (`planner explain`).",
+        "a step with `overlap: prefetch`",
     ),
     "collective-binds": (
-        "The collective and the level that take longest (`planner explain`).",
-        "gathers between nodes",
+        "The slowest collective and the busiest level (`planner explain`).",
+        "all-gathers between nodes",
     ),
 }
 
@@ -55,9 +55,9 @@ def _memory(instance: HierarchicalSharding, found: Evaluation) -> Iterator[Reaso
         constraint="limits.memory",
         where=FIELDS[largest],
         message=(
-            f"Memory binds: {readable(used, SIZE)} of {readable(limit, SIZE)} are in use, most of "
-            f"it by {largest.replace('_', ' ')} ({readable(kinds[largest], SIZE)}). More memory "
-            "would allow faster plans."
+            f"Memory is the bottleneck: {readable(used, SIZE)} of {readable(limit, SIZE)} are in "
+            f"use, and the largest part is {largest.replace('_', ' ')} "
+            f"({readable(kinds[largest], SIZE)}). More memory would allow faster plans."
         ),
     )
 
@@ -73,8 +73,8 @@ def _time(instance: HierarchicalSharding, found: Evaluation) -> Iterator[Reason]
             constraint="training",
             where="compute",
             message=(
-                f"Computing takes {readable(compute, DURATION)}, all collectives "
-                f"{readable(total, DURATION)}."
+                f"The step is compute-bound: compute takes {readable(compute, DURATION)} and all "
+                f"collectives {readable(total, DURATION)}."
             ),
         )
     if total == 0:
@@ -87,8 +87,8 @@ def _time(instance: HierarchicalSharding, found: Evaluation) -> Iterator[Reason]
         constraint="topology",
         where=name,
         message=(
-            f"Of {readable(total, DURATION)} of communication, {longest} takes most "
-            f"({readable(seconds[longest], DURATION)}). The level {name} is busiest: a device "
-            f"receives {readable(float(received[level]), SIZE)} there per step."
+            f"Communication takes {readable(total, DURATION)}, and the largest part is {longest} "
+            f"({readable(seconds[longest], DURATION)}). The busiest level is {name}, where a "
+            f"device receives {readable(float(received[level]), SIZE)} per step."
         ),
     )

@@ -12,22 +12,22 @@ from planner.models.hierarchical_sharding.view import expert_split
 
 FAULTS = {
     "model-size": (
-        "The size of the model is not given, or more than once.",
+        "The model size is missing or given more than once.",
         "`parameters` beside `classes`",
         "Give exactly one of `parameters`, `classes`, `architecture`.",
     ),
     "unit-missing": (
-        "The largest piece that is gathered at a time is not known.",
+        "The size of the largest all-gather unit is missing.",
         "`parameters` alone",
         "Give `unit_parameters`, or 0 for no buffers.",
     ),
     "unit-twice": (
-        "`unit_parameters` or `buckets` stand beside classes.",
+        "`unit_parameters` or `buckets` is given together with `classes`.",
         "with `architecture`",
         "Give them in each class.",
     ),
     "class-repeated": (
-        "Two classes of layers have one name.",
+        "Two layer classes have the same name.",
         "two classes `layer`",
         "Give every class its own name.",
     ),
@@ -37,27 +37,27 @@ FAULTS = {
         "Give single values, `schedules` or `batch`.",
     ),
     "schedule-repeated": (
-        "Two schedules have one name.",
+        "Two schedules have the same name.",
         "two schedules `full`",
         "Give every schedule its own name.",
     ),
     "expert-parallel": (
-        "Experts do not fill levels from the innermost outwards.",
+        "`expert_parallel` does not fill the levels from the innermost outwards.",
         "6 on nodes of 8",
         "Give a product of inner fanouts times a divisor of the next.",
     ),
     "mixed-needed": (
-        "Classes share their state over different devices, so no sharding fits all.",
-        "`expert_parallel` of some",
+        "Layer classes are replicated over different devices, so no single sharding fits all.",
+        "`expert_parallel` on only some classes",
         "Set `policy.mixed: true`.",
     ),
     "collectives-torus": (
-        "A torus has its own way to run collectives.",
+        "`training.collectives` does not apply to a torus.",
         "`collectives: flat_ring`",
         "Leave `training.collectives` out.",
     ),
     "units-needed": (
-        "The problem adds seconds and bytes, and needs units.",
+        "This problem needs physical units for times and sizes.",
         "`units: normalised`",
         "Remove it, and write units.",
     ),
@@ -83,11 +83,11 @@ def _model(model: Model) -> Iterator[Issue]:
         message = f"{sum(given) or 'none'} of `parameters`, `classes` and `architecture` given"
         yield _of_model("model-size", (), message, "Give exactly one of the three.")
     if model.parameters is not None and model.unit_parameters is None:
-        message = "the memory of gather buffers is not known"
+        message = "the size of the all-gather buffers is unknown"
         fix = "Give the parameters of the largest layer, or 0 to leave the buffers out."
         yield _of_model("unit-missing", ("unit_parameters",), message, fix)
     if model.parameters is None and (model.unit_parameters is not None or model.buckets != 1):
-        message = "`unit_parameters` and `buckets` stand beside classes"
+        message = "`unit_parameters` and `buckets` cannot be combined with `classes`"
         fix = "Give them in each class, or describe the model by `parameters`."
         yield _of_model("unit-twice", (), message, fix)
     names: set[str] = set()
@@ -116,7 +116,7 @@ def _training(training: Training) -> Iterator[Issue]:
         if schedule.name in names:
             loc = ("training", "schedules", place, "name")
             message = f"two schedules are called `{schedule.name}`"
-            fix = "Give every schedule a name of its own."
+            fix = "Give every schedule its own name."
             yield Issue(code="schedule-repeated", loc=loc, message=message, fix=fix)
         names.add(schedule.name)
 
@@ -125,7 +125,7 @@ def _together(instance: Fields) -> Iterator[Issue]:
     """Yield faults: units, expert groups that do not fit, collectives of a torus, rates."""
     machine = compile_machine(instance.topology, instance.training.collectives)
     if instance.is_normalised:
-        message = "this problem adds times and memory in seconds and bytes"
+        message = "this problem needs times and sizes in physical units"
         fix = "Remove `units: normalised` and give every value its unit."
         yield Issue(code="units-needed", loc=("units",), message=message, fix=fix)
     for place, layer in enumerate(instance.model.classes):
@@ -137,8 +137,11 @@ def _together(instance: Fields) -> Iterator[Issue]:
     if len({layer.expert_parallel for layer in instance.model.layers()}) > 1 and not (
         instance.policy.mixed
     ):
-        message = "classes share their state over different devices, so no sharding fits them all"
-        fix = "Allow shardings of their own with `mixed: true`."
+        message = (
+            "the layer classes are replicated over different devices, so no single sharding fits "
+            "all"
+        )
+        fix = "Allow per-layer shardings with `mixed: true`."
         yield Issue(code="mixed-needed", loc=("policy", "mixed"), message=message, fix=fix)
     if machine.algorithm == "torus" and instance.training.collectives != "sequential":
         message = "a torus uses the rings of all its axes at once"
@@ -147,6 +150,6 @@ def _together(instance: Fields) -> Iterator[Issue]:
         yield Issue(code="collectives-torus", loc=where, message=message, fix=fix)
     rates = [rate for rate in machine.rate.tolist() if rate > 0]
     if any(high > 1e9 * low for low, high in itertools.permutations(rates, 2)):
-        message = "the rates of the levels are more than a factor of 1e9 apart"
-        fix = "Leave out the level that is never the limit, or mend the unit of a rate."
+        message = "the bandwidths of the levels differ by more than a factor of 1e9"
+        fix = "Check the units, or remove the level that is never the bottleneck."
         yield Issue(code="rates-apart", loc=("topology",), message=message, fix=fix)

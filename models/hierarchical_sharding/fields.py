@@ -14,16 +14,16 @@ class Fields(Instance):
     problem: Literal["hierarchical_sharding"]
     schema_version: Literal[1]
     topology: Machine
-    """The machine."""
+    """The levels of the cluster and their bandwidths."""
     model: Model
-    """What is trained."""
+    """The model to train."""
     training: Training = Training()
-    """The optimizer step; one micro-batch without computation if not given."""
+    """The optimizer step; by default one micro-batch with no compute time."""
     precision: Precision = Precision()
-    """What each collective sends; 16 bits if not given."""
+    """Bits per value of each collective; 16 by default."""
     policy: Policy = Policy()
-    """Which plans may be chosen."""
+    """Restrictions on the plans to choose from."""
     limits: Limits = Limits()
-    """What a device holds, and how many groups there may be."""
+    """Limits on device memory and process groups."""
     objective: Literal["communication_time", "step_time"] = "communication_time"
-    """What is to be least; among equals the memory of a device."""
+    """The time to minimise; ties are broken by device memory."""

@@ -110,20 +110,20 @@ FRAMEWORKS = ("deepspeed", "fsdp2", "internevo")
 
 CAN = {
     "deepspeed": (
-        "ZeRO stages 0 to 3 over all ranks, and stage 3 with a second copy over neighbouring ranks "
-        "(hpZ); MiCS ended with release 0.19.6"
+        "ZeRO stages 0 to 3 over all ranks, and stage 3 with a secondary copy over consecutive "
+        "ranks (hpZ); MiCS was removed after release 0.19.6"
     ),
     "deepspeed_mics": (
-        "ZeRO stages 0 to 3 over all ranks, stage 3 with a second copy over neighbouring ranks "
-        "(hpZ), and MiCS: all three states over one run of neighbouring ranks"
+        "ZeRO stages 0 to 3 over all ranks, stage 3 with a secondary copy over consecutive ranks "
+        "(hpZ), and MiCS (all three states over one block of consecutive ranks)"
     ),
     "fsdp2": (
-        "one mesh for parameters, gradients and optimizer, and gathers kept, freed, or resharded "
-        "to a run of neighbours in that mesh"
+        "one mesh for parameters, gradients and optimizer, with gathered parameters kept, freed, "
+        "or resharded over consecutive ranks of that mesh"
     ),
     "internevo": (
-        "factors of their own for the three states over neighbouring ranks, gradients split like "
-        "the parameters or like the optimizer"
+        "a separate sharding factor for each state over consecutive ranks, with gradients sharded "
+        "like the parameters or like the optimizer"
     ),
 }
 """The shardings a framework knows, in words."""
@@ -143,9 +143,9 @@ def refusal(view: View, framework: str, shares: Sequence[Share]) -> str | None:
     """
     is_mix = len({share.sharding for share in shares}) > 1
     if framework in UNIFORM and is_mix:
-        return f"{framework} has one sharding for the whole model, and the plan several"
+        return f"{framework} has one sharding for the whole model, but the plan has several"
     if framework in UNIFORM and len({layer.fanout for layer in view.layers}) > 1:
-        return "experts share their state over other devices than the rest of the model"
+        return "experts are replicated over different devices than the rest of the model"
     for share in shares:
         if (reason := _share_refusal(view, framework, share)) is not None:
             return f"{share.layer}: {reason}" if is_mix else reason
@@ -159,10 +159,10 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
     if not expressible((framework,), vectors, plan, s.keep)[0]:
         if s.keep and expressible((framework,), vectors, plan, keep=False)[0]:
             return f"{framework} does not keep gathered parameters until the backward pass"
-        return f"{framework} knows {CAN[framework]}"
+        return f"{framework} supports only {CAN[framework]}"
     sent = sent_bits(layer.fanout, s)
     menus = [menu for menu in MENUS[framework] if suits(menu, vectors, plan)[0]]
     if any(all(menu.bits[name] == bits for name, bits in sent.items()) for menu in menus):
         return None
     listed = ", ".join(f"{name} {bits}" for name, bits in sent.items() if bits != 16)
-    return f"{framework} cannot send these bits with this sharding: {listed}"
+    return f"{framework} does not support these bit widths with this sharding: {listed}"

@@ -49,8 +49,10 @@ def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPl
     for rows in groups:
         count, _, layer = labels[rows["parameters"]].partition(" x ")
         if not count.isdecimal() or not layer:
-            fix = "Write a count and a class of layers, as in `4 x block`."
-            raise table.error(rows["parameters"], "layers", "these are no layers", fix)
+            fix = "Write a count and a layer class, such as `4 x block`."
+            raise table.error(
+                rows["parameters"], "layers", "this is not a count and a layer class", fix
+            )
         shares.append(Share(layer=layer, count=int(count), sharding=sharding(rows)))
     return MixedPlan(shares=tuple(shares), schedule=schedule)
 

@@ -12,10 +12,10 @@ from planner.models.topologies.hierarchy import NamedCluster
 
 
 class HierarchicalSharding(Fields):
-    """Split and replicate the training state of `model` over the levels of `topology`.
+    """Shard and replicate the training state of `model` over the levels of `topology`.
 
-    The objective is the communication time of an optimizer step, or its whole duration, such that
-    a device's memory suffices; among plans of equal time the least memory.
+    Minimises the communication time or the duration of an optimizer step within the device memory.
+    Ties are broken by memory.
     """
 
     @functools.cached_property

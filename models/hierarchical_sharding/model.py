@@ -19,42 +19,44 @@ _BLOCK_NAMES = {"router": "moe", "shared_experts": "moe"}
 
 
 class LayerClass(Record):
-    """Layers of one size: every one of them is gathered and reduced by itself."""
+    """A class of equally sized layers; each layer is gathered and reduced separately."""
 
     name: Name
-    """What plans call it."""
+    """Name used in plans."""
     count: Count = 1
-    """How many there are."""
+    """Number of layers."""
     parameters: Parameters
-    """Parameters of one of them, all experts included."""
+    """Parameters per layer, including all experts."""
     unit_parameters: Annotated[float, Field(ge=0, le=1e18), COUNT] | None = None
-    """Largest piece that is gathered at a time; the whole layer if not given, 0 for no buffer."""
+    """Parameters of the largest all-gather unit; by default the whole layer, 0 for no buffer."""
     buckets: Annotated[int, Field(strict=True, ge=0, le=100_000), WHOLE] = 1
-    """Collectives per layer and pass; only latency depends on it."""
+    """Collective calls per layer and pass; affects latency only."""
     expert_parallel: Count = 1
-    """Devices that hold different experts, from the innermost level outwards; only 1 in so many
-    devices share the state. Needs `policy.mixed` where classes differ in it."""
+    """Expert-parallel (EP) degree, filling levels from the innermost outwards. The state is sharded
+    over the devices that hold the same experts. Classes with different degrees need `policy.mixed`.
+    """
 
 
 class Model(NamedRecord):
     """A model; exactly one of `parameters`, `classes` and `architecture` is given."""
 
     parameters: Parameters | None = None
-    """Of the whole model."""
+    """Total number of parameters."""
     unit_parameters: Annotated[float, Field(ge=0, le=1e18), COUNT] | None = None
-    """Required with `parameters`: the largest unit that is gathered at a time (a layer); 0 for no
-    buffer."""
+    """Required with `parameters`: size of the largest all-gather unit (usually a layer); 0 for no
+    buffer.
+    """
     buckets: Annotated[int, Field(strict=True, ge=0, le=100_000), WHOLE] = 1
-    """With `parameters`: collectives per pass; only latency depends on it, 0 for none."""
+    """With `parameters`: collective calls per pass; affects latency only, 0 for no latency."""
     classes: tuple[LayerClass, ...] = Field(default=(), max_length=64)
-    """Layers by size."""
+    """Classes of equally sized layers."""
     architecture: Text | None = None
     """A model of the catalog, such as `llama-3-8b`, `mixtral-8x7b` or `gpt3-175b`; the classes are
     its layers, their experts and its embedding."""
     parameter_bytes: Bytes = 2.0
-    """Bytes of a parameter as it is gathered."""
+    """Bytes per gathered parameter."""
     gradient_bytes: Bytes = 2.0
-    """Bytes of a gradient; 4 where they are accumulated in fp32."""
+    """Bytes per gradient; 4 for fp32 accumulation."""
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
 

@@ -23,19 +23,19 @@ class Precisions(Record):
 
 
 class Sharding(Record):
-    """How the state of some layers is split.
+    """The sharding of some layers.
 
-    The group that shares a state contains, at level l, s_l of the n_l children, as neighbours; all
-    other coordinates are replicas.
+    At level l, a shard group contains s_l consecutive children of the n_l; all other devices hold
+    replicas.
     """
 
     parameters: Shards
     secondary: Shards
-    """Second copy for the backward pass; equal to `parameters` where there is none."""
+    """Secondary copy for the backward pass (hpZ); equal to `parameters` if there is none."""
     gradients: Shards
     optimizer: Shards
     keep: bool = False
-    """Whether gathered parameters stay from forward to backward."""
+    """Whether gathered parameters are kept from the forward to the backward pass."""
     bits: Precisions = Precisions()
 
 
@@ -45,7 +45,7 @@ class UniformPlan(Plan):
     kind: Literal["uniform"] = "uniform"
     sharding: Sharding
     schedule: Index = 0
-    """Which of the schedules of the instance."""
+    """Index of the chosen schedule."""
 
 
 class Share(Record):
@@ -57,7 +57,7 @@ class Share(Record):
 
 
 class MixedPlan(Plan):
-    """Layers with shardings of their own."""
+    """A sharding for each group of layers."""
 
     kind: Literal["mixed"] = "mixed"
     shares: tuple[Share, ...]

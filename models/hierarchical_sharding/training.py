@@ -15,10 +15,10 @@ SecondsPerByte = Annotated[float, Field(ge=0, le=1), NUMBER]
 
 
 class Schedule(Record):
-    """One way to run an optimizer step: how many micro-batches, and what each costs."""
+    """One way to run an optimizer step: the number of micro-batches and the cost of each."""
 
     name: Name = "schedule"
-    """What results call it."""
+    """Name used in results."""
     microbatches: Count = 1
     """Gradient accumulation steps per optimizer step."""
     activations: AnySize = 0.0
@@ -30,21 +30,21 @@ class Schedule(Record):
 
 
 class Recomputation(Record):
-    """A way to save activation memory by computing parts of the forward pass again."""
+    """An activation recomputation (checkpointing) option."""
 
     name: Name
-    """What schedules are called by."""
+    """Name used in schedule names."""
     activations: Share
-    """Share of the activation memory that remains."""
+    """Fraction of the activation memory that remains."""
     forward: Annotated[float, Field(ge=0, le=10), NUMBER]
-    """Forward passes that are computed again during backward."""
+    """Fraction of the forward pass that is recomputed during backward."""
 
 
 NO_RECOMPUTATION = Recomputation(name="none", activations=1.0, forward=0.0)
 
 
 class Batch(Record):
-    """What one device processes per optimizer step; the planner chooses the micro-batches."""
+    """The work of one device per optimizer step; the planner chooses the micro-batch size."""
 
     sequences: Annotated[int, Field(strict=True, ge=1, le=100_000), WHOLE]
     """Sequences of one device per optimizer step."""
@@ -57,7 +57,7 @@ class Batch(Record):
     recomputation: tuple[Recomputation, ...] = Field(
         default=(NO_RECOMPUTATION,), min_length=1, max_length=16
     )
-    """Ways to choose from, along with every division into equal micro-batches."""
+    """Recomputation options; each is tried with every division into equal micro-batches."""
 
     def schedules(self) -> tuple[Schedule, ...]:
         """Return every division into equal micro-batches, with every recomputation."""
@@ -78,7 +78,7 @@ class Batch(Record):
 
 
 class Training(Record):
-    """The optimizer step, by single values; or `schedules` or `batch`, to choose among several."""
+    """The optimizer step: fixed values, or `schedules` or `batch` to let the planner choose."""
 
     microbatches: Count = 1
     """Gradient accumulation steps per optimizer step."""
@@ -89,13 +89,13 @@ class Training(Record):
     backward: Duration = 0.0
     """Compute time of one micro-batch, recomputation included."""
     schedules: tuple[Schedule, ...] = Field(default=(), max_length=256)
-    """Steps to choose from."""
+    """Candidate schedules."""
     batch: Batch | None = None
-    """What a device processes per step, however it is divided."""
+    """The work of one device per step; the planner chooses the micro-batch size."""
     overlap: Literal["none", "prefetch"] = "none"
-    """`prefetch`: gathers and reductions of a micro-batch run beside its computation."""
+    """`prefetch` overlaps the collectives of a micro-batch with its compute."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
-    """How a collective crosses the levels: one after the other, all at once, or as one ring."""
+    """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
 
     def options(self) -> tuple[Schedule, ...]:
         """Return the schedules to choose from, whichever way they were described."""
@@ -114,64 +114,65 @@ class Training(Record):
 
 
 class KernelCost(Record):
-    """Seconds per byte of 16-bit payload that quantising and restoring it takes."""
+    """Time to quantise and dequantise, in seconds per byte of 16-bit payload."""
 
     forward: SecondsPerByte = 0.0
-    """Gather of parameters for the forward pass."""
+    """Parameter all-gather for the forward pass."""
     backward: SecondsPerByte = 0.0
-    """Gather of parameters for the backward pass."""
+    """Parameter all-gather for the backward pass."""
     gradients: SecondsPerByte = 0.0
     """Reduce-scatter of gradients, every micro-batch."""
     sync: SecondsPerByte = 0.0
     """Reduction of gradients at the end of the step."""
     update: SecondsPerByte = 0.0
-    """Gather of updated parameters."""
+    """All-gather of updated parameters."""
 
 
 class Precision(Record):
-    """Bits of each collective: a policy, since accuracy is not modelled."""
+    """Allowed bit widths of each collective; the effect on accuracy is not modelled."""
 
     forward: BitsChoice = 16
-    """Gather of parameters for the forward pass."""
+    """Parameter all-gather for the forward pass."""
     backward: BitsChoice = 16
-    """Gather of parameters for the backward pass."""
+    """Parameter all-gather for the backward pass."""
     gradients: BitsChoice = 16
     """Reduce-scatter of gradients, every micro-batch."""
     sync: BitsChoice = 16
     """Reduction of gradients at the end of the step."""
     update: BitsChoice = 16
-    """Gather of updated parameters."""
+    """All-gather of updated parameters."""
     block: Count = 2048
-    """Values that share a scale, where fewer than 16 bits are sent."""
+    """Values per quantisation block, which share one scale."""
     scale_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 0.0
-    """Bytes of a scale."""
+    """Bytes per scale."""
     kernel: KernelCost = KernelCost()
-    """What quantising takes."""
+    """Cost of the quantisation kernels."""
 
 
 class Policy(Record):
-    """Which plans may be chosen."""
+    """Restrictions on the plans to choose from."""
 
     mixed: bool = False
-    """Whether layers of a class, and classes, may have shardings of their own."""
+    """Whether layers may be sharded differently from one another."""
 
     secondary: bool = True
-    """Whether a second, more local copy of the parameters may serve the backward pass (hpZ)."""
+    """Whether the backward pass may use a secondary, more local parameter copy (hpZ)."""
     keep: tuple[bool, ...] = Field(default=(False, True), min_length=1, max_length=2)
     """Whether gathered parameters may (or must) be kept from forward to backward."""
     frameworks: tuple[Literal["any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo"], ...] = (
         Field(default=("any",), min_length=1)
     )
-    """Only plans that one of these can express; `any` allows every plan, `deepspeed_mics` what
-    DeepSpeed can do up to release 0.19.6, the last with MiCS."""
+    """Allow only plans that one of these frameworks can run. `any` allows every plan;
+    `deepspeed_mics` is DeepSpeed up to 0.19.6, the last release with MiCS.
+    """
 
 
 class Limits(Record):
-    """Limits of a device, and of the plan."""
+    """Limits on device memory and process groups."""
 
     memory: AnySize | Literal["unlimited"] | None = None
-    """Memory of a device; that of the named cluster, or unlimited, if not given."""
+    """Memory per device; by default that of the named cluster, otherwise unlimited."""
     reserve: AnySize = 0.0
     """Memory set aside for everything that is not modelled."""
     communicators: Count | None = None
-    """Most distinct groups (of more than one device) in a plan; no limit if not given."""
+    """Maximum number of distinct process groups of more than one device; no limit by default."""

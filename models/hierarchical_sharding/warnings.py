@@ -80,7 +80,7 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
     if chosen.activations == 1:
         return ()
     return (
-        f"The plan counts on the recomputation `{chosen.name}`, which keeps "
+        f"The plan assumes the recomputation `{chosen.name}`, which keeps "
         f"{chosen.activations:.0%} of the activations. Turn on activation checkpointing in your "
         "training code; exports do not.",
     )

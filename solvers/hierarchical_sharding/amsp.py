@@ -58,11 +58,11 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     p, g, o = states
     sharding = Sharding(parameters=p, secondary=p, gradients=g, optimizer=o, bits=bits)
     note = (
-        f"By AMSP's own cost model a step communicates for {float(time[place]):.6g} s and a device "
-        f"holds {float(memory[place]) / 1e9:.6g} GB."
+        f"AMSP's own cost model predicts {float(time[place]):.6g} s of communication per step and "
+        f"{float(memory[place]) / 1000000000.0:.6g} GB per device."
     )
     if not fits.any():
-        note += " No plan of AMSP fits the memory by its own count; this one is the smallest."
+        note += " No AMSP plan fits by AMSP's own memory estimate; this one is the smallest."
     return answer_with(instance, run, UniformPlan(sharding=sharding, schedule=schedule), note)
 
 

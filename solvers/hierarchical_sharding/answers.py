@@ -128,9 +128,9 @@ def without_uniform(instance: HierarchicalSharding, run: Run) -> Answer:
     if run.stopping() is None and (nothing := excluded_by_policy(view)) is not None:
         return nothing
     if view.mixed and why_unsearched(view) is None and view.communicators is None:
-        note = "No uniform plan that was looked at fits; this is the mixed plan of least memory."
+        note = "No uniform plan that was tried fits; this is the mixed plan with the least memory."
         return answer_with(instance, run, smallest_plan(view), note)
-    return Answer(stopped_by=run.stopping(), notes=("No plan that was looked at fits.",))
+    return Answer(stopped_by=run.stopping(), notes=("No plan that was tried fits.",))
 
 
 def smallest_plan(view: View) -> MixedPlan:

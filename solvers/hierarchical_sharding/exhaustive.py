@@ -16,7 +16,7 @@ from planner.solvers.hierarchical_sharding.search.optimum import (
     why_not_each,
 )
 
-MIXED = "layers may have shardings of their own; `mixed` plans those, `uniform` the others"
+MIXED = "the instance allows per-layer shardings; use `mixed`, or `uniform` for one sharding"
 
 
 def refuses(instance: HierarchicalSharding) -> str | None:

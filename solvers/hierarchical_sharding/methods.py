@@ -7,32 +7,33 @@ from planner.solvers.hierarchical_sharding.search.optimum import prefers_levels
 
 _ROOM = "planner.solvers.hierarchical_sharding"
 _NAMED = {
-    "ddp": "Everything replicated (data parallel).",
-    "zero1": "ZeRO stage 1: optimizer states split over all devices.",
-    "zero2": "ZeRO stage 2: gradients too.",
-    "zero3": "ZeRO stage 3 (FSDP full shard): parameters too.",
-    "shard_grad_op": "FSDP's SHARD_GRAD_OP: as zero3, gathered parameters kept until backward.",
-    "hpz": "ZeRO++ hpZ: as zero3, with a second copy of the parameters in each node.",
-    "mics": "MiCS (HSDP): everything split inside a node, replicated across nodes.",
-    "frontier_3level": "Weights over the innermost level, gradients over the node, rest over all.",
+    "ddp": "Plain data parallelism (DDP): everything replicated.",
+    "zero1": "ZeRO stage 1: optimizer state sharded over all devices.",
+    "zero2": "ZeRO stage 2: optimizer state and gradients sharded over all devices.",
+    "zero3": "ZeRO stage 3 (FSDP full shard): all three states sharded over all devices.",
+    "shard_grad_op": "FSDP's SHARD_GRAD_OP: ZeRO-3 with gathered parameters kept until backward.",
+    "hpz": "ZeRO++ hpZ: ZeRO-3 with a secondary parameter copy in each node.",
+    "mics": "MiCS (HSDP): everything sharded within a node, replicated across nodes.",
+    "frontier_3level": "Weights sharded over the innermost level, gradients over the node, "
+    "optimizer over all.",
 }
 
 
 def _fits_exhaustive(instance: HierarchicalSharding) -> str | None:
-    return None if prefers_levels(instance.view) else "all plans can be looked at"
+    return None if prefers_levels(instance.view) else "all plans can be enumerated"
 
 
 def _fits_uniform(instance: HierarchicalSharding) -> str | None:
     if not instance.view.mixed:
-        return "there are so many plans that they are built up level by level"
-    return f"mixed plans are too many: {mixed.refuses(instance)}"
+        return "there are too many plans to enumerate, but dynamic programming applies"
+    return f"there are too many mixed plans: {mixed.refuses(instance)}"
 
 
 METHODS = (
     Method(
         name="exhaustive",
         proves="exact",
-        summary="Every uniform plan, one by one: the optimum and the exact front.",
+        summary="Enumerates all uniform plans: the optimum and the exact Pareto front.",
         entry=f"{_ROOM}.exhaustive:solve",
         refuses=exhaustive.refuses,
         fits=_fits_exhaustive,
@@ -40,19 +41,20 @@ METHODS = (
     Method(
         name="mixed",
         proves="exact",
-        summary="Layers with shardings of their own: a multiple-choice knapsack in PuLP.",
+        summary="Per-layer shardings, solved as a multiple-choice knapsack in PuLP.",
         entry=f"{_ROOM}.mixed:solve",
         isolated=True,
         opening=f"{_ROOM}.mixed:opening",
         refuses=mixed.refuses,
-        fits=lambda instance: "layers may have shardings of their own",
+        fits=lambda instance: "the policy allows per-layer shardings",
         wins_on="w5_mixed",
-        options={"backend": "Solver of the integer programme: highs (unless given) or cbc."},
+        options={"backend": "MILP solver: highs (default) or cbc."},
     ),
     Method(
         name="uniform",
         proves="bounded",
-        summary="The best of any number of uniform plans; where layers may differ, with a bound.",
+        summary="The optimal uniform plan at any scale, with a bound on mixed plans if they are "
+        "allowed.",
         entry=f"{_ROOM}.exhaustive:uniform",
         refuses=exhaustive.refuses_uniform,
         fits=_fits_uniform,
@@ -61,7 +63,7 @@ METHODS = (
     Method(
         name="levels",
         proves="bounded",
-        summary="Uniform plans built up level by level: `uniform` under an earlier name.",
+        summary="Dynamic programming over the levels; an alias of `uniform`.",
         entry=f"{_ROOM}.exhaustive:uniform",
         refuses=exhaustive.refuses_uniform,
         instead="uniform",
@@ -69,10 +71,12 @@ METHODS = (
     Method(
         name="blocks",
         proves="bounded",
-        summary="The best plan whose groups are runs of neighbouring devices; for any machine.",
+        summary="The best plan whose groups are blocks of consecutive ranks; works on any cluster.",
         entry=f"{_ROOM}.blocks:solve",
         refuses=blocks.refuses,
-        fits=lambda instance: "there are too many plans to look at, and no table over levels",
+        fits=lambda instance: (
+            "there are too many plans to enumerate, and dynamic programming does not apply"
+        ),
         wins_on="five_levels_prefetch",
     ),
     *(
@@ -88,7 +92,7 @@ METHODS = (
     Method(
         name="amsp",
         proves="baseline",
-        summary="AMSP's choice by its own cost model and memory count, priced by ours.",
+        summary="The plan that AMSP's cost model chooses, evaluated with this cost model.",
         entry=f"{_ROOM}.amsp:solve",
         refuses=amsp.refuses,
     ),

@@ -92,7 +92,7 @@ NAMES = {"highs": "HiGHS", "cbc": "CBC"}
 def refuses(instance: HierarchicalSharding) -> str | None:
     """Return why mixed plans cannot be chosen, or `None`."""
     if not instance.view.mixed:
-        return "layers may not have shardings of their own; set `policy.mixed: true`"
+        return "the policy does not allow per-layer shardings; set `policy.mixed: true`"
     return why_no_mixed(instance.view)
 
 
@@ -140,7 +140,7 @@ def opening(instance: HierarchicalSharding, run: Run) -> None:
     if found.violations:
         return
     proof = floor_proof(view)
-    note = "The first plan, with little or no search."
+    note = "This is the initial plan, found with little or no search."
     answer = Answer(plan=plan, objective=found.objective.value, certificate=proof, notes=(note,))
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
 
@@ -157,8 +157,8 @@ def _without_plan(view: View, best: Best, solver: str) -> Answer:
         constraint="limits.communicators",
         where=str(view.communicators),
         message=(
-            f"by the word of {solver}, no plan{fitting} communicates in at most "
-            f"{view.communicators} distinct groups. Raise limits.communicators{more}"
+            f"{solver} reports that no plan{fitting} uses at most {view.communicators} distinct "
+            f"groups (not independently verified). Raise limits.communicators{more}"
         ),
     )
     return Answer(infeasible=True, solver=solver, backends=best.backends, reasons=(reason,))

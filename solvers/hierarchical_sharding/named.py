@@ -16,7 +16,7 @@ from planner.solvers.hierarchical_sharding.search.exhaustive import has_uniform_
 def refuses(instance: HierarchicalSharding) -> str | None:
     """Return why one sharding cannot serve the whole model, or `None`."""
     if not has_uniform_plans(instance.view):
-        return "classes share their state over different devices"
+        return "layer classes are replicated over different devices"
     return None
 
 

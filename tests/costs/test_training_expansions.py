@@ -169,9 +169,9 @@ def test_refusals(problem, changes, words):
 @pytest.mark.parametrize(
     ("problem", "fields", "words"),
     [
-        (HIERARCHICAL, {"experts": 4, "experts_per_token": 2}, "no expert parallelism"),
+        (HIERARCHICAL, {"experts": 4, "experts_per_token": 2}, "without expert parallelism"),
         (HIERARCHICAL, {"key_value_rank": 4, "rope_size": 2}, "less certain"),
-        (HIERARCHICAL, {"prediction_layers": 1}, "prediction layers are left out"),
+        (HIERARCHICAL, {"prediction_layers": 1}, "prediction layers are not counted"),
         (OPERATOR, {"window": 4}, "as full attention"),
         (OPERATOR, {"tied": True}, "adds 13.8%"),
         (PIPELINE, {"positions": 100}, "left out: 39.6%"),

@@ -104,7 +104,7 @@ def test_times_that_no_longer_follow_the_model_are_noted(question):
     changes = {"problem": "hierarchical_sharding", "topology.levels[1].efficiency": 0.5}
     written_out = pl.load(question, overrides=changes)
     (note,) = pl.replace(written_out, "model", "qwen3-0.6b").origin.notes
-    assert "do not follow `model`" in note
+    assert "do not change with `model`" in note
 
 
 def test_a_missing_link_of_one_site_is_not_said_to_be_derived(question):

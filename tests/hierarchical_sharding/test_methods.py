@@ -175,7 +175,7 @@ def test_amsp_says_when_nothing_fits_its_count(build) -> None:
     """Its smallest plan is returned, and breaks the limit."""
     result = pl.solve(build(limits={"memory": "3 GB"}), "amsp")
     assert result.status == "violates_limits"
-    assert "No plan of AMSP fits" in " ".join(result.provenance.notes)
+    assert "No AMSP plan fits" in " ".join(result.provenance.notes)
 
 
 def test_named_plans_need_one_group_for_all(build, hierarchy) -> None:

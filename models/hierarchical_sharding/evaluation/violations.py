@@ -10,27 +10,27 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES, Layers, View
 
 VIOLATIONS = {
     "shards-levels": (
-        "A vector has more or fewer entries than the machine has levels.",
+        "A sharding vector does not have one entry per level.",
         "2 entries for 3 levels",
     ),
     "shards-divide": (
-        "An entry does not divide the children of its level.",
-        "3 pieces of 8 children",
+        "A sharding degree does not divide the fanout of its level.",
+        "3 shards for a fanout of 8",
     ),
     "shards-chain": (
-        "A vector does not divide the next: second copy, parameters, gradients, optimizer.",
-        "gradients in 2, parameters in 4 pieces",
+        "Each sharding vector must divide the next: secondary, parameters, gradients, optimizer.",
+        "gradients in 2 shards, parameters in 4",
     ),
     "keep-pointless": (
-        "Gathers are kept where nothing is gathered, or beside a second copy.",
-        "`keep: true` with whole parameters",
+        "`keep` is set with unsharded parameters or with a secondary copy.",
+        "`keep: true` with replicated parameters",
     ),
     "layer-unknown": (
-        "The plan names a class of layers that the model does not have.",
+        "The plan names a layer class that the model does not have.",
         "`layer: decoder`",
     ),
     "layers-unassigned": (
-        "The shares of a class do not add up to its layers; the amount is what is missing.",
+        "The layer counts of a class do not add up; the amount is the difference.",
         "31 of 32 layers",
     ),
     "schedule-unknown": (
@@ -38,28 +38,29 @@ VIOLATIONS = {
         "`schedule: 4` of 4",
     ),
     "mixed-not-allowed": (
-        "Layers have shardings of their own without `policy.mixed`.",
-        "two different shares",
+        "Layers are sharded differently although `policy.mixed` is false.",
+        "two different shardings",
     ),
     "keep-not-allowed": (
-        "Gathered parameters are kept, or not, against `policy.keep`.",
+        "`policy.keep` does not allow the plan's `keep` setting.",
         "`keep: true` with `[false]`",
     ),
     "secondary-not-allowed": (
-        "There is a second copy against `policy.secondary`.",
+        "The plan has a secondary copy although `policy.secondary` is false.",
         "hpZ with `secondary: false`",
     ),
     "bits-not-allowed": (
-        "A collective sends bits that `precision` does not list.",
+        "A collective uses a bit width that `precision` does not list.",
         "4 bits where 16 and 8 are listed",
     ),
     "not-expressible": (
-        "No single framework in `policy.frameworks` can run the whole plan, its bits included.",
+        "No single framework in `policy.frameworks` can run the whole plan, including its bit "
+        "widths.",
         "three different vectors under `fsdp2`",
     ),
     "communicators-over-limit": (
-        "The plan needs more distinct groups than allowed; the amount is what is over.",
-        "5 groups of 4",
+        "The plan needs more process groups than allowed; the amount is the excess.",
+        "5 groups with a limit of 4",
     ),
 }
 
@@ -70,7 +71,7 @@ STATES = ("secondary", "parameters", "gradients", "optimizer")
 def plan_faults(view: View, plan: ShardingPlan, shares: Sequence[Share]) -> Iterator[Violation]:
     """Yield what keeps a plan from being read: shapes, chains, layers, the schedule."""
     if plan.schedule >= len(view.schedules):
-        where = f"there are {len(view.schedules)} schedules, none with the number {plan.schedule}"
+        where = f"there is no schedule {plan.schedule}; the instance has {len(view.schedules)}"
         yield Violation(code="schedule-unknown", constraint="plan.schedule", where=where)
     layers = {layer.name: layer for layer in view.layers}
     counts = dict.fromkeys(layers, 0)
@@ -101,16 +102,19 @@ def _sharding_faults(layer: Layers, sharding: Sharding, place: int) -> Iterator[
             return
         for level, (entry, children) in enumerate(zip(vector, layer.fanout, strict=True)):
             if children % entry:
-                where = f"{label}: {state} splits {children} children of level {level} by {entry}"
+                where = (
+                    f"{label}: the degree {entry} of {state} does not divide the fanout "
+                    f"{children} of level {level}"
+                )
                 yield Violation(code="shards-divide", constraint=f"plan.{state}", where=where)
         if any(entry % inner for entry, inner in zip(vector, previous, strict=True)):
-            where = f"{label}: {state} {vector} is no multiple of {previous}"
+            where = f"{label}: {state} {vector} is not a multiple of {previous}"
             yield Violation(code="shards-chain", constraint=f"plan.{state}", where=where)
         previous = vector
     if sharding.keep and (
         max(sharding.parameters) == 1 or sharding.secondary != sharding.parameters
     ):
-        where = f"{label}: there is nothing gathered to keep, or a second copy beside it"
+        where = f"{label}: `keep` needs sharded parameters and no secondary copy"
         yield Violation(code="keep-pointless", constraint="plan.keep", where=where)
 
 

@@ -8,33 +8,33 @@ from planner.models.base.record import Record
 
 
 class EnumerationCertificate(Certificate):
-    """Every uniform plan was looked at, and is again in the check; the whole front is claimed."""
+    """Complete enumeration of uniform plans and their Pareto front; verification repeats it."""
 
     kind: Literal["enumeration"] = "enumeration"
     value: float
-    """Least time of a plan that fits, in seconds."""
+    """Minimum time of a plan that fits, in seconds."""
     memory: float
-    """Least memory of a plan that is as fast, in bytes."""
+    """Minimum memory among the fastest plans, in bytes."""
     front_memory: Floats
-    """Memory of the plans that none beats in both memory and time, rising."""
+    """Memory of the Pareto-optimal plans, ascending."""
     front_time: Floats
-    """Their times, falling."""
+    """Their times, descending."""
 
 
 class FloorCertificate(Certificate):
-    """Every plan moves at least what one all-reduce of the gradients moves."""
+    """Every plan sends at least as much as one all-reduce of the gradients."""
 
     kind: Literal["floor"] = "floor"
     value: float
 
 
 class Multipliers(Record):
-    """Prices under which each layer alone picks its cheapest sharding."""
+    """Lagrange multipliers under which each layer picks its sharding independently."""
 
     gather_unit: float
-    """Plans whose largest gathered unit has at most so many parameters, ..."""
+    """Valid for plans whose largest all-gather unit has at most this many parameters."""
     scatter_unit: float
-    """... and whose largest reduce-scattered unit so many."""
+    """The same limit for the largest reduce-scatter unit."""
     memory: float
     """Seconds per byte of device memory, zero or more."""
     forward: float = 1.0
@@ -61,11 +61,11 @@ class MemoryCertificate(Certificate):
 
 
 class PolicyCertificate(Certificate):
-    """Every plan that the policy allows was looked at, and none fits the memory."""
+    """Enumeration shows that no plan allowed by the policy fits in memory."""
 
     kind: Literal["policy"] = "policy"
     smallest: float | None
-    """Least memory of such a plan, in bytes; `None` where the policy allows no plan at all."""
+    """Minimum memory of such a plan, in bytes; `None` if the policy allows no plan."""
 
 
 ShardingCertificate = (

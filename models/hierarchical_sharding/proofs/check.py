@@ -39,7 +39,7 @@ from planner.models.hierarchical_sharding.view import View
 
 CLAIMS = {
     "certificate-multiplier": (
-        "A price is negative, or a weight leaves the range from 0 to 1.",
+        "A multiplier is negative, or a weight is outside the range 0 to 1.",
         "`memory: -1`",
     ),
 }
@@ -68,7 +68,7 @@ def _check_enumeration(
     instance: HierarchicalSharding, certificate: EnumerationCertificate
 ) -> CheckedBound:
     view = instance.view
-    reason = "mixed plans are allowed beside uniform ones" if view.mixed else why_not_again(view)
+    reason = "the instance also allows mixed plans" if view.mixed else why_not_again(view)
     if reason is not None:
         return refused("certificate-kind", reason)
     front_memory, front_time = front_again(view)
@@ -132,7 +132,7 @@ def _check_policy(instance: HierarchicalSharding, certificate: PolicyCertificate
 
 def _check_mixed(instance: HierarchicalSharding, certificate: MixedCertificate) -> CheckedBound:
     view = instance.view
-    reason = why_not_again(view) if view.mixed else "layers may not have shardings of their own"
+    reason = why_not_again(view) if view.mixed else "the policy does not allow per-layer shardings"
     if reason is not None:
         return refused("certificate-kind", reason)
     faults = list(_multiplier_faults(view, certificate.schedules))
@@ -159,9 +159,7 @@ def _multiplier_faults(
         yield certificate_fault("certificate-shape", where)
     for row in schedules:
         if [(each.gather_unit, each.scatter_unit) for each in row] != wanted:
-            yield certificate_fault(
-                "certificate-shape", "the cases of buffer sizes are not all there"
-            )
+            yield certificate_fault("certificate-shape", "some buffer-size cases are missing")
         for each in row:
             weights = (each.forward, each.backward)
             allowed = (

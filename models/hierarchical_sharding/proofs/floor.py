@@ -20,13 +20,13 @@ def why_no_floor(view: View) -> str | None:
     """Return why the floor is not known to hold, or `None`."""
     machine = view.machine
     if machine.algorithm != "sequential":
-        return "collectives do not cross the levels one after the other"
+        return "collectives do not cross the levels sequentially"
     if machine.has_curves or any(machine.in_network):
-        return "the rates depend on the collective"
+        return "the bandwidths depend on the collective"
     if view.parameter_bytes != view.gradient_bytes:
-        return "parameters and gradients differ in width"
+        return "parameters and gradients differ in bit width"
     if len({layer.experts for layer in view.layers}) != 1 or max(view.layers[0].experts) > 1:
-        return "classes share their state over different devices"
+        return "layer classes are replicated over different devices"
     return None
 
 

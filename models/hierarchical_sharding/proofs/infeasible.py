@@ -12,12 +12,11 @@ from planner.models.hierarchical_sharding.view import TIE, Layers, View
 
 REASONS = {
     "policy-excludes": (
-        "No plan that the policy allows fits; the part of the policy that is in the way is told.",
+        "No plan allowed by the policy fits; the message names the restriction to relax.",
         "`frameworks: [fsdp2]`",
     ),
     "memory-too-small": (
-        "No plan fits the memory; the smallest that is achievable and the term that "
-        "binds are told.",
+        "No plan fits in memory; the message gives the minimum and its largest part.",
         "314 GB of 80 GB",
     ),
 }
@@ -133,10 +132,10 @@ def memory_reason(view: View) -> Reason:
         constraint="limits.memory",
         where=FIELDS[binding],
         message=(
-            f"the smallest achievable memory is {found.total / 1e9:.6g} GB per device ({listed}), "
-            f"and the limit is {limit / 1e9:.6g} GB; {binding.replace('_', ' ')} "
-            f"({FIELDS[binding]}) binds. Raise limits.memory by "
-            f"{(found.total - limit) / 1e9:.4g} GB, add devices, or lower that term"
+            f"the smallest achievable memory is {found.total / 1000000000.0:.6g} GB per device "
+            f"({listed}), and the limit is {limit / 1000000000.0:.6g} GB; the largest part is "
+            f"{binding.replace('_', ' ')} ({FIELDS[binding]}). Raise limits.memory by "
+            f"{(found.total - limit) / 1000000000.0:.4g} GB, add devices, or reduce that part"
         ),
     )
 
@@ -201,5 +200,5 @@ def _reason(
         code="policy-excludes",
         constraint=field,
         where=", ".join(str(each).lower() for each in listed),
-        message=f"{message}. Widen {parts}{', or raise limits.memory' if view.memory else ''}",
+        message=f"{message}. Relax {parts}{', or raise limits.memory' if view.memory else ''}",
     )

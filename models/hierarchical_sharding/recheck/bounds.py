@@ -24,14 +24,16 @@ def why_not_again(view: View) -> str | None:
     """Return why not every plan can be priced again, or `None`."""
     fanouts = [layer.fanout for layer in view.layers]
     if not view.mixed and len(set(fanouts)) > 1:
-        return (
-            "classes share their state over different devices, so no uniform plan serves them all"
-        )
+        return "layer classes are replicated over different devices, so no uniform plan exists"
     # Where groups count, no second copy can be left out.
     states = 4 if view.secondary and view.communicators is not None else 3
     chains = sum(chain_count(fanout, states) for fanout in (fanouts if view.mixed else fanouts[:1]))
     chains *= len({False, *view.keeps}) * (1 if view.mixed else len(view.schedules))
-    return f"{chains:,} chains of shardings are too many to price again" if chains > MOST else None
+    return (
+        f"{chains:,} sharding combinations are too many to enumerate again"
+        if chains > MOST
+        else None
+    )
 
 
 def front_again(view: View) -> tuple[FloatArray, FloatArray]:

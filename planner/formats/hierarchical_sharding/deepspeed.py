@@ -1,8 +1,8 @@
-"""DeepSpeed's configuration for a plan: a ZeRO stage, hpZ, MiCS, quantised collectives.
+"""The DeepSpeed configuration of a plan: ZeRO stage, hpZ, MiCS and quantised collectives.
 
-Keys and defaults are those of `deepspeed/runtime/zero/config.py` in the latest release. A plan that
-DeepSpeed cannot run is refused with the nearest that it can, and what that loses. MiCS is in
-releases up to 0.19.6 (models are built under `deepspeed.zero.MiCS_Init`); quantised parameters need
+Keys and defaults follow `deepspeed/runtime/zero/config.py` in the latest release. If DeepSpeed
+cannot run the plan, the error names the nearest supported plan and its extra cost. MiCS exists up
+to release 0.19.6 (build the model under `deepspeed.zero.MiCS_Init`). Quantised parameters need
 0.19.6, quantised gradients 0.20.2.
 """
 
@@ -108,8 +108,8 @@ def write(
     )
     if gradients == "float32" and parameters != gradients and layout.sharding == "none":
         raise CapabilityError(
-            "deepspeed has no gradients of 4 bytes beside parameters of 2 at stage 0. Set "
-            "model.gradient_bytes: 2, or split the optimizer, which takes no longer (`zero1`)"
+            "deepspeed does not support 4-byte gradients with 2-byte parameters at stage 0. Set "
+            "model.gradient_bytes: 2, or shard the optimizer (`zero1`), which is no slower"
         )
     if uses_bf16_optimizer(view, sharding):
         log.warning("%s", SENDS_MORE)
@@ -156,7 +156,7 @@ def _release(options: Options) -> Release | None:
     # YAML reads 0.20 as the number 0.2: only all three numbers are sure to be what was written.
     if text and not re.fullmatch(r"\d+\.\d+\.\d+", text):
         fix = "Write all three numbers, such as 0.19.6."
-        raise options.refuse("version", f"`{text}` is no release", fix)
+        raise options.refuse("version", f"`{text}` is not a release number", fix)
     return tuple(map(int, text.split("."))) if text else None
 
 
@@ -169,5 +169,7 @@ def _check_release(zero: dict[str, Any], release: Release | None) -> None:
             f"`{setting}` needs DeepSpeed {'.'.join(map(str, first))}: earlier releases {fault}"
         )
         if release is not None:
-            raise CapabilityError(f"{message}. Name that one, or send 16 bits")
+            raise CapabilityError(
+                f"{message}. Set the option `version` to that release, or send 16 bits"
+            )
         log.warning("%s", message)

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
 OPTIONS = {
     "nearest": (
-        "`true` writes the nearest plan that the framework can run where it cannot run this one "
-        "(default `false`: refuse, and say what the nearest plan loses)"
+        "`true` writes the nearest supported plan if the framework cannot run this one (default "
+        "`false`: fail, and report the extra cost of the nearest plan)"
     )
 }
 
@@ -35,7 +35,7 @@ def choose(
     plan = plan_of(result, instance)
     found = verdict(instance, framework, plan)
     if found.nearest is None:
-        raise CapabilityError(f"{found.refusal}; there is nothing near it: {found.reason}")
+        raise CapabilityError(f"{found.refusal}; there is no alternative plan: {found.reason}")
     if found.expressible or options.flag("nearest"):
         nearest = found.nearest
         # The overhead is an upper estimate, so it is no reason to refuse the file.
@@ -59,7 +59,7 @@ def plan_of(result: "Result", instance: "HierarchicalSharding") -> "ShardingPlan
         raise CapabilityError("the result holds no plan, so there is nothing to export")
     found = evaluate(instance, result.plan)
     if found.objective.value is None:
-        message = f"the plan does not fit the machine: {found.violations[0].where}"
+        message = f"the plan does not match the cluster: {found.violations[0].where}"
         raise CapabilityError(message)
     return result.plan
 
@@ -83,9 +83,9 @@ def describe(plan: "ShardingPlan", view: "View") -> str:
         return f"a mix of {len({share.sharding for share in shares})} shardings"
     s = shares[0].sharding
     parts = [f"parameters {_vector(s.parameters)}"]
-    parts += [f"second copy {_vector(s.secondary)}"] if s.secondary != s.parameters else []
+    parts += [f"secondary copy {_vector(s.secondary)}"] if s.secondary != s.parameters else []
     parts += [f"gradients {_vector(s.gradients)}", f"optimizer {_vector(s.optimizer)}"]
-    parts += ["gathers kept"] if s.keep else []
+    parts += ["gathered parameters kept"] if s.keep else []
     sent = sent_bits(view.layers[0].fanout, s).items()
     low = [f"{name} {bits} bits" for name, bits in sent if bits != 16]
     return ", ".join([*parts, *low, _passes(view.schedules[plan.schedule].microbatches)])
@@ -121,7 +121,7 @@ def dtypes(view: "View", framework: str) -> tuple[str, str]:
     if view.gradient_bytes < view.parameter_bytes:
         raise CapabilityError(
             f"{framework} keeps gradients in the format of the parameters or in float32, not in 2 "
-            "bytes beside parameters of 4; set model.gradient_bytes: 4"
+            "bytes with 4-byte parameters; set model.gradient_bytes: 4"
         )
     return NAMES[int(view.parameter_bytes)], NAMES[int(view.gradient_bytes)]
 

@@ -1,10 +1,9 @@
-"""A Python file that shards a model with PyTorch's FSDP2 as a plan says: meshes and settings.
+"""A Python file that shards a model with PyTorch FSDP2 according to the plan.
 
-A mesh has the dimensions `replicate` and `shard`. PyTorch numbers ranks row by row, so runs of
-neighbours are a plain two-dimensional mesh; other groups, and those of devices with the same
-experts, are a permutation of the ranks.
-`reshard_after_forward` is `True` (free after forward), `False` (keep), or the size of the group of
-neighbours in `shard` that holds the second copy.
+Each mesh has the dimensions `replicate` and `shard`. Groups of consecutive ranks give a plain
+two-dimensional mesh; other groups, including those of experts, permute the ranks.
+`reshard_after_forward` is `True` (free after forward), `False` (keep), or the number of consecutive
+ranks in `shard` that hold the secondary copy.
 """
 
 import math
@@ -50,7 +49,7 @@ def write(
     plan, view = found.plan, instance.view
     device = options.text("device", "cuda")
     if not device.isidentifier():
-        raise options.refuse("device", f"`{device}` is no device type", "Write `cuda` or `xpu`.")
+        raise options.refuse("device", f"`{device}` is not a device type", "Write `cuda` or `xpu`.")
     name = " ".join(result.instance.name.split())
     about = [
         f"{name}: {frameworks.describe(plan, view)}.",

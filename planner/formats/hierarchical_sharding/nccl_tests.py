@@ -1,14 +1,14 @@
-"""Output of nccl-tests as efficiency curves: of a new machine, or of a level of one you have.
+"""Import nccl-tests output as efficiency curves, for a new cluster or one level of an instance.
 
 `planner import nccl-tests all_gather_perf.log -o measured.yaml --option instance=cluster.yaml
---option level=node` puts a curve into a level. The size is that of the full buffer, the efficiency
-`busbw` over the peak rate of a device at that level, the group the number of ranks.
+--option level=node` adds a curve to a level. The size is that of the full buffer, the efficiency is
+`busbw` divided by a device's peak bandwidth at that level, and the group size is the number of
+ranks.
 
-Tables of one text are told apart by collective, ranks and run, and by what a launcher writes before
-each line; columns are found by their names. Runs of one collective on as many ranks are averaged
-where they have the same size, tables of other collectives and unfinished rows are left out: a
-comment in the instance and a line on stderr say which. Out-of-place figures are read where there
-are any, unless `place=in_place`.
+A log may hold several tables; they are separated by collective, ranks, run and launcher prefix.
+Columns are found by name. Repeated measurements of the same collective, ranks and size are
+averaged. Other collectives and truncated rows are skipped, and listed in a comment and on stderr.
+Out-of-place results are used if present, unless `place=in_place`.
 """
 
 import copy
@@ -87,7 +87,7 @@ def read(source: Path, options: Options) -> InstanceData:
     if "instance" in options:
         return _attach(source, measured, note, options)
     if "rate" not in options:
-        fix = "Say what a device can send at most, as `--option rate='450 GB/s'`."
+        fix = "Give the peak bandwidth of a device, such as `--option rate='450 GB/s'`."
         raise options.refuse("rate", "the peak rate is not known", fix)
     rate = options.quantity("rate", RATE, "1 GB/s")
     level = {
@@ -104,7 +104,10 @@ def read(source: Path, options: Options) -> InstanceData:
         "topology": {"kind": "hierarchy", "levels": [level]},
         "model": {"parameters": options.positive("parameters", 7e9), "unit_parameters": 0},
     }
-    comments = {"topology": note, "model": "The text says nothing of a model; change this."}
+    comments = {
+        "topology": note,
+        "model": "Placeholder: the log does not describe a model. Enter yours.",
+    }
     return InstanceData(values, comments=comments)
 
 
@@ -120,7 +123,7 @@ def _attach(
     instance, document = load_instance(path), load_document(path)
     if instance.problem != "hierarchical_sharding":
         fix = "Name an instance of hierarchical_sharding."
-        raise options.refuse("instance", f"it is one of {instance.problem}", fix)
+        raise options.refuse("instance", f"it is an instance of {instance.problem}", fix)
     # Curves belong to a level, which only the expanded form of shared descriptions has.
     is_shared = bool(shared_paths(document.data, get(instance.problem)))
     written = instance.data() if is_shared else document.data
@@ -133,7 +136,9 @@ def _attach(
     data["topology"]["levels"][place]["efficiency"] = curves(measured, rate, options)
     data["name"] = options.text("name", data["name"])
     level = machine.names[place]
-    return InstanceData(data, comments={"topology": f"{note}\nIt stands in the level `{level}`."})
+    return InstanceData(
+        data, comments={"topology": f"{note}\nThe curve belongs to the level `{level}`."}
+    )
 
 
 def _level(names: Sequence[str], options: Options) -> int:
@@ -196,8 +201,8 @@ def curves(measured: Iterable[Measured], rate: float, options: Options) -> list[
                     f"{reached / 1e9:.6g} GB/s, more than the peak of {rate / 1e9:.6g} GB/s"
                 )
                 fix = (
-                    "Give the rate that a device can reach at most; leave out all-reduces that "
-                    "switches add up, and say `in_network_reduction` in the instance."
+                    "Give the peak bandwidth of a device. Leave out all-reduces with in-network "
+                    "reduction, and set `in_network_reduction` in the instance."
                 )
                 raise options.refuse("rate", message, fix)
         points = [

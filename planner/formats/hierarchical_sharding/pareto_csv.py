@@ -1,4 +1,4 @@
-"""The front of memory and time as a table: one line per plan that no other beats in both."""
+"""The Pareto front of memory and time as a table, one line per plan."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -96,7 +96,7 @@ def _check_enumerable(instance: "HierarchicalSharding") -> None:
     from planner.solvers.hierarchical_sharding.search.optimum import why_not
 
     if (reason := why_not(instance.view)) is not None:
-        raise CapabilityError(f"the front of uniform plans is not known: {reason}")
+        raise CapabilityError(f"the Pareto front of uniform plans is not known: {reason}")
 
 
 def chosen_of(result: "Result", instance: "HierarchicalSharding") -> Chosen | None:

@@ -1,4 +1,4 @@
-"""The front of memory and time as a picture."""
+"""A plot of the Pareto front of memory and time."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,4 +1,4 @@
-"""What frameworks make of a plan: whether they can run it, and what their nearest plan loses."""
+"""For each framework: whether it can run the plan, and the extra cost of its nearest plan."""
 
 from dataclasses import asdict
 from pathlib import Path

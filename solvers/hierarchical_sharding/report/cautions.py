@@ -14,16 +14,17 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, Layers
 
 CAUTIONS = {
     "quantised-length": (
-        "Shards of a quantised collective hold no multiple of 8 values, which kernels refuse.",
+        "The shard length of a quantised collective is not a multiple of 8, which the kernels "
+        "need.",
         "2^20 parameters on 24 devices",
     ),
     "copy-one-level": (
-        "A second copy of the parameters where all devices hang on one level.",
+        "The plan has a secondary parameter copy although the cluster has only one level.",
         "hpZ on one node",
     ),
     "copy-dominated": (
-        "The plan without the wider copy is as fast and smaller.",
-        "hpZ against weights in the node",
+        "A plan without the secondary copy is as fast and needs less memory.",
+        "hpZ compared with weights sharded in the node",
     ),
 }
 
@@ -70,9 +71,9 @@ def _quantised(layer: Layers, share: Share) -> Iterator[Caution]:
             continue
         yield Caution(
             "quantised-length",
-            f"{name} sends {bits} bits, and {layer.parameters:.15g} parameters of a layer of "
-            f"`{layer.name}` in {pieces} pieces are no multiple of {VALUES} values each; pad the "
-            "layer, or send 16 bits",
+            f"{name} sends {bits} bits, but the {layer.parameters:.15g} parameters of a "
+            f"`{layer.name}` layer do not split into {pieces} shards with a multiple of {VALUES} "
+            "values each; pad the layer, or send 16 bits",
         )
 
 
@@ -81,8 +82,8 @@ def _one_level(layer: Layers, share: Share) -> Iterator[Caution]:
     if s.secondary != s.parameters and sum(children > 1 for children in layer.fanout) == 1:
         yield Caution(
             "copy-one-level",
-            f"`{layer.name}` has a second copy of its parameters, but all devices hang on one "
-            "level: split the first copy as far as the second instead",
+            f"`{layer.name}` has a secondary parameter copy, but all devices are on one level: "
+            "shard the primary copy like the secondary one instead",
         )
 
 
@@ -102,7 +103,7 @@ def _dominated(instance: HierarchicalSharding, plan: ShardingPlan) -> Iterator[C
         vector = ", ".join(str(entry) for entry in plan.sharding.secondary)
         yield Caution(
             "copy-dominated",
-            f"with parameters split by ({vector}) alone, all else equal, the step takes "
-            f"{new_time:.6g} s instead of {time:.6g} s and {new_memory / 1e9:.6g} GB instead of "
-            f"{memory / 1e9:.6g} GB",
+            f"with a single parameter copy sharded by ({vector}), the step takes {new_time:.6g} s "
+            f"instead of {time:.6g} s and {new_memory / 1000000000.0:.6g} GB instead of "
+            f"{memory / 1000000000.0:.6g} GB",
         )

@@ -97,13 +97,13 @@ def _verdict(
 def _costs(found: Evaluation) -> tuple[float, float]:
     time, memory = (objective.value for objective in found.objectives)
     if time is None or memory is None:
-        raise ValueError("the plan does not fit the machine")
+        raise ValueError("the plan does not match the cluster")
     return time, memory
 
 
 def _nearest(view: View, framework: str) -> tuple[UniformPlan | None, str | None]:
     if not has_uniform_plans(view):
-        return None, "classes share their state over different devices"
+        return None, "layer classes are replicated over different devices"
     space, front = Space(replace(view, frameworks=(framework,))), empty()
     plans = framework_plans(space.vectors, framework, secondary=view.secondary)
     for number, variant in enumerate(space.variants):
@@ -118,5 +118,5 @@ def _nearest(view: View, framework: str) -> tuple[UniformPlan | None, str | None
 
 def _nothing(front: Front, framework: str) -> str:
     if not len(front):
-        return f"no plan of {framework} keeps to the policy"
+        return f"no plan of {framework} satisfies the policy"
     return f"every plan of {framework} takes at least {front.memory[0] / 1e9:.6g} GB of memory"

@@ -45,7 +45,7 @@ class CostTables:
 
     def __init__(self, view: View, layers: Sequence[Layers]) -> None:
         if len({layer.fanout for layer in layers}) != 1:
-            raise ValueError("the layers share their state over different devices")
+            raise ValueError("the layers are replicated over different devices")
         self.view = view
         self.layers = tuple(layers)
         self.vectors = vectors_of(layers[0].fanout)

@@ -42,15 +42,15 @@ def why_no_levels(view: View) -> str | None:
     """Return why times do not add up level by level, or `None`."""
     machine = view.machine
     if machine.algorithm != "sequential":
-        return "collectives do not cross the levels one after the other (training.collectives)"
+        return "collectives do not cross the levels sequentially (training.collectives)"
     if machine.has_curves:
         return "efficiency curves make times depend on sizes (topology efficiency)"
     if view.overlap and view.is_step:
-        return "overlap makes the step no sum over levels (training.overlap)"
+        return "with overlap the step time is not a sum over levels (training.overlap)"
     if "any" not in view.frameworks:
         return "frameworks restrict vectors, not totals (policy.frameworks)"
     if view.communicators is not None:
-        return "the number of groups is no sum over levels (limits.communicators)"
+        return "the number of groups is not a sum over levels (limits.communicators)"
     return _why_too_large(view)
 
 
@@ -65,7 +65,7 @@ def _why_too_large(view: View) -> str | None:
         below[level] * chains[level] * beyond[level + 1] for level in range(len(fanout))
     ) * len({schedule.microbatches for schedule in view.schedules})
     if steps > MOST_STEPS or cells > MOST_CELLS or sum(chains) > MOST_CHAINS:
-        return f"the tables over totals take {steps:.2g} steps and {cells:.2g} entries"
+        return f"dynamic programming would take {steps:.2g} steps and {cells:.2g} table entries"
     return None
 
 

@@ -23,7 +23,7 @@ from planner.solvers.hierarchical_sharding.search.level_tables import why_no_lev
 
 MANY_PLANS = 1_000_000
 """From so many plans on, building them up level by level is faster where it applies."""
-NO_UNIFORM = "classes share their state over different devices, so no uniform plan serves them all"
+NO_UNIFORM = "layer classes are replicated over different devices, so no uniform plan exists"
 
 
 class Plans(Protocol):

@@ -82,7 +82,7 @@ def test_releases_that_quantise_wrongly(export, machine, uniform, caplog, bits, 
 def test_mics(export, machine, uniform, size, hops):
     """MiCS is for releases up to 0.19.6; groups beyond a node gather in two hops."""
     for options in ({}, {"version": "0.19.7"}):
-        with pytest.raises(CapabilityError, match=r"MiCS ended with release 0\.19\.6"):
+        with pytest.raises(CapabilityError, match=r"MiCS was removed after release 0\.19\.6"):
             export("deepspeed", machine(), uniform(*[NODE] * 4), **options)
     options = {"version": "0.19.6"} | ({} if size is None else {"node_size": size})
     values = json.loads(export("deepspeed", machine(), uniform(*[NODE] * 4), **options))
@@ -127,7 +127,7 @@ def test_refusal_names_the_nearest_plan(export, machine, uniform):
     with pytest.raises(CapabilityError) as caught:
         export("deepspeed", instance, plan)
     text = str(caught.value)
-    assert "parameters 2x2, second copy 2x1, gradients 2x2, optimizer 2x2" in text
+    assert "parameters 2x2, secondary copy 2x1, gradients 2x2, optimizer 2x2" in text
     assert "0.52 s (+136 %), 5 GB (+0 %)" in text
     assert "--option nearest=true" in text
 

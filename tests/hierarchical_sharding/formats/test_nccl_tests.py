@@ -186,7 +186,7 @@ def test_one_collective_stands_in_for_the_others(tmp_path, caplog):
     path.write_text(table("all_reduce_perf", REDUCE))
     data = import_file("nccl-tests", path, {"rate": "450 GB/s", "parameters": 1e9})
     assert pl.solve(dict(data), "zero1").value == pytest.approx(2 * 1.5 / 251.66, rel=1e-9)
-    told = "all_reduce stands in for what was not measured: all_gather, reduce_scatter."
+    told = "all_reduce is used for what was not measured: all_gather, reduce_scatter."
     assert told in caplog.text
     assert told in data.comments["topology"]
 
@@ -260,7 +260,7 @@ def test_levels_that_cannot_be_measured(tmp_path, instance, level, part):
         (table(rows=[f"{GATHER[1]} 7"]), "import-syntax", "not as expected", 14),
         (table(rows=[GATHER[1].replace("39.32", "fast")]), "import-syntax", "not as expected", 14),
         (table(rows=[GATHER[1].replace("       0    ", "       3    ")]), "import-unsupported", "3 wrong", 14),
-        (table("alltoall_perf"), "import-unsupported", "`alltoall_perf` is no collective", 1),
+        (table("alltoall_perf"), "import-unsupported", "`alltoall_perf` is not a collective", 1),
         (table(rows=["1024 256 float none -1 5.00 0.20 0.00 0"], ranks=1), "import-count", "only one rank", 1),
         (table("all_reduce_perf", ["8 2 float sum -1 9.00 0.00 0.00 0"], 0), "import-count", "how many ranks", 1),
         (table(ranks=8), "import-count", "are not 1024 bytes", 18),

@@ -64,7 +64,7 @@ def test_classes_without_a_uniform_plan(export, machine):
         {"name": "experts", "count": 2, "parameters": 4e8, "expert_parallel": 2},
     ]
     instance = machine(model={"classes": classes}, policy={"mixed": True})
-    with pytest.raises(CapabilityError, match=r"no uniform plan serves them all$"):
+    with pytest.raises(CapabilityError, match=r"no uniform plan exists$"):
         export("pareto-csv", instance, None)
 
 

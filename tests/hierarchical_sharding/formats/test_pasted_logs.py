@@ -164,8 +164,8 @@ def test_what_is_averaged_or_left_out_is_told(tmp_path, read, caplog):
         assert (
             "broadcast_perf, which no optimizer step uses, is left out: run.log, line 15." in told
         )
-        assert "A row that breaks off is left out: run.log, line 42." in told
-        assert "stands in for what was not measured: all_gather, reduce_scatter." in told
+        assert "A truncated row is left out: run.log, line 42." in told
+        assert "is used for what was not measured: all_gather, reduce_scatter." in told
 
 
 def test_a_table_that_does_not_name_its_programme(read):

@@ -22,11 +22,17 @@ def _costs(instance, sharding):
 
 
 def test_worked_example(make):
-    """Every row of the table of W1, vectors, memory and both times."""
-    row = re.compile(r"^\| `(\w+)` \| (\dx\d, \dx\d, \dx\d, \dx\d) " + NUMBERS, re.MULTILINE)
-    rows = row.findall(TEXT)
-    assert len(rows) == 7
-    for name, vectors, memory, *times in rows:
+    """Two pairs of devices, by hand: an all-gather takes 0.01 s in a pair and 0.06 s over all."""
+    rows = {  # parameters, secondary, gradients, optimizer; GB; seconds at 1 and 4 micro-batches
+        "ddp": ("1x1, 1x1, 1x1, 1x1", 16, 0.12, 0.12),
+        "zero1": ("1x1, 1x1, 1x1, 2x2", 7, 0.12, 0.12),
+        "zero2": ("1x1, 1x1, 2x2, 2x2", 5.5, 0.12, 0.30),
+        "zero3": ("2x2, 2x2, 2x2, 2x2", 4, 0.18, 0.72),
+        "hpz": ("2x2, 2x1, 2x2, 2x2", 5, 0.13, 0.52),
+        "mics": ("2x1, 2x1, 2x1, 2x1", 8, 0.13, 0.22),
+        "frontier_3level": ("2x1, 2x1, 2x2, 2x2", 4.5, 0.13, 0.37),
+    }
+    for name, (vectors, memory, *times) in rows.items():
         sharding = sharding_of(name, (2, 2))
         shown = [tuple(map(int, vector.split("x"))) for vector in vectors.split(", ")]
         assert shown == [

@@ -154,7 +154,7 @@ def test_bits_that_no_framework_sends(make, plan):
     chosen = plan(NODE, NODE, NODE, N, forward=4, sync=8)
     found = verdict(instance, "fsdp2", chosen)
     assert found.nearest is None
-    assert found.reason == "no plan of fsdp2 keeps to the policy"
+    assert found.reason == "no plan of fsdp2 satisfies the policy"
 
 
 def test_mixed_plans_run_where_modules_have_meshes(make, plan):
@@ -184,4 +184,4 @@ def test_experts_have_no_nearest_uniform_plan(make, plan):
     )
     found = {v.framework: v for v in verdicts(instance, MixedPlan(shares=shares))}
     assert found["deepspeed"].nearest is None
-    assert "classes share their state" in found["deepspeed"].reason
+    assert "classes are replicated" in found["deepspeed"].reason

@@ -64,8 +64,8 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
         source.stop_if_faulty()
     if not found:
         source, test = used[0]
-        message = "the table has no finished row with a size above zero"
-        fix = "Give the output of a run that came to its end."
+        message = "the table has no complete row with a size above zero"
+        fix = "Give the output of a run that finished."
         source.stop("import-syntax", message, fix, line=test.line)
     measured = [
         Measured(
@@ -86,8 +86,8 @@ def _read(source: Source) -> list[Test]:
     tests = read_report(source.text)
     tests = read_tests(source.text) if tests is None else tests
     if not tests:
-        fix = "Give the text that all_gather_perf and its like print, table included."
-        source.stop("import-syntax", "there is no table of a collective test", fix)
+        fix = "Give the output of all_gather_perf or a similar test, including its table."
+        source.stop("import-syntax", "the text contains no table of a collective test", fix)
     name_tests(tests, source.text, source.name)
     return tests
 
@@ -112,7 +112,7 @@ def _left_out(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
             lines.setdefault(what, []).append((source.name, test.line))
         elif test.cut:
             cut = [(source.name, line) for line in test.cut]
-            lines.setdefault("A row that breaks off", []).extend(cut)
+            lines.setdefault("A truncated row", []).extend(cut)
     for what, found in lines.items():
         yield f"{what} is left out: {tell_lines(found)}."
 
@@ -124,7 +124,7 @@ def _unmeasured(measured: Sequence[Measured]) -> Iterator[str]:
         # Where two are missing, the third stands in for both.
         other = next(operation for operation in STAND_INS[missing[0]] if operation in known)
         which = ", ".join(missing)
-        yield f"The bus bandwidth of {other} stands in for what was not measured: {which}."
+        yield f"The bus bandwidth of {other} is used for what was not measured: {which}."
 
 
 def tell_lines(places: Sequence[Location]) -> str:
@@ -147,9 +147,9 @@ def _operation(source: Source, test: Test) -> str:
     known = ", ".join(OPERATIONS)
     if test.operation is None:
         message = "the text does not say which collective was measured"
-        fix = f"Write the name of the programme above the table, one of {known}."
+        fix = f"Write the name of the program above the table, one of {known}."
     else:
-        message = f"`{test.operation}` is no collective of an optimizer step"
+        message = f"`{test.operation}` is not a collective of an optimizer step"
         fix = f"Measure one of {known}."
     source.stop("import-unsupported", message, fix, line=test.line)
 
@@ -176,7 +176,7 @@ def _rate(source: Source, row: Row, operation: str, ranks: int, place: str | Non
     timing = next((each for name, each in row.timings.items() if place in (None, name)), None)
     if timing is None:
         fix = "Leave out the option `place`."
-        message = f"the row has no {str(place).replace('_', '-')} figures"
+        message = f"the row has no {str(place).replace('_', '-')} results"
         source.stop("import-syntax", message, fix, line=row.line)
     return timing.busbw if timing.busbw >= CLEAR else busbw(row, timing, operation, ranks)
 
@@ -228,7 +228,7 @@ def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
         wrong = [test.out_of_bounds]
     for count, line in wrong:
         message = f"the collective gave {count:g} wrong values"
-        fix = "Mend the machine first: rates of wrong results mean nothing."
+        fix = "Fix the cluster first: the bandwidth of a failing collective is meaningless."
         source.fault("import-unsupported", message, fix, line=line)
     for row in test.rows:
         if row.size == 0 or any(timing.seconds == 0 for timing in row.timings.values()):
@@ -243,7 +243,7 @@ def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
             _agrees(row, each, test.operation or "", ranks) for each in row.timings.values()
         ):
             message = f"the printed busbw does not follow from size and time on {ranks} ranks"
-            fix = "Check the number of ranks (option `ranks`) and which programme wrote this."
+            fix = "Check the number of ranks (option `ranks`) and which program wrote this."
             source.fault("import-count", message, fix, line=row.line)
         else:
             yield row
