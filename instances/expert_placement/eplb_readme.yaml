@@ -1,7 +1,7 @@
 problem: expert_placement
 schema_version: 1
 name: eplb readme
-description: The example of EPLB under its hierarchical rule.
+description: The example from EPLB's README, with its hierarchical policy.
 source: README of github.com/deepseek-ai/EPLB (MIT), commit d52c72d.
 
 model: {groups: 4}

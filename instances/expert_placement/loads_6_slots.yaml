@@ -1,7 +1,7 @@
 problem: expert_placement
 schema_version: 1
 name: loads 6 slots
-description: Longest first ends at 8 + 5 + 4 = 17, although 8 + 7 + 0 = 6 + 5 + 4.
+description: Greedy packing, largest first, gives 8 + 5 + 4 = 17, although 8 + 7 + 0 = 6 + 5 + 4.
 source: Worked example, small enough to check by hand.
 
 topology: {gpus: 2}

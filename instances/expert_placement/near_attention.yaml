@@ -1,7 +1,7 @@
 problem: expert_placement
 schema_version: 1
 name: near attention
-description: Layers are spread over 32 GPUs, and busy experts stay near their attention.
+description: Layers are spread over 32 GPUs, and hot experts stay near their attention GPU.
 source: Synthetic routing of instances/generators/expert_routing.py.
 
 objective: distance

@@ -1,7 +1,7 @@
 problem: expert_placement
 schema_version: 1
 name: olmoe like
-description: The eight experts of a token on few GPUs, in two layers of a model like OLMoE.
+description: Minimum fan-out of top-8 routing, in two layers of a model like OLMoE.
 source: Synthetic routing of instances/generators/expert_routing.py.
 
 objective: fan_out

@@ -8,21 +8,21 @@ from planner.models.base.record import Index, Number, Record
 
 
 class PeakCertificate(Certificate):
-    """The least peak load of each layer, by counting copies or by trying every packing."""
+    """A lower bound on each layer's peak load, by counting replicas or enumerating packings."""
 
     kind: Literal["peaks"] = "peaks"
     bound: float
     exhausted: Floats | None = None
-    """By layer, a peak that no packing is below; 0 where counting is all."""
+    """Per layer, a peak that no packing goes below; 0 if only counting is used."""
 
 
 class Window(Record):
-    """Multipliers that limit the tokens which stay in place over some consecutive layers."""
+    """Multipliers that bound the tokens staying on their GPU over consecutive layers."""
 
     layers: Index
-    """How many; the next window begins with the last of them."""
+    """Number of layers; the next window starts at the last of them."""
     prices: Floats | None = None
-    """Sub-graph bound of two layers: a price for each slot of the second."""
+    """Sub-graph bound for two layers: a dual variable for each slot of the second."""
     multipliers: Integers | None = None
     """Semidefinite bound: an upper triangle by rows, one row for each slot of each layer. With
     neither prices nor multipliers the bound is the spectral one."""
@@ -31,24 +31,26 @@ class Window(Record):
 
 
 class WindowCertificate(Certificate):
-    """Tokens that must change GPU, and node, between layers."""
+    """A lower bound on the tokens that change GPU, and node, between layers."""
 
     kind: Literal["windows"] = "windows"
     bound: float
     gpus: tuple[Window, ...] = ()
-    """From the first layer on; pairs of layers after the last have the sub-graph bound unpriced."""
+    """Windows from the first layer on; later pairs of layers use the sub-graph bound with zero
+    duals.
+    """
     nodes: tuple[Window, ...] = ()
 
 
 class PartitionCertificate(Certificate):
-    """The optimum over all partitions of all layers, which the check finds again."""
+    """The optimum over all partitions of all layers; verification recomputes it."""
 
     kind: Literal["partitions"] = "partitions"
     bound: float
 
 
 class FanOutCertificate(Certificate):
-    """The least fan-out that the pairs of experts which can share a GPU leave."""
+    """A lower bound on fan-out from the pairs of experts that can share a GPU."""
 
     kind: Literal["pairs"] = "pairs"
     bound: float
@@ -66,11 +68,11 @@ class PriceCertificate(Certificate):
 
 
 class ShortageCertificate(Certificate):
-    """There is no placement: slots, memory or moves are too few, or the load cap is too low."""
+    """Proof that slots, memory, moves or the load cap are insufficient."""
 
     kind: Literal["shortage"] = "shortage"
     layer: Index | None = None
-    """A layer that cannot keep the load cap, if that is the cause."""
+    """A layer that cannot meet the load cap, if that is the cause."""
 
 
 CERTIFICATES = (

@@ -68,14 +68,14 @@ def _check_shortage(view: View, layer: int | None) -> CheckedBound:
     if reason is None and layer is not None and layer < view.layers:
         reason = overload(view, layer)
     if reason is None:
-        return refused("certificate-value", "nothing is shown to be short")
+        return refused("certificate-value", "the certificate shows no shortage")
     return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
 
 
 def _check_partitions(view: View, claimed: float) -> CheckedBound:
     least = partitions.least_cost(view)
     if math.isinf(least):
-        return refused("certificate-kind", "no placement keeps the load cap")
+        return refused("certificate-kind", "no placement meets the load cap")
     least = least if least.is_integer() else lower(least, view.layers + view.width**2)
     return _proved(view, claimed, least, tried_all=True)
 
@@ -84,7 +84,10 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
     least, claims = peaks.least_peaks(view), certificate.exhausted
     if claims is not None:
         if len(claims) != view.layers or not keeps_digits(claims):
-            return refused("certificate-shape", f"these are no peaks of {view.layers} layers")
+            return refused(
+                "certificate-shape",
+                f"the certificate does not have one peak for each of {view.layers} layers",
+            )
         for layer in np.flatnonzero(claims > least).tolist():
             if not packings.is_least(view, layer, float(claims[layer])):
                 where = f"MoE layer {layer} is not shown to have a peak of {claims[layer]:g}"
@@ -97,7 +100,7 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
 def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
     windows = (certificate.gpus, certificate.nodes)
     if view.has_copies and any(windows):
-        return refused("certificate-kind", "windows do not hold where experts have copies")
+        return refused("certificate-kind", "window bounds are not valid with replicas")
     for level, each in zip(staying.levels(view), windows, strict=True):
         if not staying.are_shaped(view, level, each):
             return refused("certificate-shape", "the windows do not fit the layers and slots")
@@ -107,7 +110,7 @@ def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
 def _check_prices(view: View, certificate: PriceCertificate) -> CheckedBound:
     slots, gpus = certificate.slot_prices, certificate.gpu_prices
     if slots.shape != (view.layers, view.gpus) or len(gpus) != view.gpus:
-        return refused("certificate-shape", "the prices do not fit the layers and GPUs")
+        return refused("certificate-shape", "the dual variables do not match the layers and GPUs")
     if not all(prices.min() >= 0 and keeps_digits(prices) for prices in (slots, gpus)):
-        return refused("certificate-price", "a price is negative, or too large or small")
+        return refused("certificate-price", "a dual variable is negative or out of range")
     return _proved(view, certificate.bound, price_bound(view, slots, gpus))

@@ -17,21 +17,28 @@ from planner.models.expert_placement.warnings import find_warnings
 
 VIOLATIONS = {
     "expert-unknown": ("A slot holds an expert that the layer does not have.", "expert 8 of 8"),
-    "expert-uncovered": ("An expert is in no slot.", "`[0, 1, 2, 2]` for 4 experts"),
-    "expert-copied": ("An expert has copies although none is redundant.", "`[0, 1, 2, 0]`"),
+    "expert-uncovered": ("An expert is not placed in any slot.", "`[0, 1, 2, 2]` for 4 experts"),
+    "expert-copied": (
+        "An expert has replicas although there are no redundant experts.",
+        "`[0, 1, 2, 0]`",
+    ),
     "expert-repeated": ("A GPU holds an expert twice.", "`[0, 0, 2]` on one GPU"),
     "expert-shares": (
-        "The shares of an expert's copies are negative, do not sum to 1, or are not allowed.",
+        "The token shares of an expert's replicas are negative, do not sum to 1, or are not "
+        "allowed.",
         "shares with `split: even`",
     ),
-    "expert-slot-empty": ("A slot that must hold a copy is empty.", "-1 with `objective: load`"),
+    "expert-slot-empty": ("A slot that must hold an expert is empty.", "-1 with `objective: load`"),
     "expert-group-split": (
-        "A node holds experts of more groups than are its share.",
-        "a copy outside the node of its group",
+        "A node holds experts of too many groups.",
+        "a replica outside its group's node",
     ),
-    "gpu-overloaded": ("A GPU takes more tokens than the load cap allows.", "1.2 at a cap of 1.1"),
-    "gpu-overfull": ("A GPU holds more experts than it has room for.", "522 where 500 fit"),
-    "moves-exceeded": ("More copies move than may.", "120 moves with `moves: 100`"),
+    "gpu-overloaded": (
+        "A GPU receives more tokens than the load cap allows.",
+        "1.2 at a cap of 1.1",
+    ),
+    "gpu-overfull": ("A GPU holds more experts than its limit.", "522 where 500 fit"),
+    "moves-exceeded": ("The plan moves more replicas than allowed.", "120 moves with `moves: 100`"),
 }
 
 

@@ -51,7 +51,7 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
         raise ExpansionError("cluster", message, "Select its `nodes` or `hosts`.")
     for key in ("gpus", "nodes"):
         if given_at(given, f"topology.{key}") is not None:
-            message = f"both `cluster` and `topology.{key}` say how many GPUs there are"
+            message = f"both `cluster` and `topology.{key}` give the number of GPUs"
             fix = "Remove it, and select `nodes` or `hosts` of the cluster."
             raise ExpansionError(f"topology.{key}", message, fix, code="one-of")
     links = interconnect(cluster)
@@ -69,8 +69,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
     expansion.notes += links.notes
     if given_at(given, "limits.memory") is None:
         expansion.notes.append(
-            "The GPUs' memory does not limit the plan: give the part for experts as "
-            "`limits.memory`."
+            "GPU memory does not limit the plan: set `limits.memory` to the memory available for "
+            "experts."
         )
     expansion.sources["topology"] = "cluster"
     expansion.uses.add("cluster")

@@ -9,7 +9,7 @@ from planner.models.expert_placement.plan import Placement
 
 REASONS = {
     "least-balanced-layer": (
-        "The layer with the highest peak over its mean, and what keeps it there.",
+        "The most imbalanced layer and the cause of its peak.",
         "one expert has more tokens than a GPU's share",
     ),
 }
@@ -29,12 +29,13 @@ def explain(
     slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
     field = "limits.redundant_experts" if instance.balances else "objective"
     message = (
-        f"GPU {view.working[gpu]} takes {ratios[layer]:.4g} times the mean of {mean:.6g} tokens; "
-        f"its heaviest copy, of expert {placed[layer, gpu, slots.argmax()]}, has {slots.max():.6g}"
+        f"GPU {view.working[gpu]} receives {ratios[layer]:.4g} times the mean of {mean:.6g} "
+        f"tokens; its busiest replica, of expert {placed[layer, gpu, slots.argmax()]}, receives "
+        f"{slots.max():.6g}"
     )
     if instance.balances and ratios[layer] < 1.005:
         field = "topology.gpus"
-        message = "no GPU is 0.5 % above the mean, so that only more or faster GPUs help"
+        message = "no GPU is 0.5 % above the mean, so only more or faster GPUs would help"
     elif instance.limits.peak_to_average is not None:
         field = "limits.peak_to_average"
     elif view.counts_moves:
@@ -42,6 +43,6 @@ def explain(
         message += f"; moves in this layer: {costs.moves(view, placed)[layer].sum()}"
     elif view.groups and (node := load[layer, view.node == view.node[gpu]].mean()) > slots.max():
         field = "limits.groups_on_nodes"
-        message += f"; the groups of its node bring {node:.6g} for each GPU"
+        message += f"; the groups on its node average {node:.6g} per GPU"
     where = f"MoE layer {layer}"
     return [Reason(code="least-balanced-layer", constraint=field, where=where, message=message)]

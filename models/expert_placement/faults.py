@@ -8,17 +8,17 @@ from planner.models.expert_placement.view import LARGEST, View
 
 FAULTS = {
     "placement-sizes": (
-        "Numbers of GPUs, nodes, slots, groups or layers do not fit one another, or are too large.",
+        "The numbers of GPUs, nodes, slots, groups or layers are inconsistent or too large.",
         "256 experts and 8 redundant ones on 32 GPUs",
-        "Take a number that the message names.",
+        "Use one of the numbers in the message.",
     ),
     "placement-needs": (
-        "A field needs another that is not given.",
+        "A field requires another field that is missing.",
         "`objective: affinity` with loads alone",
-        "Give what the message names.",
+        "Add the field that the message names.",
     ),
     "placement-conflict": (
-        "Two fields cannot be planned together.",
+        "Two fields cannot be combined.",
         "`limits.moves` with `objective: fan_out`",
         "Remove one of them.",
     ),
@@ -43,8 +43,8 @@ def _size(path: str, message: str, fix: str) -> Issue:
 def _topology(fields: Fields) -> Iterator[Issue]:
     topology, gpus = fields.topology, fields.topology.gpus
     if gpus % topology.nodes:
-        message = f"{gpus} GPUs do not fill {topology.nodes} equal nodes"
-        yield _size("topology.nodes", message, "Count all GPUs; list lost ones in `failed_gpus`.")
+        message = f"{gpus} GPUs cannot be divided evenly among {topology.nodes} nodes"
+        yield _size("topology.nodes", message, "Count all GPUs; list failed ones in `failed_gpus`.")
     if gpus % topology.tensor_parallel:
         message = f"{gpus} GPUs do not form groups of {topology.tensor_parallel}"
         yield _size("topology.tensor_parallel", message, "Give a divisor of `topology.gpus`.")
@@ -74,7 +74,9 @@ def _needs(fields: Fields) -> Iterator[Issue]:
         ("limits.memory", limits.memory and not has_size, "`model.hidden`, `model.intermediate`"),
     ):
         if is_lacking:
-            yield _issue("placement-needs", path, "this needs more than is given", f"Give {what}.")
+            yield _issue(
+                "placement-needs", path, "this requires an input that is missing", f"Give {what}."
+            )
 
 
 def _conflicts(fields: Fields) -> Iterator[Issue]:
@@ -90,8 +92,8 @@ def _conflicts(fields: Fields) -> Iterator[Issue]:
         ("topology.attention_gpus", fields.topology.attention_gpus, ("distance",)),
     ):
         if is_given and fields.objective not in goals:
-            message = f"this is not planned with `objective: {fields.objective}`"
-            fix = f"Remove it, or take the objective {' or '.join(goals)}."
+            message = f"this is not supported with `objective: {fields.objective}`"
+            fix = f"Remove it, or use the objective {' or '.join(goals)}."
             yield _issue("placement-conflict", path, message, fix)
     spare, is_capped = limits.redundant_experts, limits.peak_to_average and not fields.balances
     for path, are_both, other in (
@@ -101,7 +103,7 @@ def _conflicts(fields: Fields) -> Iterator[Issue]:
         ("limits.peak_to_average", is_capped and spare, "redundant_experts"),
     ):
         if are_both:
-            message = f"this cannot stand beside `{other}`"
+            message = f"this cannot be combined with `{other}`"
             yield _issue("placement-conflict", path, message, "Remove one of them.")
 
 
@@ -134,7 +136,7 @@ def find_misfits(view: View) -> Iterator[Issue]:
         yield from _rule_conflicts(fields)
     choice = experts // view.nodes if view.groups else experts
     if view.groups and experts % view.groups:
-        message = f"{experts} experts do not make {view.groups} equal groups"
+        message = f"{experts} experts cannot be divided into {view.groups} equal groups"
         yield _size("model.groups", message, "Give a divisor of the experts.")
     elif view.slots > choice and (fields.limits.distinct_gpus or not fields.balances):
         message = f"a GPU has {view.slots} slots for {choice} different experts"
@@ -152,10 +154,10 @@ def find_misfits(view: View) -> Iterator[Issue]:
     has_pairs = fields.objective in ("affinity", "max_link", "fan_out")
     entries = view.layers * view.width * (view.width if has_pairs else max(view.gpus, view.slots))
     if entries > LARGEST:
-        message = f"{view.layers} layers of {view.width} slots need {entries:,} numbers"
-        yield _size("workload", message, f"Plan fewer layers at a time: {LARGEST:,} is the most.")
+        message = f"{view.layers} layers of {view.width} slots need {entries:,} array entries"
+        yield _size("workload", message, f"Plan fewer layers at a time: the limit is {LARGEST:,}.")
     if view.profile.trace is None and len(view.profile.records) < 2:
         fix = "Give a trace, or loads [steps, layers, experts]."
         if fields.workload.risk or fields.objective == "activated_experts":
             path = "workload.risk" if fields.workload.risk else "objective"
-            yield _issue("placement-needs", path, "this needs several steps to plan on", fix)
+            yield _issue("placement-needs", path, "this needs the loads of several steps", fix)

@@ -19,7 +19,7 @@ FAULTS = {
     "moe-model-unknown": (
         "No mixture-of-experts model has this name.",
         "`model: {name: qwen3}`",
-        "Take one of the names in the message, or give the sizes.",
+        "Use one of the names in the message, or give the sizes.",
     ),
 }
 
@@ -35,30 +35,30 @@ Goal = Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "
 
 
 class Model(NamedRecord):
-    """A mixture-of-experts (MoE) model by name, by sizes, or by name with some sizes changed."""
+    """A mixture-of-experts (MoE) model: a name, sizes, or a name with some sizes overridden."""
 
     name: Text | None = None
     """A known model, such as `deepseek-v3`, `qwen3-235b`, `gpt-oss-120b` or `mixtral-8x7b`."""
     layers: Few | None = None
     """MoE layers; by default those of the workload."""
     experts: Few | None = None
-    """Routed experts of a layer; by default those of the counts. A trace does not tell them."""
+    """Routed experts per layer; by default taken from the loads. Required with a trace."""
     experts_per_token: Few | None = None
-    """Routed experts that a token goes to in a layer (top-k)."""
+    """Routed experts per token and layer (top-k)."""
     shared_experts: FewOrNone | None = None
-    """Experts that every token passes on its own GPU; they count in the time proxy alone."""
+    """Shared experts, run on each token's own GPU; they affect only the time estimates."""
     groups: Few | None = None
     """Groups of consecutive experts in group-limited routing."""
     dense_layers: tuple[FewOrNone, ...] | None = None
     """Decoder layers without experts, counted from 0. Their rows in the workload are skipped."""
     hidden: Count | None = None
-    """Numbers in a dispatched token."""
+    """Hidden size of a dispatched token."""
     intermediate: Count | None = None
-    """Inner width of an expert, which has 3 x `hidden` x `intermediate` weights."""
+    """Intermediate size of an expert, which has 3 x `hidden` x `intermediate` weights."""
     bytes_per_weight: Factor = 2.0
     """2 for BF16, 1 for FP8."""
     bytes_per_activation: Factor = 2.0
-    """Mean of dispatch and combine: 1.5 for FP8 out and BF16 back."""
+    """Mean over dispatch and combine: 1.5 for FP8 dispatch and BF16 combine."""
 
     @model_validator(mode="before")
     @classmethod
@@ -107,14 +107,18 @@ def moe_sizes(model: Transformer) -> dict[str, Any]:
     """Return the fields of `Model` for a shared description, or raise a validation error."""
     label = f"`{model.name}`" if model.name else "the model"
     if not model.moe_layers:
-        fix = "Take a mixture-of-experts model, such as `deepseek-v3`."
+        fix = "Use a mixture-of-experts model, such as `deepseek-v3`."
         raise fault("moe-model-unknown", f"{label} has no experts", fix)
     width = model.effective_expert_feed_forward
     shared, remainder = divmod(model.shared_feed_forward or 0, width)
     if remainder or not model.gated:
-        what = "shared experts of another width" if remainder else "experts of two matrices"
+        what = (
+            "shared experts of a different width"
+            if remainder
+            else "experts with two weight matrices"
+        )
         fix = "Give `layers`, `experts`, `experts_per_token`, `hidden` and `intermediate` instead."
-        raise fault("model-unsupported", f"{label} has {what}, which are not priced here", fix)
+        raise fault("model-unsupported", f"{label} has {what}, which are not modelled here", fix)
     sizes = {
         "layers": len(model.moe_layers),
         "experts": model.experts,
@@ -129,12 +133,12 @@ def moe_sizes(model: Transformer) -> dict[str, Any]:
 
 
 class Topology(Record):
-    """The GPUs of one expert-parallel group, numbered from 0, node after node."""
+    """The GPUs of one expert-parallel (EP) group, numbered from 0, node by node."""
 
     gpus: Few
-    """GPUs in all nodes together."""
+    """Total number of GPUs."""
     nodes: Few = 1
-    """Nodes, each with as many GPUs."""
+    """Number of nodes, all of equal size."""
     tensor_parallel: Few = 1
     """vLLM-Ascend's `--tensor-parallel-size`, which changes the replica that each rank uses."""
     intra_node_cost: Cost = 1.0
@@ -142,20 +146,20 @@ class Topology(Record):
     inter_node_cost: Cost = 2.0
     """Cost of sending a token to another node: 2 in ExFlow, about 9 for NVLink and InfiniBand."""
     distance: Numbers | None = None
-    """Cost from each GPU to each GPU, with zeros on the diagonal, in place of these two."""
+    """Cost matrix between GPUs, with a zero diagonal; replaces the two costs above."""
     speeds: tuple[Factor, ...] | None = None
     """Relative speed of each GPU; its load is divided by it."""
     failed_gpus: tuple[Index, ...] = ()
-    """GPUs that are lost with their slots. The plan is for the others, in their order."""
+    """Failed GPUs. The plan uses the remaining GPUs, in order."""
     attention_gpus: tuple[Index, ...] | None = None
     """For `distance`: the GPU that dispatches each MoE layer, then the one that collects the last.
     By default the layers are spread over the GPUs in order."""
     gpu_bandwidth: Rate | None = None
-    """What a GPU sends, and receives, inside its node; for times."""
+    """Intra-node bandwidth of a GPU, per direction; for time estimates."""
     node_bandwidth: LinkRate | None = None
-    """What a node sends, and receives, over all its network cards; for times."""
+    """Bandwidth of a node over all its NICs, per direction; for time estimates."""
     gpu_compute: Compute | None = None
-    """Sustained compute rate of a GPU of speed 1; for times."""
+    """Sustained FLOP/s of a GPU of speed 1; for time estimates."""
 
 
 class Workload(Record):
@@ -168,46 +172,50 @@ class Workload(Record):
     transitions: Numbers | None = None
     """Tokens [layers - 1, experts, experts] from an expert to one of the next layer."""
     held_back: Annotated[float, Field(ge=0, lt=1), SHARE] | None = None
-    """Share of the tokens or steps, the last ones, that the plan is evaluated on and not made
-    from. By default 20 % from 100 tokens or 5 steps on; 0 plans on all."""
+    """Fraction of the tokens or steps, taken from the end, that is held out for evaluation. By
+    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all.
+    """
     pairs: Literal["primary", "all"] = "primary"
-    """Whether transitions of a trace join primary experts, or all k x k pairs."""
+    """Whether transitions in a trace count primary experts only, or all k x k pairs."""
     batch_tokens: Count = 256
-    """Consecutive tokens of a trace that make one step."""
+    """Consecutive tokens of a trace that form one step."""
     risk: Annotated[float, Field(ge=0, le=100), NUMBER] = 0.0
-    """For `load`: an expert counts with its mean plus so many standard deviations over steps."""
+    """For `load`: plan for each expert's mean load plus this many standard deviations over steps.
+    """
 
 
 class Migration(Record):
-    """The placement in force. A move is a copy that a GPU needs and does not hold."""
+    """The current placement. A move is a replica that a GPU needs and does not yet hold."""
 
     placement: Numbers
     """Expert in each slot [layers, slots] of all `topology.gpus`; -1 for none."""
     price: Cost = 0.0
-    """What a move adds to the objective `load` or `activated_experts`."""
+    """Penalty per move, added to the objective `load` or `activated_experts`."""
 
 
 class Limits(Record):
-    """Rules that every placement keeps."""
+    """Constraints on the placement."""
 
     redundant_experts: FewOrNone | None = None
-    """Further copies in each layer; with the experts a multiple of the GPUs."""
+    """Extra replicas per layer; experts plus replicas must be a multiple of the GPUs."""
     slots_per_gpu: Few | None = None
-    """Slots in each layer, in place of `redundant_experts`; by default the fewest that suffice.
-    Spare ones take copies for `load` and `activated_experts`, and stay empty otherwise."""
+    """Slots per GPU and layer, instead of `redundant_experts`; by default the minimum. Spare slots
+    hold replicas for `load` and `activated_experts`, and stay empty otherwise.
+    """
     distinct_gpus: bool = True
-    """Whether the copies of an expert must be on different GPUs; EPLB has no such rule."""
+    """Whether the replicas of an expert must be on different GPUs; EPLB has no such rule."""
     groups_on_nodes: bool = False
-    """EPLB's hierarchical rule: every node holds as many whole groups, with all their copies.
-    As in EPLB it lapses where the groups cannot be dealt evenly to equal nodes."""
+    """EPLB's hierarchical policy: every node holds the same number of whole groups, with all their
+    replicas. Ignored, as in EPLB, if the groups cannot be divided evenly among equal nodes.
+    """
     peak_to_average: Annotated[float, Field(ge=1, le=1e9), NUMBER] | None = None
-    """For `affinity`, `max_link` and `fan_out`: the most load of a GPU over the mean, by layer."""
+    """For `affinity`, `max_link` and `fan_out`: cap on the max / mean GPU load in each layer."""
     moves: Index | None = None
-    """For `load` and `activated_experts`: the most moves, all layers together."""
+    """For `load` and `activated_experts`: maximum number of moves over all layers."""
     experts_per_gpu: Count | None = None
-    """The most slots of a GPU, all layers together. For `distance` empty ones do not count."""
+    """Maximum slots per GPU over all layers. For `distance`, empty slots do not count."""
     memory: Size | None = None
-    """The same as memory of a GPU for routed experts."""
+    """The same limit, given as GPU memory for routed experts."""
 
 
 class Fields(Instance):
@@ -233,13 +241,13 @@ class Fields(Instance):
     topology: Topology
     """The GPUs."""
     workload: Workload
-    """The routing; prefill and decode are two instances."""
+    """The recorded routing; use separate instances for prefill and decode."""
     migration: Migration | None = None
-    """Where the experts are now."""
+    """The current placement, for re-planning with few moves."""
     objective: Goal = "load"
-    """What is minimised, summed over the layers; see the metrics of the same names."""
+    """The metric to minimise, summed over the layers."""
     limits: Limits = Limits()
-    """Rules."""
+    """Constraints on the placement."""
 
     @property
     def balances(self) -> bool:

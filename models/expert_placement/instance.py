@@ -14,7 +14,7 @@ from planner.models.expert_placement.view import View, compile_view
 
 
 class ExpertPlacement(Fields):
-    """Put the experts of every layer of a mixture-of-experts model, and copies of them, on GPUs."""
+    """Place the experts of each mixture-of-experts layer, and their replicas, on GPUs."""
 
     @functools.cached_property
     def view(self) -> View:

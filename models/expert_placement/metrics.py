@@ -14,33 +14,53 @@ from planner.models.expert_placement.view import LARGEST, View
 
 METRICS = {
     "load": Measure(
-        meaning="Tokens over speed of each layer's busiest GPU, summed, plus the price of moves.",
+        meaning="Load (tokens / speed) of each layer's busiest GPU, summed, plus the penalty for "
+        "moves.",
         unit="tokens",
     ),
     "activated_experts": Measure(
-        meaning="The same of the mean number of experts that a GPU runs in a step, "
-        "if one copy takes all of a step's tokens.",
+        meaning="Like `load`, for the mean number of experts that a GPU runs per step, "
+        "assuming one "
+        "active replica per expert.",
         unit="experts",
     ),
     "affinity": Measure(meaning="Tokens that change GPU between layers, times the distance."),
-    "max_link": Measure(meaning="The same on the costliest pair of GPUs after each layer."),
+    "max_link": Measure(
+        meaning="Like `affinity`, for the most expensive GPU pair after each layer."
+    ),
     "fan_out": Measure(
         meaning="GPUs that each token reaches in each layer; with `hierarchical`, "
         "GPUs x `intra_node_cost` + nodes x `inter_node_cost`."
     ),
-    "distance": Measure(meaning="Tokens times their way from attention to expert and on."),
+    "distance": Measure(
+        meaning="Tokens times the distance from attention to expert and on to the next attention."
+    ),
     "profile_to_contiguous": Measure(
-        meaning="Objective without moves over that of the contiguous placement.", is_main=True
+        meaning="Objective, without moves, relative to the contiguous placement.",
+        label="relative to contiguous",
+        is_main=True,
     ),
-    "evaluation_to_contiguous": Measure(meaning="The same on held-back tokens.", is_main=True),
-    "evaluation_objective": Measure(meaning="Objective without moves on held-back tokens."),
-    "peak_load": Measure(meaning="Tokens over speed of the busiest GPU, by layer.", unit="tokens"),
+    "evaluation_to_contiguous": Measure(
+        meaning="`profile_to_contiguous` on held-out tokens.",
+        label="relative to contiguous, held out",
+        is_main=True,
+    ),
+    "evaluation_objective": Measure(meaning="Objective, without moves, on held-out tokens."),
+    "peak_load": Measure(
+        meaning="Load (tokens / speed) of the busiest GPU, per layer.", unit="tokens"
+    ),
     "peak_to_average": Measure(
-        meaning="Max / mean load of the GPUs, mean over layers.", is_main=True
+        meaning="Max / mean load of the GPUs, mean over layers.",
+        label="max / mean load",
+        is_main=True,
     ),
-    "evaluation_peak_to_average": Measure(meaning="The same on held-back tokens.", is_main=True),
+    "evaluation_peak_to_average": Measure(
+        meaning="`peak_to_average` on held-out tokens.",
+        label="max / mean load, held out",
+        is_main=True,
+    ),
     "evaluation_step_peak_to_average": Measure(
-        meaning="For `load`: sum of max / sum of mean over held-back steps, mean over layers."
+        meaning="For `load`: sum of max / sum of mean over held-out steps, mean over layers."
     ),
     "peak_to_average_by_layer": Measure(meaning="Max / mean load in each layer."),
     "peak_to_average_worst": Measure(meaning="Max / mean load in the worst layer."),
@@ -51,6 +71,7 @@ METRICS = {
     ),
     "peak_to_average_sglang": Measure(
         meaning="`peak_to_average` under `split: nearest`, for a plan made for another split.",
+        label="max / mean load in SGLang",
         is_main=True,
     ),
     "balancedness_vllm": Measure(
@@ -60,31 +81,42 @@ METRICS = {
     "imbalance_ratio_trtllm": Measure(
         meaning="(Max - mean) / mean, mean over layers (TensorRT-LLM)."
     ),
-    "hops_per_token": Measure(meaning="`affinity` per token, as ExFlow counts.", is_main=True),
-    "evaluation_hops_per_token": Measure(meaning="The same on held-back tokens.", is_main=True),
+    "hops_per_token": Measure(meaning="`affinity` per token, as reported by ExFlow.", is_main=True),
+    "evaluation_hops_per_token": Measure(
+        meaning="`affinity` per token on held-out tokens.",
+        label="hops per token, held out",
+        is_main=True,
+    ),
     "cross_gpu_share": Measure(meaning="Share of transitions that change GPU."),
     "cross_node_share": Measure(meaning="Share of transitions that change node."),
     "gpus_per_token": Measure(meaning="GPUs that a token reaches in a layer, its own included."),
     "nodes_per_token": Measure(meaning="Nodes that a token reaches in a layer, its own included."),
-    "intra_node_traffic": Measure(meaning="Sent between GPUs of one node.", unit="tokens"),
-    "inter_node_traffic": Measure(meaning="Sent between nodes.", unit="tokens"),
-    "busiest_link": Measure(meaning="The pair of GPUs with most traffic over all layers."),
-    "busiest_link_traffic": Measure(meaning="What it carries.", unit="tokens"),
+    "intra_node_traffic": Measure(meaning="Traffic between GPUs of the same node.", unit="tokens"),
+    "inter_node_traffic": Measure(meaning="Traffic between nodes.", unit="tokens"),
+    "busiest_link": Measure(meaning="The GPU pair with the most traffic over all layers."),
+    "busiest_link_traffic": Measure(meaning="Traffic of that pair.", unit="tokens"),
     "compute_time": Measure(
-        meaning="Busiest GPU of each layer on all profile tokens, summed.", unit=DURATION
+        meaning="Compute time of each layer's busiest GPU on all profile tokens, summed.",
+        unit=DURATION,
     ),
     "transfer_time": Measure(
-        meaning="Busiest GPU port plus busiest node port of each exchange, summed.", unit=DURATION
+        meaning="Transfer time of the busiest GPU port plus the busiest node port, summed over "
+        "all-to-alls.",
+        unit=DURATION,
     ),
-    "time_proxy": Measure(meaning="Both together; no latency, no overlap.", unit=DURATION),
-    "time_proxy_worst": Measure(meaning="The same of the slowest layer.", unit=DURATION),
-    "redundant_experts": Measure(meaning="Further copies in a layer."),
-    "experts_per_gpu": Measure(meaning="Slots of the fullest GPU, all layers together."),
-    "memory_per_gpu": Measure(meaning="Their size.", unit=SIZE),
-    "moves": Measure(meaning="Copies that GPUs need and do not hold.", is_main=True),
-    "migration_size": Measure(meaning="Their size.", unit=SIZE),
+    "time_proxy": Measure(
+        meaning="Compute plus communication time, without latency or overlap.", unit=DURATION
+    ),
+    "time_proxy_worst": Measure(
+        meaning="Compute plus communication time of the slowest layer.", unit=DURATION
+    ),
+    "redundant_experts": Measure(meaning="Extra replicas per layer."),
+    "experts_per_gpu": Measure(meaning="Slots of the fullest GPU over all layers."),
+    "memory_per_gpu": Measure(meaning="Memory for the experts of the fullest GPU.", unit=SIZE),
+    "moves": Measure(meaning="Replicas that must be copied to a GPU.", is_main=True),
+    "migration_size": Measure(meaning="Size of the moved replicas.", unit=SIZE),
     "migration_time": Measure(
-        meaning="Their size over the lower of the bandwidths, one after another.", unit=DURATION
+        meaning="Time to copy them sequentially at the lower of the two bandwidths.", unit=DURATION
     ),
 }
 

@@ -18,14 +18,14 @@ from planner.models.expert_placement import labels
 
 FAULTS = {
     "routing-shape": (
-        "An array does not fit the layers, experts or GPUs.",
+        "The shape of an array does not match the layers, experts or GPUs.",
         "loads of 60 layers for a model of 58",
         "Give the axes that the message names.",
     ),
     "routing-value": (
-        "An array holds an id or a count that cannot be.",
+        "An array holds an invalid id or count.",
         "expert 64 of 64",
-        "Mend the entry, or the sizes of the model.",
+        "Fix the entry or the model sizes.",
     ),
 }
 
@@ -34,20 +34,22 @@ _LARGEST = 2**26
 _KEYS = ("token", "step", "layer", "gpu")
 _COUNTS = ("count", "load", "tokens")
 _ROW_LABELS = ("", "unnamed: 0", "index", "from", "source", "src")
-_LAYOUTS = "Give `token, layer, expert`, or `layer, expert, count`, or a row of the array a line."
+_LAYOUTS = (
+    "Give the columns `token, layer, expert` or `layer, expert, count`, or one array row per line."
+)
 
 
 class ArrayFile(Sidecar):
-    """An array in a `.npz`, `.npy` or `.csv` file beside the instance.
+    """An array in a `.npz`, `.npy` or `.csv` file next to the instance.
 
     A table has a header, and either one row of the array per line, or the columns `token, layer,
     expert` (a trace; more lines or `expert_1`, ... for top-k) or `step, layer, expert, count`
     (loads; `step` may be missing). Numbers in the headers (`e0`, `e1`, ...) give the order of the
-    columns; other columns, such as `total`, are left out with a note.
+    columns; other columns, such as `total`, are ignored with a note.
     """
 
     array: Text | tuple[Text, ...] | None = None
-    """Its name in an `.npz` with several, by default that of the field; a list is stacked."""
+    """Array name in an `.npz` file, by default the field's name; a list of names is stacked."""
 
 
 class UnfitError(PicklableError):
@@ -68,7 +70,7 @@ def _read(value: object, handler: object, info: ValidationInfo) -> ArrayFile | l
     except ValueError:
         raise fault("array-shape", "the rows have different lengths", fix) from None
     if array.ndim == 0 or array.dtype.kind not in "iuf" or not np.isfinite(array).all():
-        raise fault("array-type", "this is no list of finite numbers", fix)
+        raise fault("array-type", "this is not a list of finite numbers", fix)
     return list(array.tolist())
 
 
@@ -105,7 +107,9 @@ def from_archive(
     if isinstance(names, str):
         return arrays[names]
     if len({arrays[name].shape for name in names}) > 1:
-        raise UnfitError("sidecar-shape", path, "the arrays differ in shape", "Name equal ones.")
+        raise UnfitError(
+            "sidecar-shape", path, "the arrays differ in shape", "Name arrays of the same shape."
+        )
     return np.stack([arrays[name] for name in names])
 
 
@@ -187,18 +191,18 @@ def _column_order(names: list[str], path: str) -> list[int]:
         return list(range(len(names)))  # Host names, in the user's order of ranks.
     is_of_experts = path.endswith(("loads", "transitions"))
     if is_of_experts and {labels.form_of(name) for name in names} <= {"l#", "layer#"}:
-        message = f"`{names[0]}` names a layer, and the columns have to be experts"
+        message = f"`{names[0]}` names a layer, but the columns must be experts"
         raise UnfitError("sidecar-array", path, message, "Transpose the table.")
     has_layers = labels.form_of(names[0]).startswith(("l#", "layer#"))
     if has_layers and len(labels.counters(names)) > 1:
-        message = f"`{names[0]}` to `{names[-1]}` put two axes side by side"
+        message = f"`{names[0]}` to `{names[-1]}` combine two axes in the columns"
         raise UnfitError("sidecar-array", path, message, _LAYOUTS)
     order = labels.order_of(names)
     if numbers := labels.numbers_of(names):
         for left, right in itertools.pairwise(order):
             both = f"`{names[left]}` and `{names[right]}`"
             if numbers[left] == numbers[right]:
-                raise UnfitError("sidecar-array", path, f"{both} have one number", "Keep one.")
+                raise UnfitError("sidecar-array", path, f"{both} have the same number", "Keep one.")
             if is_of_experts and numbers[right] > numbers[left] + 1:
                 fix = "Give every expert a column, with 0 if it had no tokens."
                 raise UnfitError("sidecar-array", path, f"a column is missing between {both}", fix)
@@ -230,8 +234,8 @@ def _numbers(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
     if not len(column):
         raise UnfitError("routing-value", path, "the table has no rows", "Give numbers.")
     if column.dtype.kind not in "iuf":
-        message = f"the column `{heading}` is not of numbers: {no_number(content, heading)}"
-        raise UnfitError("routing-value", path, message, "Write a bare number in every cell.")
+        message = f"the column `{heading}` is not numeric: {no_number(content, heading)}"
+        raise UnfitError("routing-value", path, message, "Write a plain number in every cell.")
     return column
 
 
@@ -292,7 +296,7 @@ def _long_trace(
 
 def _blank(shape: list[int], value: float, path: str) -> NDArray[Any]:
     if math.prod(shape) > _LARGEST:
-        message = f"the table spans an array of the shape {shape}"
+        message = f"the table implies an array of shape {shape}"
         raise UnfitError("routing-shape", path, message, "Check the names of its columns.")
     return np.full(shape, float(value))
 
@@ -305,7 +309,7 @@ def ids_of(array: NDArray[Any], path: str, experts: int, least: int = -1) -> NDA
     wrong = (array < least) | (array >= experts)
     if array.dtype.kind == "f":
         wrong |= array != np.rint(array)
-    _refuse(array, wrong, path, f"Give ids from 0 to {experts - 1}, or mend `model.experts`.")
+    _refuse(array, wrong, path, f"Give ids from 0 to {experts - 1}, or fix `model.experts`.")
     return array.astype(np.int16)
 
 

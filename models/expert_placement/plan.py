@@ -10,7 +10,7 @@ from planner.models.expert_placement.view import View
 
 
 class Placement(Plan):
-    """The physical-to-logical map of the engines: with c slots per GPU, slot q is on GPU q // c."""
+    """The physical-to-logical expert map: with c slots per GPU, slot q is on GPU q // c."""
 
     kind: Literal["placement"] = "placement"
     experts: IntegerTable

@@ -105,10 +105,15 @@ def read_routing(fields: Fields, model: Model) -> tuple[Routing, Routing | None,
         return whole, None, notes
     if not can_split:
         fix = "Give a trace or the loads of several steps, or remove it."
-        raise UnfitError("routing-shape", "workload.held_back", "sums cannot be split", fix)
+        raise UnfitError(
+            "routing-shape",
+            "workload.held_back",
+            "summed loads cannot be split into profile and held-out tokens",
+            fix,
+        )
     kept = count - min(max(round(share * count), 1), count - 1)
     notes.append(
-        f"Planned on the first {kept} of {count} {entity} and evaluated on the others; "
+        f"Planned on the first {kept} of {count} {entity} and evaluated on the rest; "
         "`workload.held_back: 0` plans on all."
     )
     profile, evaluation = (
@@ -150,10 +155,13 @@ def _traced(fields: Fields, model: Model, notes: list[str]) -> Routing:
     if array.ndim not in (2, 3) or array.shape[1] > MOST or array[0, 0].size > 64:
         raise misshapen(path, array, "[tokens, layers] or [tokens, layers, k] with k up to 64")
     if model.experts is None:
-        message = f"a trace does not tell the number of experts; its highest id is {array.max():g}"
+        message = (
+            "the number of experts cannot be inferred from a trace; its highest id is "
+            f"{array.max():g}"
+        )
         raise UnfitError("routing-shape", path, message, "Give `model.experts` or `model.name`.")
     if array.dtype.kind in "iu" and np.iinfo(array.dtype).max < model.experts - 1:
-        message = f"ids of the type {array.dtype} cannot tell {model.experts} experts apart"
+        message = f"ids of type {array.dtype} cannot represent {model.experts} experts"
         raise UnfitError("routing-value", path, message, "Record the trace with 16 bits.")
     trace = moe_rows(np.atleast_3d(ids_of(array, path, model.experts)), model, path, are_idle=True)
     ranks = np.ascontiguousarray(np.moveaxis(trace, 2, 0))

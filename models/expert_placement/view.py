@@ -242,7 +242,7 @@ def _distance(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:
     if costs.shape != (topology.gpus,) * 2:
         raise misshapen(path, costs, f"[{topology.gpus}, {topology.gpus}], a row for each GPU")
     if costs.diagonal().any():
-        message = f"GPU {costs.diagonal().argmax()} has a distance from itself"
+        message = f"GPU {costs.diagonal().argmax()} has a non-zero distance to itself"
         raise UnfitError("routing-value", path, message, "Give costs, with 0 on the diagonal.")
     return costs[np.ix_(working, working)]
 
@@ -253,7 +253,9 @@ def _current(fields: Fields, model: Model, experts: int, working: IntArray) -> I
     path, gpus = "migration.placement", fields.topology.gpus
     array = np.atleast_2d(array_of(fields.migration.placement, path))
     if array.ndim != 2 or array.shape[1] % gpus:
-        wanted = f"[layers, slots] with as many slots for each of {gpus} GPUs, -1 on new ones"
+        wanted = (
+            f"[layers, slots] with the same number of slots for each of {gpus} GPUs, -1 on new ones"
+        )
         raise misshapen(path, array, wanted)
     rows = moe_rows(ids_of(array, path, experts)[None], model, path, are_idle=False)[0]
     return np.ascontiguousarray(rows.reshape(len(rows), gpus, -1)[:, working], dtype=np.int64)

@@ -16,7 +16,7 @@ WARNINGS = {
         "Use the objective that the message names.",
     ),
     "placement-unbalanced": (
-        "Traffic is saved at the cost of a GPU with far more than the mean load.",
+        "The plan saves traffic but loads one GPU far above the mean.",
         "`objective: affinity` without a load cap",
         "Set `limits.peak_to_average`.",
     ),
@@ -41,7 +41,7 @@ WARNINGS = {
         "List more GPUs in `topology.failed_gpus`.",
     ),
     "expert-figure-assumed": (
-        "A time depends on a figure that is not given.",
+        "A time estimate depends on a value that is not given.",
         "`migration_time` on two nodes without `topology.node_bandwidth`",
         "Give the field that the message names.",
     ),
@@ -103,7 +103,7 @@ def _outcome(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]
         yield PlanWarning(
             code="placement-unbalanced",
             field="limits.peak_to_average",
-            message=f"The busiest GPU takes {ratio:.2f} times the mean load; "
+            message=f"The busiest GPU receives {ratio:.2f} times the mean load; "
             "`limits.peak_to_average` caps that.",
         )
     seen = metrics["profile_to_contiguous"]
@@ -134,7 +134,9 @@ def _topology(view: View) -> Iterator[PlanWarning]:
             "GPUs, so its balance will differ. Leave out whole nodes, or as many GPUs on each."
         )
     elif view.rule and fields.split == "by_rank" and view.gpus % degree:
-        message = f"{view.gpus} GPUs form no tensor-parallel groups of {degree}. Leave out more."
+        message = (
+            f"{view.gpus} GPUs cannot form tensor-parallel groups of {degree}. Leave out more GPUs."
+        )
     else:
         return
     yield PlanWarning(code="expert-ranks-irregular", field="topology.failed_gpus", message=message)

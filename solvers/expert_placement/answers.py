@@ -49,7 +49,7 @@ def effort(run: Run) -> float:
     value = run.options.get("effort", 1.0)
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value <= 1e6:
         fix = "Give a number above 0, up to 1e6."
-        raise refuse("option-value", f"{value!r} is no factor", fix, "options.effort")
+        raise refuse("option-value", f"{value!r} is not a valid factor", fix, "options.effort")
     return float(value)
 
 

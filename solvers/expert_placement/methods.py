@@ -9,7 +9,7 @@ from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
 _OPENING = f"{_HERE}.baselines:opening"
-_EFFORT = "Factor on the length of the search; 1 by default."
+_EFFORT = "Multiplier for the search length; 1 by default."
 _LOADS = ("load", "activated_experts")
 _PARTITIONS = ("affinity", "max_link", "fan_out")
 
@@ -19,7 +19,7 @@ Refusal = Callable[[ExpertPlacement], str | None]
 def _takes(goals: tuple[str, ...], further: Refusal = lambda instance: None) -> Refusal:
     def refuses(instance: ExpertPlacement) -> str | None:
         if instance.objective not in goals:
-            return f"it plans for {', '.join(goals)}, not for {instance.objective}; take `auto`"
+            return f"it supports {', '.join(goals)}, not {instance.objective}; use `auto`"
         return further(instance)
 
     return refuses
@@ -28,22 +28,25 @@ def _takes(goals: tuple[str, ...], further: Refusal = lambda instance: None) -> 
 def _no_matching(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.slots > 1 or view.has_copies or not view.is_uniform or instance.limits.peak_to_average:
-        return "it needs one slot per GPU, equal distances, no copies, no load cap; take `auto`"
+        return "it needs one slot per GPU, equal distances, no replicas and no load cap; use `auto`"
     return None
 
 
 def _no_enumeration(instance: ExpertPlacement) -> str | None:
     if partitions.work(instance.view) > partitions.WORK:
-        return "the layers have too many partitions, or copies; take `local_search`"
+        return "the layers have replicas or too many partitions; use `local_search`"
     return None
 
 
 def _no_programme(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.width > 96 or (instance.limits.moves is not None and view.layers * view.width > 1024):
-        return "it takes 96 slots a layer, and 1024 in all under a limit on moves; take `balance`"
+        return (
+            "it handles up to 96 slots per layer, and 1024 in total if moves are limited; use "
+            "`balance`"
+        )
     if view.planning_rule and not replica_sets.are_few(view):
-        return f"`split: {instance.split}` leaves too many ways to place an expert; take `balance`"
+        return f"`split: {instance.split}` leaves too many ways to place an expert; use `balance`"
     return None
 
 
@@ -57,22 +60,25 @@ def _few_slots(instance: ExpertPlacement) -> str | None:
 def _no_exflow(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.has_copies or view.width != view.experts:
-        return "ExFlow has neither copies nor empty slots; take `auto`"
+        return "ExFlow supports neither replicas nor empty slots; use `auto`"
     if (rows := 2 * view.gpus * int((view.profile.transitions > 0).sum())) > 500_000:
-        return f"its programme would have {rows:,} rows, 500,000 are built; take `local_search`"
+        return (
+            f"its integer program would have {rows:,} rows, above the limit of 500,000; use "
+            "`local_search`"
+        )
     return None
 
 
 def _no_eplb(instance: ExpertPlacement) -> str | None:
     view = instance.view
     is_filled = view.has_copies or view.width <= view.experts
-    return None if is_filled else "EPLB leaves no slot empty; take `contiguous`"
+    return None if is_filled else "EPLB leaves no slot empty; use `contiguous`"
 
 
 def _none_in_force(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.current is None or view.current.shape[2] != view.slots:
-        return "it needs a `migration.placement` with the slots of the plan; take `contiguous`"
+        return "it needs a `migration.placement` with the same slots as the plan; use `contiguous`"
     return None
 
 
@@ -85,7 +91,8 @@ METHODS = (
     Method(
         name="packing",
         proves="exact",
-        summary="Numbers of copies and their GPUs in one integer programme, proved by enumeration.",
+        summary="One integer program for replica counts and placement; optimality is proved by "
+        "enumeration.",
         entry=f"{_HERE}.load.exact:solve",
         isolated=True,
         opening=_OPENING,
@@ -96,18 +103,19 @@ METHODS = (
     Method(
         name="balance",
         proves="bounded",
-        summary="Local search over numbers of copies, their GPUs, and the nodes of groups.",
+        summary="Local search over replica counts, their GPUs and the nodes of expert groups.",
         entry=f"{_HERE}.load.balance:solve",
         uses_seed=True,
         is_quick=_is_small,
         opening=_OPENING,
         refuses=_takes(_LOADS),
-        fits=lambda instance: "loads are to be balanced over many slots",
+        fits=lambda instance: "the objective is load balance and there are many slots",
         wins_on="deepseek_like",
         options={
             "effort": _EFFORT,
-            "steady": "Whether to part experts that are busy together, for up to 0.5 % of the "
-            "peak; by default where tokens are held back.",
+            "steady": "Whether to separate experts with correlated load, raising the peak by "
+            "up to 0.5 "
+            "%; on by default if tokens are held out.",
         },
     ),
     Method(
@@ -122,7 +130,7 @@ METHODS = (
     Method(
         name="assignment",
         proves="exact",
-        summary="One linear assignment for each pair of layers, where a GPU holds one expert.",
+        summary="One linear assignment per pair of layers; needs one expert per GPU.",
         entry=f"{_HERE}.traffic.exact:assignment",
         is_quick=_is_small,
         opening=_OPENING,
@@ -138,7 +146,7 @@ METHODS = (
         opening=_OPENING,
         is_quick=lambda instance: partitions.work(instance.view) < 2e7,
         refuses=_takes(_PARTITIONS, _no_enumeration),
-        fits=lambda instance: "a layer has few enough partitions to try them all",
+        fits=lambda instance: "a layer has few enough partitions to enumerate",
         wins_on="mixtral_like",
     ),
     Method(
@@ -150,19 +158,21 @@ METHODS = (
         is_quick=_is_small,
         opening=_OPENING,
         refuses=_takes(_PARTITIONS),
-        fits=lambda instance: "the partitions of a layer cannot all be tried",
+        fits=lambda instance: "a layer has too many partitions to enumerate",
         wins_on="olmoe_like",
         options={
             "effort": _EFFORT,
-            "shrinkage": "Whether to search on transitions cleared of sampling noise; by default "
-            "where tokens are held back and a layer has 32 experts or more.",
-            "sdp": "Whether to compute the semidefinite bound; by default where it takes seconds.",
+            "shrinkage": "Whether to denoise the transition counts before searching; on by "
+            "default if "
+            "tokens are held out and a layer has at least 32 experts.",
+            "sdp": "Whether to compute the semidefinite bound; on by default if it takes only "
+            "seconds.",
         },
     ),
     Method(
         name="flow",
         proves="exact",
-        summary="Min-cost flow from experts through the slots of GPUs, with its dual prices.",
+        summary="Min-cost flow from experts to GPU slots, with a dual certificate.",
         entry=f"{_HERE}.traffic.flow:solve",
         is_quick=_is_small,
         opening=_OPENING,
@@ -173,14 +183,17 @@ METHODS = (
     Method(
         name="eplb",
         proves="baseline",
-        summary="DeepSeek's EPLB slot for slot; hierarchical with `limits.groups_on_nodes`.",
+        summary="A reimplementation of DeepSeek's EPLB; hierarchical with "
+        "`limits.groups_on_nodes`.",
         entry=f"{_HERE}.baselines:eplb",
         refuses=_no_eplb,
     ),
     Method(
         name="exflow",
         proves="baseline",
-        summary="ExFlow's integer programme in PuLP, nodes first; 60 s without a time limit.",
+        summary="ExFlow's integer program in PuLP, nodes first; stops after 60 s unless a "
+        "time limit "
+        "is set.",
         entry=f"{_HERE}.traffic.exflow:solve",
         isolated=True,
         refuses=_takes(("affinity",), _no_exflow),
@@ -188,20 +201,20 @@ METHODS = (
     Method(
         name="contiguous",
         proves="baseline",
-        summary="The experts in their order, as engines place them unasked.",
+        summary="Experts in index order, the default of serving engines.",
         entry=f"{_HERE}.baselines:in_order",
     ),
     Method(
         name="in_force",
         proves="baseline",
-        summary="The placement in force, unchanged.",
+        summary="The current placement, unchanged.",
         entry=f"{_HERE}.baselines:in_force",
         refuses=_none_in_force,
     ),
     Method(
         name="random",
         proves="baseline",
-        summary="The experts in random order; statistics of 20 draws.",
+        summary="Experts in random order; statistics over 20 samples.",
         entry=f"{_HERE}.baselines:shuffled",
         uses_seed=True,
     ),

@@ -75,7 +75,7 @@ def test_what_a_format_cannot_say_is_refused(given, tmp_path):
         ("sglang", given(experts=4), "dense_layers"),
         ("trtllm", given(name="qwen3-30b", layers=2, experts=4), "48 of 128"),
         ("vllm-ascend", given([[0, 0, 1, 2, 3, 1]] * 2), "twice"),
-        ("exflow", given(), "no copies"),
+        ("exflow", given(), "not support replicas"),
     ):
         with pytest.raises(pl.CapabilityError, match=words):
             pl.export(result, format, tmp_path / "out")
@@ -143,7 +143,7 @@ def test_dumps_of_torch(tmp_path):
     assert tokens.trace.tolist() == TRACE
     assert (passes.loads == tokens.loads).all()
     torch.save({"logical_count": tmp_path}, tmp_path / "object.pt")
-    with pytest.raises(pl.InputError, match="running its code"):
+    with pytest.raises(pl.InputError, match="without running code"):
         imported("sglang-recorder", tmp_path / "object.pt")
 
 

@@ -11,10 +11,13 @@ from planner.models.expert_placement.view import View
 REASONS = {
     "experts-without-room": (
         "The working GPUs have too few slots or too little memory.",
-        "a node of four is lost with 32 redundant experts of 256",
+        "one of four nodes fails, with 256 experts and 32 redundant ones",
     ),
-    "moves-too-few": ("Lost experts or new slots need more moves than may be made.", "`moves: 0`"),
-    "load-cap-too-low": ("No packing of a layer keeps the load cap.", "`peak_to_average: 1.01`"),
+    "moves-too-few": (
+        "Restoring lost experts or filling new slots needs more moves than allowed.",
+        "`moves: 0`",
+    ),
+    "load-cap-too-low": ("No packing of a layer meets the load cap.", "`peak_to_average: 1.01`"),
 }
 
 
@@ -24,7 +27,7 @@ def shortage(view: View) -> Reason | None:
     if view.width < view.experts:
         slots = -(-view.experts // view.gpus)
         message = f"{view.width} slots cannot hold {view.experts} experts; "
-        message += f"it takes `limits.slots_per_gpu: {slots}`"
+        message += f"this needs `limits.slots_per_gpu: {slots}`"
         if view.has_copies:
             message += f" or {slots * fields.topology.gpus - view.experts} redundant experts"
         field = "topology.failed_gpus" if fields.topology.failed_gpus else "limits.slots_per_gpu"
@@ -33,7 +36,7 @@ def shortage(view: View) -> Reason | None:
     if fields.objective == "distance":
         needed = -(-view.layers * view.experts // view.gpus)
     if needed > most:
-        message = f"a GPU has room for {most} experts and needs it for {needed}"
+        message = f"a GPU has room for {most} experts but needs {needed}"
         if view.expert_bytes:
             message += f", which is {math.ceil(needed * view.expert_bytes / 1e6)} MB"
         return Reason(code=code, constraint=field, where="all layers", message=message)
@@ -61,9 +64,9 @@ def overload(view: View, layer: int) -> Reason | None:
         least = least_peaks(view)[layer] * (1 - 1e-13)
     if least > cap:
         ratio = math.ceil(least * view.speed.sum() / loads.sum() * 1e4 - 1e-6) / 1e4
-        message = f"its busiest GPU takes at least about {ratio:g} times the mean; raise the cap"
+        message = f"its busiest GPU receives at least about {ratio:g} times the mean; raise the cap"
     elif can_pack(view, layer, cap) is False:
-        message = "every packing has a GPU above the cap; `objective: load` finds the least peak"
+        message = "every packing has a GPU above the cap; `objective: load` finds the minimum peak"
     else:
         return None
     field, where = "limits.peak_to_average", f"MoE layer {layer}"

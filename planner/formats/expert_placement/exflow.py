@@ -28,7 +28,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     view = instance.view
     placed = maps.placement_of(result, view, filled=False)
     if costs.by_expert(placed, view.experts).max() > 1:
-        raise CapabilityError("ExFlow has no copies; plan without redundant experts")
+        raise CapabilityError("ExFlow does not support replicas; plan without redundant experts")
     lines = [f"{at},{gpu}\n" for at, gpu in enumerate(costs.homes(placed, view.experts).flat)]
 
     def read(draft: Path) -> IntArray:

@@ -1,8 +1,8 @@
-"""A trace or counts as a bare array, such as ExFlow's `.npy`, or vLLM's history of loads.
+"""A trace or counts as a plain array, such as ExFlow's `.npy`, or vLLM's history of loads.
 
 Tables are read like the data files of an instance, and may also lack a header. Numbers in the
-headers (`e0`, `e1`, ...) give the order of the columns; others, such as `total`, are left out with
-a note. A count such as `6.100` between semicolons or tabs is refused as ambiguous.
+headers (`e0`, `e1`, ...) give the order of the columns; others, such as `total`, are ignored with a
+note. A count such as `6.100` between semicolons or tabs is refused as ambiguous.
 """
 
 import logging
@@ -108,7 +108,9 @@ def read(source: Path, options: Options) -> InstanceData:
 def _kind(told: list[str], options: Options) -> str:
     if len(told) != 1:
         fix = "Give `--option kind=trace`, `loads` or `transitions`."
-        raise options.refuse("kind", "the file does not tell what its numbers are", fix)
+        raise options.refuse(
+            "kind", "the file does not say whether it holds a trace, loads or transitions", fix
+        )
     return told[0]
 
 
@@ -151,7 +153,7 @@ def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray
         raise TableError(points.message, points.fix, points.line)
     # pandas writes its index as a first column without a name.
     unused = [name for name in columns.unused() if name]
-    note = f"Not used of {quote(path.name)}: {choices(unused)}." if unused else ""
+    note = f"Ignored in {quote(path.name)}: {choices(unused)}." if unused else ""
     if note:
         log.warning(note)
     return kind, array, note

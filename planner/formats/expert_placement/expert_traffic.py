@@ -1,4 +1,4 @@
-"""The traffic of a placement on every link between two GPUs."""
+"""The traffic of a placement between every pair of GPUs."""
 
 from pathlib import Path
 from typing import Any

@@ -75,7 +75,9 @@ def read_bytes(path: Path) -> bytes:
         if not path.is_file():
             raise fault_in(path, "import-missing", "there is no such file", "Check its name.")
         if path.stat().st_size > LARGEST:
-            raise fault_in(path, "import-size", "the file is above 1 GiB", "Record fewer tokens.")
+            raise fault_in(
+                path, "import-size", "the file is larger than 1 GiB", "Record fewer tokens."
+            )
         return path.read_bytes()
     except OSError as error:
         raise fault_in(path, "import-missing", str(error.strerror), "Check the file.") from None
@@ -93,10 +95,10 @@ def read_values(path: Path) -> Any:
     # Before 2.6 `weights_only` could be made to run code (CVE-2025-32434).
     if torch is None or torch.__version__ < "2.6":
         fix = "Install it (`pip install torch`; the CPU build will do), or save the dump as JSON."
-        raise fault_in(path, "import-missing", "`.pt` files are read by torch 2.6 or later", fix)
+        raise fault_in(path, "import-missing", "reading `.pt` files needs torch 2.6 or later", fix)
     try:
         with warnings.catch_warnings(action="ignore"):
             return torch.load(path, map_location="cpu", weights_only=True)
     except Exception:  # Whatever torch stumbles over, the file is at fault.
-        message = "the file is damaged, or holds objects that only running its code would load"
+        message = "the file is damaged, or holds objects that cannot be loaded without running code"
         raise fault_in(path, "import-syntax", message, "Save tensors and plain values.") from None

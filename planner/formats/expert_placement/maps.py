@@ -26,7 +26,7 @@ from planner.models.expert_placement.view import View, holdings
 log = logging.getLogger(__name__)
 
 PROBLEMS = ("expert_placement",)
-DENSE = {"dense_layers": "How many layers without experts come first, if the model does not say."}
+DENSE = {"dense_layers": "Number of leading dense layers, if the model does not specify them."}
 
 
 def placement_of(
@@ -40,13 +40,13 @@ def placement_of(
     placed: IntArray = result.plan.by_gpu(view)
     if filled and (placed < 0).any():
         raise CapabilityError(
-            "the plan has empty slots, which this format lacks; plan with as many slots as experts "
-            "and copies, or export `omniplacement` or `table`"
+            "the plan has empty slots, which this format cannot express; plan with as many slots "
+            "as experts and replicas, or export `omniplacement` or `table`"
         )
     if distinct and holdings(placed, view.experts).sum() < (placed >= 0).sum():
         raise CapabilityError(
-            "a GPU holds an expert twice, which this format cannot say; plan with "
-            "`limits.distinct_gpus: true` and a method that keeps it"
+            "a GPU holds an expert twice, which this format cannot express; plan with "
+            "`limits.distinct_gpus: true` and a method that respects it"
         )
     return placed
 
@@ -137,7 +137,7 @@ def from_pattern(path: Path, slots: int | None = None) -> IntArray:
     if array.ndim != 3:
         return array
     if not np.isin(array, (0, 1)).all():
-        raise ValueError("an array with three axes is a pattern of 0 and 1")
+        raise ValueError("an array with three axes must be a pattern of 0 and 1")
     held = array.swapaxes(0, 1) > 0
     ids = np.argsort(~held, axis=2, kind="stable")[:, :, : slots or held.sum(axis=2).max()]
     return np.where(np.take_along_axis(held, ids, axis=2), ids, -1).reshape(len(held), -1)

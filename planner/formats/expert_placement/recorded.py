@@ -15,12 +15,13 @@ from planner.models.expert_placement.fields import MOST, Model, Split
 from planner.models.expert_placement.numbers import amounts_of, ids_of
 
 OPTIONS = {
-    "model": "Name of the model, such as `deepseek-v3`; by default the sizes are the recording's.",
-    "experts": "Routed experts of a layer, for a trace of a model without a name.",
+    "model": "Model name, such as `deepseek-v3`; by default the sizes come from the recording.",
+    "experts": "Routed experts per layer; needed for a trace without a model name.",
     "gpus": "GPUs of the expert-parallel group; 8 by default, or fewer that divide the slots.",
-    "nodes": "Nodes that they are in; 1 by default.",
-    "redundant_experts": "Further copies in a layer; by default as in force, else the fewest.",
-    "placement": "File with the placement in force, as an engine loads it.",
+    "nodes": "Number of nodes; 1 by default.",
+    "redundant_experts": "Extra replicas per layer; by default as in the current placement, else "
+    "the minimum.",
+    "placement": "File with the current placement, in an engine's format.",
     "split": "How the engine chooses among replicas; `nearest` for SGLang's files, else `even`.",
 }
 _SPLITS = (
@@ -88,10 +89,10 @@ def instance_of(
         data["split"] = rule
         comments["split"] = _SPLITS
     if "gpus" not in options:
-        comments["topology"] = "The recording does not tell the GPUs: put in yours."
+        comments["topology"] = "The recording does not describe the GPUs: enter yours."
     if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
         data["migration"] = {"placement": _stored(current)}
-        comments["migration"] = "In force on these same GPUs; remove it if they were others."
+        comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
 
 
@@ -126,7 +127,7 @@ def _model(
         layers = np.atleast_3d(array) if kind == "trace" else np.array(array, ndmin=3, copy=None)
         if dense := np.flatnonzero(~(layers > 0).any(axis=(0, 2))).tolist():
             model["dense_layers"] = dense
-            guesses.append("Layers to which no token was routed are taken for dense ones.")
+            guesses.append("Layers that received no tokens are assumed to be dense.")
     return model, experts, "\n".join(guesses)
 
 

@@ -1,6 +1,6 @@
 """Responses of vLLM and SGLang with `--enable-return-routed-experts`.
 
-Both give [tokens, decoder layers, k] in base64: vLLM as an `.npy` file, SGLang as bare int32.
+Both give [tokens, decoder layers, k] in base64: vLLM as an `.npy` file, SGLang as raw int32.
 """
 
 import base64
@@ -110,7 +110,10 @@ def _decoded(value: Any, options: Options, known: tuple[int, ...] | None) -> NDA
     else:
         layers, chosen = known or _shape(options)
         if len(raw) % (4 * layers * chosen):
-            raise ValueError(f"{len(raw)} bytes are no tokens of {layers} layers x {chosen} ids")
+            raise ValueError(
+                f"{len(raw)} bytes are not a whole number of tokens with {layers} layers x "
+                f"{chosen} ids"
+            )
         array = np.frombuffer(raw, "<i4").reshape(-1, layers, chosen)
     if array.ndim != 3 or known not in (None, array.shape[1:]):
         wanted = "{}, {}".format(*(known or ("layers", "k")))
@@ -125,5 +128,5 @@ def _shape(options: Options) -> tuple[int, int]:
     chosen = options.whole("experts_per_token", model.experts_per_token or 0, least=1, most=64)
     if not (layers and chosen):
         fix = "Give it, or the options `decoder_layers` and `experts_per_token`."
-        raise options.refuse("model", "SGLang's ids do not tell their shape", fix)
+        raise options.refuse("model", "SGLang's responses do not include the shape of the ids", fix)
     return layers, chosen

@@ -45,7 +45,9 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     placed = maps.placement_of(result, view)
     maps.need_whole_model(view)
     if path.suffix == ".pt":
-        raise CapabilityError("SGLang tells the format by the name: let it end in `.json`")
+        raise CapabilityError(
+            "SGLang detects the format by the file name, which must end in `.json`"
+        )
     name = view.model.name
     uses_lp = view.has_replicas and result.plan.shares is not None
     if uses_lp and name and not WITH_LP.match(name):

@@ -1,7 +1,7 @@
 """Dumps of SGLang's expert distribution recorder.
 
 `stat` has logical counts of all ranks. `per_pass` and `per_token` have a file for each rank, whose
-ids are slots: they are mapped back through the placement that the dump ends with.
+ids are slots; they are mapped back to experts through the dump's final placement.
 
 `phase=decode` includes the verification passes of speculative decoding. Passes that mix both phases
 (chunked prefill) count only for `all`; a note says how many were left out.
@@ -72,7 +72,11 @@ def read(source: Path, options: Options) -> InstanceData:
             fix = f"{left_out} Give another phase, or `all`.".strip()
             raise options.refuse("phase", "no token was recorded in this phase", fix)
         kind, array = recording.whole()
-        note = "" if recording.current is None else "Right only if no expert moved while recording."
+        note = (
+            ""
+            if recording.current is None
+            else "Valid only if no expert moved during the recording."
+        )
         if left_out:
             log.warning(left_out)
             note += f"\n{left_out}"
@@ -99,7 +103,7 @@ class _Recording:
         if not isinstance(dump, dict) or not {"logical_count", "records"} & set(dump):
             raise ValueError("the file has neither `logical_count` nor `records`")
         if self.modes and not all("forward_mode" in each for each in dump.get("records", [{}])):
-            raise ValueError("only a `per_token` dump tells prefill from decode")
+            raise ValueError("only a `per_token` dump distinguishes prefill from decode")
         if "logical_count" in dump:
             self.steps.append(np.array(np.asarray(dump["logical_count"]), ndmin=3))
             return
@@ -145,7 +149,9 @@ class _Recording:
         """Return the field of the workload and its array."""
         modes = sum(map(bool, (self.steps, self.passes, self.tokens)))
         if modes != 1:
-            raise ValueError("the dumps are of several modes" if modes else "no token was recorded")
+            raise ValueError(
+                "the dumps come from different recorder modes" if modes else "no token was recorded"
+            )
         if self.tokens:
             trace = np.concatenate([part for at in sorted(self.tokens) for part in self.tokens[at]])
             return "trace", trace[:, :, (trace >= 0).any(axis=(0, 1))]

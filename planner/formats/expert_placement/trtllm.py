@@ -1,6 +1,6 @@
 """TensorRT-LLM's `moe_config.load_balancer`: the slots of each layer, by its decoder number.
 
-Its `moeComputeRouteKernel` deals tokens to the replicas in turn, which is an even split.
+Its `moeComputeRouteKernel` assigns tokens to replicas round-robin, which is an even split.
 """
 
 from pathlib import Path

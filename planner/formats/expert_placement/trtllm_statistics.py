@@ -83,7 +83,7 @@ def read(source: Path, options: Options) -> InstanceData:
         log.warning(note)
     if len(set(layers)) - 1 == named_model(options).layers:
         data["model"]["layers"] = len(set(layers))
-        data.comments["model"] = "The last layer is taken for that of multi-token prediction."
+        data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
 
 
@@ -149,14 +149,14 @@ def _tensors(raw: bytes) -> Iterator[tuple[tuple[int, int], NDArray[Any]]]:
     """Yield the vectors of a safetensors file: 8 bytes of length, a JSON header, the numbers."""
     start = 8 + int.from_bytes(raw[:8], "little")
     if start > len(raw):
-        raise ValueError("the file is cut off, or no safetensors file")
+        raise ValueError("the file is truncated or not a safetensors file")
     header = json.loads(raw[8:start])
     header.pop("__metadata__", None)
     for name, entry in header.items():
         key, (begin, end) = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name), entry["data_offsets"]
         if key is None or entry["dtype"] not in _TYPES:
-            raise ValueError(f"the tensor `{name}` is no count of an iteration and a layer")
+            raise ValueError(f"the tensor name `{name}` is not of the form `iteration_layer`")
         tokens = np.frombuffer(raw[start + begin : start + end], _TYPES[entry["dtype"]])
         if [len(tokens)] != entry["shape"]:
-            raise ValueError(f"the tensor `{name}` is cut off, or no vector")
+            raise ValueError(f"the tensor `{name}` is truncated or not a vector")
         yield (int(key[1]), int(key[2])), tokens.astype(np.result_type(tokens, np.int64))

@@ -54,8 +54,9 @@ def solve(view: View, run: Run) -> Answer:
     answer = replace(finished(view, placed, proof, run), stopped_by=stopped)
     if changed := int((placed != best).any(axis=(1, 2)).sum()):
         note = (
-            f"In {counted(changed, 'layer')} up to {100 * SLACK:g} % of the peak is given for "
-            "loads that vary less between steps; the option `steady=false` gives the least gap."
+            f"In {counted(changed, 'layer')} the peak was raised by up to {100 * SLACK:g} % to "
+            "reduce load variation between steps; the option `steady=false` gives the smallest "
+            "gap."
         )
         answer = replace(answer, notes=(*answer.notes, note))
     return answer
@@ -67,7 +68,10 @@ def _steadies(view: View, run: Run) -> bool:
     can = fields.objective == "load" and fields.split != "uneven" and not view.counts_moves
     can &= len(view.profile.records) > 2
     if wanted and not can:
-        message = "it needs `load`, no `split: uneven`, free moves, and a trace or three steps"
+        message = (
+            "it needs `objective: load`, no `split: uneven`, no cost or limit on moves, and a "
+            "trace or three steps"
+        )
         raise refuse("option-value", message, "Leave it out.", "options.steady")
     return can and view.evaluation is not None if wanted is None else wanted
 
@@ -83,7 +87,7 @@ def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> 
     if view.counts_moves:
         found = within_moves(view, placed, run)
         if found is None:
-            note = "No way was found to bring the groups onto their nodes within `limits.moves`."
+            note = "No plan was found that keeps the groups on their nodes within `limits.moves`."
             return Answer(certificate=proof, notes=(note,))
         placed = relabelled(view, found)
     return with_shares(view, placed, proof, run)

@@ -24,8 +24,8 @@ from planner.solvers.expert_placement.traffic.links import kicked, link_cost, re
 
 SWEEPS = 60
 _SHRUNK = (
-    "The search ran on transitions cleared of sampling noise, for the sake of unseen tokens; "
-    "the option `shrinkage=false` gives a smaller gap on the profile."
+    "The search used denoised transitions to generalise to unseen tokens; the option "
+    "`shrinkage=false` gives a smaller gap on the profile."
 )
 
 
@@ -107,7 +107,9 @@ def _within_cap(view: View, run: Run) -> IntArray | Answer:
         if not run.stopping() and overload(view, layer) is not None:
             return impossible(layer)
     ratio = (rows.peaks(placed)[over] * view.speed.sum() / rows.weights[over].sum(axis=1)).max()
-    note = f"No placement within the load cap was found; there is one for {ratio + 5e-6:.5f}."
+    note = (
+        f"No placement within the load cap was found; one exists for a cap of {ratio + 5e-06:.5f}."
+    )
     return Answer(notes=(note,))
 
 
