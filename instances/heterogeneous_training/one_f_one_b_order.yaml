@@ -1,7 +1,7 @@
 problem: heterogeneous_training
 schema_version: 1
 name: one_f_one_b_order
-description: The slow node belongs at the end, which the closed form cannot tell.
+description: The slow node belongs in the last stage, which the closed form misses.
 source: Worked example.
 
 clusters:

@@ -1,7 +1,8 @@
 problem: heterogeneous_training
 schema_version: 1
 name: ring_roce
-description: After 3 s of computing, 16 GPUs reduce 3.6 GB; their two nodes have two cards of 200 Gbit/s.
+description: >-
+  After 3 s of compute, 16 GPUs reduce 3.6 GB; their two nodes have two NICs of 200 Gbit/s.
 source: Worked example.
 
 clusters:

@@ -13,20 +13,20 @@ from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "outside-validated-range": (
-        "No run behind the constants is like this plan, so it may miss by more than "
-        "`expected_error`.",
+        "The plan differs from all calibration runs, so the error may exceed `expected_error`.",
         "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
         "Measure a few runs, and fit them with `planner import training-runs`.",
     ),
     "pipelines-share-nics": (
         "Several pipelines share the NICs of a node, and such runs were often slower.",
-        "tensor degree 2 and several stages on nodes with 8 GPUs and 4 NICs",
-        "Measure the plan beside the best one whose tensor groups fill a node.",
+        "TP 2 and several stages on nodes with 8 GPUs and 4 NICs",
+        "Measure this plan and the best one whose TP groups fill a node.",
     ),
     "even-routing-assumed": (
-        "Every expert is taken to get equally many tokens, as most published benchmarks force.",
+        "Tokens are assumed to be evenly balanced over experts, as most published benchmarks "
+        "enforce.",
         "any model with experts",
-        "Allow for a lower throughput, or fit runs with real routing.",
+        "Expect a lower throughput, or calibrate on runs with real routing.",
     ),
 }
 
@@ -100,22 +100,23 @@ def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="outside-validated-range",
             field=f"clusters[{borrowing[0]}].calibration" if borrowing else "model",
-            message=f"The time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
-            "`planner import training-runs` fits a few runs of your own.",
+            message=f"The predicted time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
+            "Calibrate on a few of your own runs with `planner import training-runs`.",
         )
     if any(_shares_nics(played, at) for at in borrowing):
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",
             message="Several pipelines share the NICs of a node. Of 22 such published runs "
-            "(vTrain), 9 took 10 to 65 % longer than predicted; pipelines whose tensor groups "
-            "filled a node were within 7 %.",
+            "(vTrain), "
+            "9 took 10 to 65 % longer than predicted; pipelines whose TP groups filled a node "
+            "were within 7 %.",
         )
     if view.transformer.moe_layers and borrowing:
         yield PlanWarning(
             code="even-routing-assumed",
             field="model.experts",
-            message="Tokens are taken to spread evenly over the experts. With real routing "
+            message="Tokens are assumed to spread evenly over the experts. With real routing "
             "Qwen3-235B lost 8 to 20 % of its throughput (Megatron-MoE-ModelZoo).",
         )
 
@@ -169,4 +170,4 @@ def _unmeasured_layout(played: Iteration) -> Iterator[str]:
     if view.prices.sequence * plan.micro_batch < FEWEST_TOKENS * plan.context:
         yield f"passes of fewer than {FEWEST_TOKENS:,} tokens"
     elif plan.context > 1 and view.prices.sequence < FEWEST_CONTEXT_TOKENS * plan.context:
-        yield f"context ranks with fewer than {FEWEST_CONTEXT_TOKENS:,} tokens of a sample"
+        yield f"CP ranks with fewer than {FEWEST_CONTEXT_TOKENS:,} tokens per sample"

@@ -30,7 +30,7 @@ _OPERATIONS = 1_000_000
 
 
 class WorkCertificate(Certificate):
-    """Work, bubble and memory bound every plan; for scattered devices, nearest neighbours do."""
+    """A bound from work, pipeline bubble and memory; for `scattered`, from nearest neighbours."""
 
     kind: Literal["work"] = "work"
     value: Number | None
@@ -38,13 +38,13 @@ class WorkCertificate(Certificate):
 
 
 class ExhaustionCertificate(Certificate):
-    """No plan is faster than `value`: the check tries all that their bounds leave open."""
+    """No plan is faster than `value`; verification simulates all that bounds cannot prune."""
 
     kind: Literal["exhaustion"] = "exhaustion"
     value: Number | None
     """Seconds; `null` where there is no plan."""
     steps: int = 0
-    """How much work the check is, at about a million steps a second; no claim."""
+    """Verification effort, at about a million steps per second; informational only."""
 
 
 class PooledCertificate(Certificate):
@@ -54,11 +54,11 @@ class PooledCertificate(Certificate):
     value: Number | None
     """Seconds; `null` where there is no plan."""
     steps: int = 0
-    """How much work the check is, at about a million steps a second; no claim."""
+    """Verification effort, at about a million steps per second; informational only."""
 
 
 class PeriodCertificate(Certificate):
-    """No plan of a `model` is faster than `value`: its stages could not hold all layers in time."""
+    """No plan for a `model` beats `value`: its stages could not process all layers in time."""
 
     kind: Literal["period"] = "period"
     value: Number | None

@@ -30,21 +30,21 @@ from planner.models.heterogeneous_training.warnings import warnings_of
 
 VIOLATIONS = {
     "stages-malformed": (
-        "Layers, replicas, warm-up or degrees of the stages do not add up.",
+        "The layers, replicas, warm-up or parallelism degrees of the stages are inconsistent.",
         "29 of 30 layers",
     ),
     "gpus-unavailable": (
-        "A stage is on GPUs that do not exist or that another stage has.",
+        "A stage uses GPUs that do not exist or belong to another stage.",
         "GPUs 24 to 39 of 32",
     ),
-    "outside-search": ("The plan makes a choice that `search` does not offer.", "`tensor: 16`"),
+    "outside-search": ("The plan uses a value that `search` does not allow.", "`tensor: 16`"),
     "framework-unsupported": (
         "The framework of `training.framework`, Megatron-LM by default, cannot run the plan.",
         "tied embeddings on several stages in TorchTitan",
     ),
     "fabric-missing": (
-        "GPUs that must talk have no fabric in common.",
-        "InfiniBand beside RoCE, without Ethernet",
+        "GPUs that must communicate have no fabric in common.",
+        "InfiniBand and RoCE, without Ethernet",
     ),
 }
 
@@ -56,7 +56,9 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
     if isinstance(plan, GraphPlan) and instance.graph is not None:
         return evaluate_graph(instance.graph, plan)
     if not isinstance(plan, PipelinePlan) or not instance.clusters:
-        broken = [_broken("plan-kind", "clusters", f"a {plan.kind} plan is not for this instance")]
+        broken = [
+            _broken("plan-kind", "clusters", f"a {plan.kind} plan does not match this instance")
+        ]
     elif not (broken := list(_malformed(instance.view, plan))):
         played = Iteration(instance.view, plan)
         broken = [*_outside(played), *_taken(played), *_overflows(played)]
@@ -121,7 +123,7 @@ def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
     if plan.interleave > 1 and plan.stages[0].extra_warmup:
         yield "extra warm-up can deadlock an interleaved schedule"
     if any(a.extra_warmup < b.extra_warmup for a, b in pairwise(plan.stages)):
-        yield "a stage has more extra warm-up than the one before"
+        yield "a stage has more extra warm-up than the previous stage"
     if plan.sharded_optimizer and plan.sharding == "none":
         yield "`sharded_optimizer` contradicts `sharding: none`"
     degrees = plan.context, plan.expert, plan.expert_tensor, plan.shard_group or 1
@@ -139,7 +141,7 @@ def _place_errors(view: View, plan: PipelinePlan, layouts: list[Layout]) -> Iter
         if sum(part.replicas for part in parts) != plan.data * plan.context:
             yield f"stage {at} does not have {plan.data} replicas"
         if not view.has_layouts and any(part.first % tensor for part in parts):
-            yield f"stage {at} does not begin at a multiple of its tensor degree"
+            yield f"stage {at} does not begin at a multiple of its TP degree"
 
 
 def _outside(played: Iteration) -> Iterator[Violation]:
@@ -153,14 +155,16 @@ def _outside(played: Iteration) -> Iterator[Violation]:
         ("interleave", {plan.interleave}, search.interleave),
     ):
         for value in sorted(map(str, used.difference(offered))):
-            yield _broken("outside-search", f"search.{name}", f"{value} is not offered")
+            yield _broken("outside-search", f"search.{name}", f"{value} is not allowed by `search`")
         if len(used) > 1 and name not in search.per_stage:
             yield _broken("outside-search", "search.per_stage", f"stages differ in {name}")
     if view.has_layouts:
         yield from not_offered(view, Degrees.of(plan))
         yield from unsupported(view, played.layouts)
     elif (is_sharded := plan.effective_sharding != "none") not in view.shardings:
-        yield _broken("outside-search", "search.sharded_optimizer", f"{is_sharded} is not offered")
+        yield _broken(
+            "outside-search", "search.sharded_optimizer", f"{is_sharded} is not allowed by `search`"
+        )
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield _broken(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"

@@ -73,8 +73,8 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
         expansion.notes += network.notes
         if not isinstance(nic.efficiency, float):
             expansion.notes.append(
-                f"Of the efficiency curves of `{pool.name}` on `{nic.fabric}`, the value at the "
-                f"largest size is used for all transfers: {nic.large_efficiency:.0%}."
+                f"All transfers of `{pool.name}` on `{nic.fabric}` use the efficiency at the "
+                f"largest size of its curves: {nic.large_efficiency:.0%}."
             )
     return fields | {"nodes": pool.nodes, "gpu": gpu, "nics": nics}
 

@@ -20,11 +20,14 @@ from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, Pipel
 from planner.models.heterogeneous_training.view import View
 
 REASONS = {
-    "slowest-stage": ("The stage that takes longest.", "19 layers on `ib`"),
-    "fullest-stage": ("The stage with the least memory to spare.", "71 of 73.6 GB"),
-    "link-worth": ("What a faster NIC or trunk would save with the same plan.", "12 ms per GB/s"),
+    "slowest-stage": ("The slowest pipeline stage.", "19 layers on `ib`"),
+    "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.6 GB"),
+    "link-worth": (
+        "The time that a faster NIC or trunk would save with the same plan.",
+        "12 ms per GB/s",
+    ),
     "under-noise": (
-        "The plan with speeds and rates that are off by up to 10 %.",
+        "Sensitivity of the plan to errors of up to 10 % in speeds and bandwidths.",
         "14.1 s to 16.3 s",
     ),
 }
@@ -43,7 +46,7 @@ def _rates(instance: HeterogeneousTraining) -> dict[str, tuple[str, float]]:
         for own, nic in enumerate(cluster.nics)
     }
     return found | {
-        f"links[{at}].trunk": (f"trunk of {x.a} and {x.b}", x.trunk)
+        f"links[{at}].trunk": (f"trunk between {x.a} and {x.b}", x.trunk)
         for at, x in enumerate(instance.links)
         if x.trunk
     }
@@ -77,7 +80,7 @@ def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str
     groups = {path: [path] for path in rates}
     fabrics: dict[str, list[str]] = {}
     for path, nic in zip(rates, (nic for x in instance.clusters for nic in x.nics), strict=False):
-        fabrics.setdefault(f"all cards on {nic.fabric}", []).append(path)
+        fabrics.setdefault(f"all NICs on {nic.fabric}", []).append(path)
     groups |= {name: paths for name, paths in fabrics.items() if len(paths) > 1}
     found = {}
     for name, paths in groups.items():
@@ -166,13 +169,19 @@ def explain(
         assert instance.graph is not None
         seconds, memory = stage_loads(instance.graph, plan)
         at = int(np.argmax(seconds))
-        message = f"It takes {_time(seconds[at])}, and a device holds {readable(memory[at], SIZE)}."
+        message = (
+            f"The stage takes {_time(seconds[at])} and uses {readable(memory[at], SIZE)} per "
+            "device."
+        )
         return [
             Reason(code="slowest-stage", constraint="graph", where=f"stage {at}", message=message)
         ]
     assert instance.scattered is not None
     sync, send = stage_seconds(instance.scattered, plan)
-    message = f"Its gradients take {_time(sync.max())}; all boundaries take {_time(send.sum())}."
+    message = (
+        f"Its gradient synchronisation takes {_time(sync.max())}; transfers at all stage "
+        f"boundaries take {_time(send.sum())}."
+    )
     return [
         Reason(
             code="slowest-stage",
@@ -194,28 +203,28 @@ def _of_pipeline(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterato
         for at, x in enumerate(played.stages)
     }
     where, stage = max(stages.items(), key=lambda item: item[1].work)
-    message = f"It works for {_time(stage.work * played.batches)} of {_time(played.time)}."
+    message = f"The stage is busy for {_time(stage.work * played.batches)} of {_time(played.time)}."
     yield Reason(code="slowest-stage", constraint="clusters", where=where, message=message)
     where, stage = min(stages.items(), key=lambda item: item[1].room - item[1].memory)
     if stage.memory:
-        message = f"A GPU holds {readable(stage.memory, SIZE)} of {readable(stage.room, SIZE)}."
+        message = f"Each GPU uses {readable(stage.memory, SIZE)} of {readable(stage.room, SIZE)}."
         yield Reason(
             code="fullest-stage", constraint="limits.memory_share", where=where, message=message
         )
     for name, saved in sorted(sensitivity(instance, plan).items(), key=lambda item: -item[1]):
         if saved > 1e-9 * played.time:
             constraint, where = (name, rates[name][0]) if name in rates else ("clusters", name)
-            message = f"At the margin, an extra GB/s saves {_time(saved)} per iteration."
+            message = f"Each extra GB/s saves {_time(saved)} per iteration at the margin."
             yield Reason(code="link-worth", constraint=constraint, where=where, message=message)
     noisy = robustness(instance, plan)
     message = (
-        f"Nine in ten of {DRAWS} draws take {_time(noisy['p5'])} to {_time(noisy['p95'])}; "
-        f"rebalancing layers would gain {noisy['mean_regret']:.1%} on average, "
+        f"90 % of {DRAWS} random samples take {_time(noisy['p5'])} to {_time(noisy['p95'])}; "
+        f"rebalancing the layers would gain {noisy['mean_regret']:.1%} on average and "
         f"{noisy['worst_regret']:.1%} at most."
     )
     yield Reason(
         code="under-noise",
         constraint="clusters",
-        where="speeds and rates off by up to 10 %",
+        where="speeds and bandwidths off by up to 10 %",
         message=message,
     )

@@ -15,24 +15,24 @@ from planner.models.heterogeneous_training.machines import Scattered
 
 FAULTS = {
     "profile-mismatch": (
-        "Profiles differ in their layers, take no time, or leave out a cluster.",
+        "Profiles have different layers or zero time, or a cluster has no profile.",
         "24 and 26 layers",
         "Measure the same layers on every kind of GPU.",
     ),
     "fabric-unknown": (
-        "A link is on no fabric of both its clusters.",
+        "A link uses a fabric that its two clusters do not share.",
         "`fabric: eht`",
-        "Name a fabric of their `nics`.",
+        "Name a fabric that is in the `nics` of both.",
     ),
     "choice-unsupported": (
-        "A field does not go with the way the job is described.",
+        "A field does not apply to this kind of job description.",
         "`interleave: [2]` with `profiles`",
-        "Leave it out.",
+        "Remove it.",
     ),
     "training-too-large": (
-        "The job is beyond the sizes that are planned.",
+        "The job exceeds the supported size.",
         "600 layers",
-        "Do as the message says.",
+        "Reduce the size that the message names.",
     ),
 }
 
@@ -55,7 +55,7 @@ def find_faults(given: Fields) -> Iterator[Issue]:
         yield issue(
             "units-physical",
             ("units",),
-            "training is planned in seconds and bytes",
+            "this problem needs times and sizes in physical units",
             "Remove it, and write units.",
         )
     others = "clusters", "links", "model", "profiles", "training", "search", "limits", "cost_model"
@@ -150,7 +150,7 @@ def _layouts(given: Fields) -> Iterator[Issue]:
                 "choice-unsupported",
                 ("clusters", at, "gpu"),
                 f"`{cluster.gpu.name}` has no `{peak}`, which `precision: {precision}` needs",
-                f"Train in `bf16`, leave these GPUs out, or give `{peak}` if they have it.",
+                f"Train in `bf16`, remove these GPUs, or give `{peak}` if they support it.",
             )
 
 
@@ -179,7 +179,9 @@ def _unused(given: Fields, names: Iterable[str], beside: str) -> Iterator[Issue]
 
 
 def _unsupported(loc: Place, beside: str) -> Issue:
-    return issue("choice-unsupported", loc, f"this does not go with `{beside}`", "Leave it out.")
+    return issue(
+        "choice-unsupported", loc, f"this cannot be combined with `{beside}`", "Remove it."
+    )
 
 
 def _at_most(loc: Place, found: int, most: int, what: str) -> Iterator[Issue]:
@@ -193,7 +195,7 @@ def _repeated(loc: Place, names: Iterable[Hashable]) -> Iterator[Issue]:
     seen = set()
     for at, name in enumerate(names):
         if name in seen:
-            yield issue("name-repeated", (*loc, at), f"`{name}` stands twice", "Give it once.")
+            yield issue("name-repeated", (*loc, at), f"`{name}` appears twice", "Give it once.")
         seen.add(name)
 
 
@@ -269,13 +271,13 @@ def _links(given: Fields) -> Iterator[Issue]:
                 "fabric-unknown",
                 loc,
                 f"`{link.a}` and `{link.b}` do not share {which}",
-                "Give both a card on the fabric of the link.",
+                "Give both clusters a NIC on the fabric of the link.",
             )
         elif own & earlier:
             yield issue(
                 "link-repeated",
                 loc,
-                f"`{link.a}` and `{link.b}` are joined already",
+                f"`{link.a}` and `{link.b}` already have a link",
                 "Give one link; it serves both directions.",
             )
         earlier |= own
@@ -285,7 +287,7 @@ def _profiles(given: Fields) -> Iterator[Issue]:
     yield from _repeated(
         ("profiles",),
         (
-            f"{each.gpu}, tensor {each.tensor}, micro-batch {each.micro_batch}"
+            f"{each.gpu}, TP {each.tensor}, micro-batch {each.micro_batch}"
             for each in given.profiles
         ),
     )
@@ -348,7 +350,7 @@ def _scattered(given: Scattered) -> Iterator[Issue]:
             yield issue(
                 "matrix-shape",
                 (*loc, at),
-                "the rows do not have one figure per region",
+                "the rows do not have one value per region",
                 f"Give {size} latencies and {size} bandwidths.",
             )
 
@@ -359,14 +361,16 @@ def _graph(given: LayerGraph) -> Iterator[Issue]:
     yield from _at_most(("graph", "devices"), given.devices, 16_384, "devices")
     for at, layer in enumerate(given.layers):
         variants = (*loc, at, "variants")
-        yield from _repeated(variants, (f"{x.name}, tensor {x.tensor}" for x in layer.variants))
+        yield from _repeated(variants, (f"{x.name}, TP {x.tensor}" for x in layer.variants))
         for name in sorted(layer.inputs.keys() - names[:at]):
             fix = "List each layer after its inputs."
-            yield issue("unknown-node", (*loc, at, "inputs"), f"`{name}` is no earlier layer", fix)
+            yield issue(
+                "unknown-node", (*loc, at, "inputs"), f"`{name}` is not an earlier layer", fix
+            )
         synced = {name for variant in layer.variants for name in variant.sync}
         for name in sorted(synced - given.neighbours[layer.name].keys()):
             fix = "In `sync`, name its inputs and the layers that it feeds."
-            yield issue("unknown-node", variants, f"`{name}` is no neighbour", fix)
+            yield issue("unknown-node", variants, f"`{name}` is not a neighbouring layer", fix)
     if not graph_bound(given):
         yield issue("profile-mismatch", loc, "no layer takes any time", "Give the measured times.")
     if len(given.cuts()) > MAX_CUTS:

@@ -36,8 +36,7 @@ class _DenseModel(Preset):
     """The fields of a plain dense transformer; a class of its own so that they are listed first."""
 
     architecture: Text | None = None
-    """A model of the catalog, such as `llama-3-8b`; gives the fields that are left out, but
-    `sequence`."""
+    """A catalog model such as `llama-3-8b`; supplies all omitted fields except `sequence`."""
     layers: Degree
     """Transformer layers."""
     hidden: Degree
@@ -45,17 +44,17 @@ class _DenseModel(Preset):
     heads: Degree
     """Attention heads."""
     sequence: Count
-    """Tokens of a sample."""
+    """Sequence length in tokens."""
     vocabulary: Count
-    """Rows of the embedding."""
+    """Vocabulary size."""
     key_value_heads: Degree | None = None
-    """As many as heads if not given."""
+    """Key-value heads (GQA); by default equal to `heads`."""
     feed_forward: Count | None = None
-    """Four times `hidden` if not given."""
+    """Feed-forward (MLP) width; by default four times `hidden`."""
     gated: bool | None = None
-    """Whether the feed-forward block has three matrices instead of two."""
+    """Whether the MLP is gated (three matrices, as in SwiGLU, instead of two)."""
     tied: bool | None = None
-    """Whether one matrix serves as embedding and as output layer."""
+    """Whether the input and output embeddings are tied."""
     positions: Count | None = None
     """Rows of a learned position embedding; too small to count in time and memory."""
 
@@ -85,33 +84,33 @@ class Model(Variants, _DenseModel):
 
 
 class ProfiledLayer(Record):
-    """Measured figures of a layer, for one micro-batch on one GPU of its tensor group."""
+    """Measurements of a layer, for one micro-batch on one GPU of its TP group."""
 
     count: Degree = 1
-    """How many such layers follow each other."""
+    """Number of consecutive identical layers."""
     forward: Duration
-    """With the communication inside the tensor group."""
+    """Forward time, including TP communication."""
     backward: Duration
-    """Likewise, without recomputation."""
+    """Backward time, including TP communication but not recomputation."""
     update: Duration = 0.0
-    """Step of the optimizer, not sharded."""
+    """Optimizer step time, unsharded."""
     parameters: Annotated[float, Field(ge=0, le=1e15), COUNT] = 0.0
-    """What this GPU holds."""
+    """Parameters held by this GPU."""
     activations: AnySize = 0.0
-    """Kept until the backward pass."""
+    """Activations kept until the backward pass."""
     output: AnySize = 0.0
-    """What the whole tensor group hands to the next layer."""
+    """Output that the whole TP group passes to the next layer."""
 
 
 class Profile(Record):
-    """All layers of a model, embedding and loss among them, measured in one configuration."""
+    """All layers of a model, including embedding and loss, measured in one configuration."""
 
     gpu: Text
-    """The name of a cluster, or else of a GPU."""
+    """The name of a cluster or of a GPU type."""
     tensor: Degree = 1
     """Tensor-parallel degree."""
     micro_batch: Degree = 1
-    """Samples of a micro-batch."""
+    """Micro-batch size in samples."""
     layers: tuple[ProfiledLayer, ...] = Field(min_length=1)
     """In the order of the forward pass."""
 
@@ -120,11 +119,11 @@ class BandwidthFit(Record):
     """GB/s between two nodes as c2 u^2 + c1 u + c0, with u = log2 of the megabytes sent."""
 
     sender: Name
-    """A cluster."""
+    """The sending cluster."""
     senders: Degree
     """GPUs that send."""
     receiver: Name
-    """A cluster."""
+    """The receiving cluster."""
     receivers: Degree
     """GPUs that receive."""
     coefficients: tuple[float, ...] = Field(min_length=3, max_length=3)
@@ -135,54 +134,65 @@ class Training(Recipe):
     """How the model is trained, with 16-bit activations."""
 
     global_batch: Count
-    """Samples of an iteration."""
+    """Global batch size in samples."""
 
 
 class Search(Record):
-    """What plans may choose from, within the constraints of `training.framework`."""
+    """The search space, within the constraints of `training.framework`."""
 
     tensor: Degrees | None = None
-    """Tensor degrees; those of the profiles, or 1, 2, 4 and 8, if not given."""
+    """Tensor-parallel (TP) degrees; by default those of the profiles, or 1, 2, 4 and 8."""
     pipeline: Degrees | None = None
-    """Numbers of stages; 1 to 64 if not given."""
+    """Pipeline-parallel (PP) degrees; by default 1 to 64."""
     data: Degrees | None = None
-    """Data-parallel degrees; all if not given."""
+    """Data-parallel (DP) degrees; by default all."""
     micro_batch: Degrees | None = None
-    """Samples of a micro-batch; those of the profiles, or 1, 2, 4 and 8, if not given."""
+    """Micro-batch sizes; by default those of the profiles, or 1, 2, 4 and 8."""
     interleave: Degrees = (1,)
-    """Chunks of layers per stage; above 1 only for a `model`. More chunks shorten the bubble."""
+    """Virtual pipeline stages (chunks) per stage; above 1 only for a `model`. More chunks shorten
+    the bubble.
+    """
     recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), _LISTED] | None = None
-    """If not given: `none` for profiles, else also `full` and, without FlashAttention,
-    `selective`."""
+    """Activation recomputation. By default `none` for profiles; for a `model` also `full` and,
+    without FlashAttention, `selective`.
+    """
     sharded_optimizer: Annotated[tuple[bool, ...], Field(min_length=1), _LISTED] | None = None
-    """Whether replicas divide the optimizer state; if not given, only those of a `model` do."""
+    """Whether the optimizer state is sharded over the replicas (ZeRO-1); by default only for a
+    `model`.
+    """
     sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
-    """What replicas divide among them, in place of `sharded_optimizer`; `gradients` and
-    `parameters` are FSDP. If neither is given: all that the framework has, but `none`."""
+    """Which state is sharded over the replicas; replaces `sharded_optimizer`. `gradients` and
+    `parameters` are FSDP. If neither field is given: all that the framework supports except `none`.
+    """
     shard_group: Degrees | None = None
-    """Replicas that divide one copy of the state under FSDP; if not given, all of them, or a
-    power of two that fills at least an NVLink domain."""
+    """Size of an FSDP shard group (HSDP); by default all replicas, or a power of two that fills at
+    least an NVLink domain.
+    """
     context: Degrees | None = None
-    """Context-parallel degrees; powers of two that leave a rank 1,024 tokens if not given."""
+    """Context-parallel (CP) degrees; by default the powers of two that leave each rank at least
+    1,024 tokens.
+    """
     expert: Degrees | None = None
-    """Expert-parallel degrees; all divisors of `model.experts` if not given."""
+    """Expert-parallel (EP) degrees; by default all divisors of `model.experts`."""
     expert_tensor: Degrees | None = None
-    """Tensor degrees of the routed experts; 1 and the tensor degree if not given."""
+    """TP degrees of the routed experts (ETP); by default 1 and the TP degree."""
     per_stage: Annotated[tuple[Literal["tensor", "recompute"], ...], _LISTED] = ()
-    """What may differ from stage to stage."""
+    """Settings that may differ between stages."""
     extra_warmup: Annotated[Amount, Field(le=16), WHOLE] = 0
-    """Micro-batches that a stage before the last may hold beyond plain 1F1B, to hide slow links."""
+    """Extra in-flight micro-batches, beyond plain 1F1B, that stages before the last may use to hide
+    slow links.
+    """
     mixed_stages: bool | None = None
-    """Whether the replicas of a stage may lie in several clusters; they may if not given."""
+    """Whether the replicas of a stage may span several clusters; allowed by default."""
     every_cluster: bool = False
-    """Whether every cluster that has nodes must take part."""
+    """Whether every cluster that has nodes must be used."""
 
 
 class Limits(Record):
-    """How much of a GPU's memory a plan may count on."""
+    """The usable share of GPU memory."""
 
     memory_share: Efficiency = 0.92
-    """The rest is for the CUDA context, NCCL and fragmentation."""
+    """Usable fraction of GPU memory; the rest is for the CUDA context, NCCL and fragmentation."""
 
 
 class Fields(Instance):
@@ -191,27 +201,29 @@ class Fields(Instance):
     problem: Literal["heterogeneous_training"]
     schema_version: Literal[1]
     clusters: tuple[Cluster, ...] = Field(default=(), max_length=16)
-    """The nodes, by kind."""
+    """Groups of identical nodes."""
     links: tuple[Link, ...] = ()
-    """Trunks and distances between clusters."""
+    """Trunks and latencies between clusters."""
     model: Model | None = None
-    """A model whose times are predicted."""
+    """The model, if its times are to be predicted."""
     profiles: tuple[Profile, ...] = ()
-    """A model whose times were measured."""
+    """Measured layer times, instead of `model`."""
     training: Training | None = None
     """Batch, precision and kernels."""
     search: Search = Search()
-    """What may be chosen."""
+    """The search space."""
     cost_model: Literal[1, 2] | None = None
-    """The formulas that price a `model`. 2, which every file gets, has experts, context
-    parallelism, FSDP, FP8 and blocking sends. 1 has dense layers only; results of releases before
-    these were made with it."""
+    """Version of the cost model for a `model`. Version 2, the default for files, covers MoE,
+    context parallelism, FSDP, FP8 and blocking sends. Version 1 covers dense layers only and is
+    kept for older results.
+    """
     limits: Limits = Limits()
-    """What must be kept."""
+    """The memory limit."""
     sailor_network: tuple[BandwidthFit, ...] = ()
-    """In place of cards and links: prices `profiles` as Sailor's simulator does, to compare with
-    its plans. `planner import sailor` writes it."""
+    """Replaces NICs and links: evaluates `profiles` as Sailor's simulator does, for comparison with
+    its plans. Written by `planner import sailor`.
+    """
     scattered: Scattered | None = None
-    """Devices with a matrix of latencies and bandwidths, in place of all else."""
+    """Devices with latency and bandwidth matrices; replaces all other fields."""
     graph: LayerGraph | None = None
-    """A graph of layers on equal devices, in place of all else."""
+    """A layer graph on identical devices; replaces all other fields."""

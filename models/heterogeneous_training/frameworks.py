@@ -72,41 +72,40 @@ def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     }
     for name, count in counts.items():
         if count:
-            text = f"the tensor degree must divide {name} ({count})"
+            text = f"TP must divide {name} ({count})"
             yield Rule(count % tensor != 0, "search.tensor", text)
     groups = model.effective_key_value_heads
     yield Rule(
         (groups % tensor != 0) & (tensor % groups != 0),
         "search.tensor",
-        f"the tensor degree must be a divisor or a multiple of the key-value heads ({groups})",
+        f"TP must be a divisor or a multiple of the key-value heads ({groups})",
     )
 
 
 def _expert_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     if not (model.experts and model.moe_layers):
-        text = "a model without experts has an expert degree of 1"
+        text = "a model without experts needs EP 1"
         yield Rule(layout.expert > 1, "search.expert", text)
-        text = "a model without experts has an expert tensor degree of 1"
+        text = "a model without experts needs expert TP 1"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
         return
-    text = f"the expert degree must divide the experts ({model.experts})"
+    text = f"EP must divide the experts ({model.experts})"
     yield Rule(model.experts % layout.expert != 0, "search.expert", text)
     width = model.effective_expert_feed_forward
-    text = f"the expert tensor degree must divide the width of an expert ({width})"
+    text = f"expert TP must divide the width of an expert ({width})"
     yield Rule(width % layout.expert_tensor != 0, "search.expert_tensor", text)
-    text = "expert times expert tensor degree must divide the GPUs of a stage"
+    text = "EP x expert TP must divide the GPUs of a stage"
     yield Rule(layout.stage_gpus % layout.expert_gpus != 0, "search.expert", text)
 
 
 def _sequence_rules(sequence: int, layout: Layout) -> Iterator[Rule]:
-    text = f"the context degree must divide the sequence ({sequence})"
+    text = f"CP must divide the sequence ({sequence})"
     yield Rule(sequence % layout.context != 0, "model.sequence", text)
     if layout.sequence_parallel:
         yield Rule(
             (layout.tensor > 1) & (sequence % (layout.tensor * layout.context) != 0),
             "model.sequence",
-            "with sequence parallelism, tensor times context degree must divide the sequence "
-            f"({sequence})",
+            f"with sequence parallelism, TP x CP must divide the sequence ({sequence})",
         )
 
 
@@ -119,11 +118,11 @@ def _sharding_rules(layout: Layout) -> Iterator[Rule]:
         text = "a shard group needs `sharding` of `gradients` or `parameters`"
         yield Rule(group != layout.replicas, field, text)
         return
-    text = "the shard group must divide data times context degree"
+    text = "the shard group must divide DP x CP"
     yield Rule(layout.replicas % group != 0, field, text)
-    text = "the context degree must divide the shard group"
+    text = "CP must divide the shard group"
     yield Rule(group % layout.context != 0, field, text)
-    text = "expert times expert tensor degree must divide shard group times tensor degree"
+    text = "EP x expert TP must divide shard group x TP"
     yield Rule(group * layout.tensor % layout.expert_gpus != 0, field, text)
 
 
@@ -133,7 +132,7 @@ def _kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) 
     yield Rule(
         (layout.context > 1) & (sequence % (2 * layout.context) != 0),
         "model.sequence",
-        f"in {name}, twice the context degree must divide the sequence ({sequence})",
+        f"in {name}, 2 x CP must divide the sequence ({sequence})",
     )
     if layout.precision == "bf16":
         return
@@ -166,10 +165,10 @@ def _megatron_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         text = "in Megatron-LM, context parallelism needs FlashAttention"
         yield Rule(layout.context > 1, "training.flash_attention", text)
     if model.moe_layers and not layout.sequence_parallel:
-        text = "in Megatron-LM, experts with a tensor degree above 1 need sequence parallelism"
+        text = "in Megatron-LM, experts with TP above 1 need sequence parallelism"
         yield Rule(layout.tensor > 1, "training.sequence_parallel", text)
     if model.moe_layers and model.biases:
-        text = "in Megatron-LM, experts with biases need an expert tensor degree of 1"
+        text = "in Megatron-LM, experts with biases need expert TP 1"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
 
 
@@ -183,17 +182,17 @@ def _megatron_hybrid_rules(model: Transformer, layout: Layout) -> Iterator[Rule]
     }
     for name, count in counts.items():
         if count:
-            text = f"in Megatron-LM, tensor times context degree must divide {name} ({count})"
+            text = f"in Megatron-LM, TP x CP must divide {name} ({count})"
             yield Rule(count % ranks != 0, "search.context", text)
     groups = model.mamba_groups
     if groups and model.mamba_layers:
-        text = f"in Megatron-LM, the tensor degree must divide the groups of Mamba-2 ({groups})"
+        text = f"in Megatron-LM, TP must divide the groups of Mamba-2 ({groups})"
         yield Rule(groups % layout.tensor != 0, "search.tensor", text)
         yield Rule(
             (groups % ranks != 0) & (ranks % groups != 0),
             "search.context",
-            "in Megatron-LM, tensor times context degree must be a divisor or a multiple of the "
-            f"groups of Mamba-2 ({groups})",
+            "in Megatron-LM, TP x CP must be a divisor or a multiple of the groups of Mamba-2 "
+            f"({groups})",
         )
 
 
@@ -201,23 +200,23 @@ def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     has_stages = layout.pipeline > 1
     text = "TorchTitan cannot tie the embeddings of several stages"
     yield Rule(model.tied and has_stages, "model.tied", text)
-    text = "TorchTitan has no prediction layers with several stages"
+    text = "TorchTitan does not support multi-token prediction layers with several stages"
     yield Rule(bool(model.prediction_layers) and has_stages, "model.prediction_layers", text)
     text = "TorchTitan cannot shard the optimizer state alone"
     yield Rule((layout.sharding == "optimizer") & (layout.replicas > 1), "search.sharding", text)
-    text = "TorchTitan always shards over the context ranks"
+    text = "TorchTitan always shards over the CP ranks"
     yield Rule((layout.sharding == "none") & (layout.context > 1), "search.sharding", text)
-    text = f"in TorchTitan, the tensor degree must divide the vocabulary ({model.vocabulary})"
+    text = f"in TorchTitan, TP must divide the vocabulary ({model.vocabulary})"
     yield Rule(model.vocabulary % layout.tensor != 0, "model.vocabulary", text)
     if not model.key_value_rank:
         groups = model.effective_key_value_heads
-        text = f"in TorchTitan, the tensor degree must divide the key-value heads ({groups})"
+        text = f"in TorchTitan, TP must divide the key-value heads ({groups})"
         yield Rule(groups % layout.tensor != 0, "search.tensor", text)
     if model.moe_layers:
         text = "TorchTitan has no tensor parallelism inside routed experts"
         yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
-        text = "in TorchTitan, the expert degree must be at least the tensor degree"
+        text = "in TorchTitan, EP must be at least TP"
         yield Rule(layout.expert < layout.tensor, "search.expert", text)
         if layout.sharding == "none":
-            text = "in TorchTitan, an expert degree above the tensor degree needs FSDP"
+            text = "in TorchTitan, EP above TP needs FSDP"
             yield Rule(layout.expert > layout.tensor, "search.sharding", text)

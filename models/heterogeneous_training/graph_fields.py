@@ -12,48 +12,49 @@ MAX_CUTS = 300
 
 
 class Variant(Record):
-    """One way to run a layer, for one micro-batch on one device of its tensor group."""
+    """One way to run a layer, for one micro-batch on one device of its TP group."""
 
     name: Name = "plain"
-    """Tells it from the others of this tensor degree."""
+    """Distinguishes variants with the same TP degree."""
     tensor: Degree = 1
     """Tensor-parallel degree."""
     time: Duration
-    """Forward and backward."""
+    """Forward plus backward time."""
     weights: AnySize = 0.0
-    """What replicas synchronise."""
+    """Size of the weights that replicas synchronise."""
     activations: AnySize = 0.0
     """Held for each micro-batch in flight."""
     memory: AnySize = 0.0
-    """Held once, with the weights."""
+    """Fixed memory, including the weights."""
     sync: dict[Name, AnySize] = Field(default_factory=dict)
-    """By neighbouring layer: what the tensor group exchanges if that one is in another stage."""
+    """Per neighbouring layer: bytes that the TP group exchanges if that layer is in another stage.
+    """
 
 
 class GraphLayer(Record):
     """A node of the graph."""
 
     name: Name
-    """What other layers and plans call it."""
+    """Name used by other layers and by plans."""
     inputs: dict[Name, AnySize] = Field(default_factory=dict)
-    """What it receives per micro-batch from layers that are listed before it."""
+    """Bytes received per micro-batch from layers listed earlier."""
     variants: tuple[Variant, ...] = Field(min_length=1, max_length=64)
-    """A plan takes one."""
+    """Alternatives; a plan picks one."""
 
 
 class LayerGraph(Record):
-    """Layers on equal devices, with degrees per stage (Piper, Tarnawski et al. 2021)."""
+    """Layers on identical devices, with TP and DP per stage (Piper, Tarnawski et al. 2021)."""
 
     devices: Degree
-    """The most that a plan may use."""
+    """Maximum number of devices."""
     memory: Size
-    """Of a device."""
+    """Memory per device."""
     bandwidth: LinkRate
-    """Between any two devices."""
+    """Bandwidth between any two devices."""
     micro_batches: Degree
-    """Between two updates of the weights."""
+    """Micro-batches per optimizer step."""
     layers: tuple[GraphLayer, ...] = Field(min_length=1, max_length=MAX_CUTS - 1)
-    """Each after its inputs."""
+    """The layers in topological order."""
 
     @property
     def room(self) -> float:

@@ -9,7 +9,8 @@ from planner.models.heterogeneous_training.plan import PipelinePlan
 
 REASONS = {
     "gpus-idle": (
-        "The plan leaves GPUs out; `planner explain` looks for a nearby batch that uses them.",
+        "The plan leaves GPUs idle; `planner explain` looks for a nearby batch size that uses "
+        "them.",
         "48 of 56 GPUs for a batch of 512",
     ),
     "interleave-not-offered": (
@@ -55,7 +56,7 @@ def hints(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reaso
             code="interleave-not-offered",
             constraint="search.interleave",
             where="pipeline bubble",
-            message=f"Filling and draining the pipeline takes about {100 * bubble:.0f} % "
-            "of the iteration. `search.interleave: [1, 2, 4, 8]` offers interleaved schedules, "
-            "which may shorten that.",
+            message=f"Filling and draining the pipeline takes about {100 * bubble:.0f} % of the "
+            "iteration. `search.interleave: [1, 2, 4, 8]` allows interleaved schedules, which "
+            "may shorten this bubble.",
         )

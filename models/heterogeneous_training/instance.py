@@ -16,11 +16,11 @@ MAX_LAYOUTS = 1_000_000
 
 
 class HeterogeneousTraining(Fields):
-    """Choose degrees of parallelism, the layers of each stage and the GPUs that run it.
+    """Choose the parallelism degrees, the layers of each pipeline stage and the GPUs that run it.
 
-    Objective `iteration_time`: from the first forward pass to the last step of the optimizer, with
-    no GPU above its memory. Give either `clusters` and `training` with `model` or `profiles`, or
-    `scattered` alone (objective `communication_time`), or `graph` alone (`micro_batch_time`).
+    Minimises `iteration_time`, from the first forward pass to the last optimizer step, within GPU
+    memory. Give either `clusters` and `training` with `model` or `profiles`, or `scattered` alone
+    (objective `communication_time`), or `graph` alone (`micro_batch_time`).
     """
 
     @functools.cached_property
@@ -86,10 +86,13 @@ class HeterogeneousTraining(Fields):
             if view.has_layouts:
                 count, most = count_families(view), MAX_LAYOUTS
             if count > most:
-                message = f"the ranges have {count:,} combinations beside the number of stages"
+                message = (
+                    f"the search space has {count:,} combinations, not counting the number of "
+                    "stages"
+                )
                 yield issue(
                     "training-too-large",
                     ("search",),
                     message,
-                    f"List values of `search.data`, for at most {most:,}.",
+                    f"List values in `search.data` to get at most {most:,}.",
                 )

@@ -48,17 +48,17 @@ def stage_loads(given: LayerGraph, plan: GraphPlan) -> tuple[list[float], list[f
 
 def _malformed(given: LayerGraph, plan: GraphPlan) -> Iterator[str]:
     if Counter(name for x in plan.stages for name in x.layers) != Counter(iter(given.neighbours)):
-        yield "the stages do not have every layer once"
+        yield "the stages do not contain every layer exactly once"
         return
     home = {name: at for at, stage in enumerate(plan.stages) for name in stage.layers}
     for layer in given.layers:
         stage = plan.stages[home[layer.name]]
         if stage.layers[layer.name] not in given.variants.get((layer.name, stage.tensor), ()):
-            yield f"{layer.name} has no such variant for tensor degree {stage.tensor}"
+            yield f"{layer.name} has no such variant for TP {stage.tensor}"
         if any(home[other] > home[layer.name] for other in layer.inputs):
             yield f"{layer.name} comes before one of its inputs"
     if any(given.micro_batches % stage.data for stage in plan.stages):
-        yield "a data degree does not divide the micro-batches"
+        yield "a DP degree does not divide the micro-batches"
     if sum(stage.data for stage in plan.stages) > given.micro_batches:
         yield "there are more replicas than micro-batches"
 

@@ -40,40 +40,40 @@ __all__ = [
 
 
 class Gpu(Record):
-    """One kind of GPU."""
+    """A GPU type."""
 
     name: Text = "gpu"
-    """What profiles of layers call it."""
+    """Name used by layer profiles."""
     memory: Size
     """Capacity; see `limits.memory_share`."""
     peak: Compute | None = None
-    """Of dense 16-bit matrix products; not needed where layers are profiled."""
+    """Peak dense 16-bit FLOP/s; not needed for profiled layers."""
     peak_8bit: Compute | None = None
-    """Of dense FP8 products; needed for `precision: fp8` and `mxfp8`."""
+    """Peak dense FP8 FLOP/s; needed for `precision: fp8` and `mxfp8`."""
     peak_4bit: Compute | None = None
-    """Of dense FP4 products; needed for `precision: nvfp4`."""
+    """Peak dense FP4 FLOP/s; needed for `precision: nvfp4`."""
     memory_bandwidth: Rate | None = None
-    """Not needed where layers are profiled."""
+    """Memory bandwidth; not needed for profiled layers."""
     link_bandwidth: Rate = 300e9
-    """What it sends to the other GPUs of its node."""
+    """Bandwidth to the other GPUs of its node, per direction."""
     link: LinkKind = "switch"
     """With `mesh` and `pcie`, `link_bandwidth` is an upper limit, and results warn of that. With
     `measured` it is the bus bandwidth of nccl-tests, and the default `link_efficiency` is 1."""
 
 
 class Cluster(NamedRecord):
-    """Nodes that are alike. Nodes with a dead card, or slow ones, are a cluster of their own."""
+    """Identical nodes. Describe slow nodes, or nodes with a failed NIC, as a separate cluster."""
 
     name: Name
-    """What plans and links call it."""
+    """Name used by plans and links."""
     nodes: Amount
-    """0 where it is down."""
+    """Number of nodes; 0 if the cluster is down."""
     gpus_per_node: GpusPerNode = 8
-    """GPUs of a host."""
+    """GPUs per node."""
     nodes_per_domain: Degree = 1
     """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
     gpu: Annotated[Gpu, named("gpus", Gpu)]
-    """Its figures, or a name such as `H100-80G` from the catalog of GPUs."""
+    """GPU specifications, or a catalog name such as `H100-80G`."""
     nics: tuple[Nic, ...] = Field(default=(), max_length=32)
     """One entry per fabric."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
@@ -81,7 +81,7 @@ class Cluster(NamedRecord):
     layers, and for a `model` those shipped for the GPU and the framework. Cost model 1 takes `h100`
     above 500 TFLOP/s, else `a100`."""
     speed: Factor = 1.0
-    """Layers take their time divided by this: 0.8 for stragglers."""
+    """Relative speed, by which layer times are divided; for example 0.8 for stragglers."""
     hosts: tuple[Name, ...] = ()
     """Host names for launch files; `NAME-0`, `NAME-1`, ... if not given."""
 
@@ -105,16 +105,16 @@ class Cluster(NamedRecord):
 
 
 class Region(Record):
-    """Devices that are alike towards all others; it may be a single one."""
+    """One or more devices with the same latency and bandwidth to all others."""
 
     name: Name
-    """What plans call it."""
+    """Name used in plans."""
     devices: Amount = 1
-    """How many there are."""
+    """Number of devices."""
     latency: tuple[Duration, ...]
-    """To a device of each region, in their order; of two directions the slower counts."""
+    """Latency to a device of each region, in order; the slower direction counts."""
     bandwidth: tuple[LinkRate | None, ...]
-    """Likewise; `null` from a single device to itself."""
+    """Bandwidth to a device of each region; `null` from a single device to itself."""
 
 
 class Scattered(Record):
@@ -123,10 +123,10 @@ class Scattered(Record):
     regions: tuple[Region, ...] = Field(min_length=1, max_length=512)
     """The rows of the matrices."""
     stages: Degree
-    """Pipeline degree."""
+    """Pipeline-parallel degree."""
     replicas: Degree
     """Data-parallel degree."""
     gradients: AnySize
-    """Of one stage."""
+    """Gradient size of one stage."""
     activations: AnySize
-    """What a device hands to the next stage in an iteration."""
+    """Activations that a device sends to the next stage per iteration."""

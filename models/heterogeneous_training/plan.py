@@ -21,9 +21,9 @@ class Host(Record):
 
     cluster: Name
     replicas: Degree | None = None
-    """Data-parallel replicas, each on `tensor` times `context` GPUs; all if not given."""
+    """Data-parallel replicas, each on TP x CP GPUs; by default all."""
     first_gpu: Amount | None = None
-    """Counted through the nodes of the cluster; the next free tensor group if not given."""
+    """Index within the cluster, node by node; by default the next free TP group."""
 
 
 class Stage(Record):
@@ -52,10 +52,11 @@ class PipelinePlan(Plan):
     expert: Degree = _added(1)
     expert_tensor: Degree = _added(1)
     sharding: Sharding | None = _added(None)
-    """What replicas divide among them; as `sharded_optimizer` says if not given."""
+    """Which state is sharded over the replicas; by default it follows `sharded_optimizer`."""
     shard_group: Degree | None = _added(None)
-    """Hybrid sharding: of the `data` times `context` replicas, how many divide one copy of the
-    gradients or parameters; all if not given."""
+    """HSDP: how many of the DP x CP replicas shard one copy of the gradients or parameters; by
+    default all.
+    """
 
     @property
     def effective_sharding(self) -> Sharding:
@@ -76,7 +77,7 @@ class GraphStage(Record):
     tensor: Degree = 1
     data: Degree = 1
     layers: dict[Name, Name] = Field(min_length=1)
-    """The variant of each."""
+    """The chosen variant of each layer."""
 
 
 class GraphPlan(Plan):

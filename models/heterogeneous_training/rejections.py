@@ -16,12 +16,12 @@ from planner.models.heterogeneous_training.view import Setting, View
 
 REASONS = {
     "no-common-fabric": (
-        "Nodes that are needed together cannot reach each other.",
+        "Nodes that must work together cannot reach each other.",
         "InfiniBand and RoCE without Ethernet",
     ),
-    "nothing-fits": ("Every setting is out of memory.", "175 billion parameters on 8 GPUs"),
+    "nothing-fits": ("Every configuration runs out of memory.", "175 billion parameters on 8 GPUs"),
     "no-setting": (
-        "No degrees suit the batch, the model and the number of GPUs.",
+        "No parallelism degrees match the batch, the model and the number of GPUs.",
         "`data: [3]` for a batch of 8",
     ),
 }
@@ -65,7 +65,9 @@ def verdicts(view: View) -> Iterator[Verdict]:
 def why_none(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
     """Return the reasons of an instance that is proved to have no plan."""
     if instance.graph is not None:
-        message = "No stages hold all layers. Add devices, memory, micro-batches or variants."
+        message = (
+            "The layers do not fit into any stages. Add devices, memory, micro-batches or variants."
+        )
         where = instance.summary()
         return (Reason(code="nothing-fits", constraint="graph", where=where, message=message),)
     if (grid := instance.scattered) is not None:
@@ -92,8 +94,8 @@ def why_none(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
         Reason(
             code="no-setting",
             constraint="search",
-            where=f"{count} of {len(found)} settings",
-            message=f"Here {reason}. Allow other values in `search`.",
+            where=f"{count} of {len(found)} configurations",
+            message=f"In these, {reason}. Allow other values in `search`.",
         )
         for reason, count in Counter(each.reason for each in found).most_common(3)
     )
@@ -107,7 +109,7 @@ def _without_layout(view: View) -> tuple[Reason, ...]:
         return tuple(_apart(view)) or (_crowded(view),)
     if view.gpus and not view.most_gpus:
         return tuple(_apart(view))
-    found = [(field, text, "all settings") for field, text in out_of_range(view)]
+    found = [(field, text, "all configurations") for field, text in out_of_range(view)]
     if not found and not len(table_of(view).floors):
         found = [(field, text, counted(count, "layout")) for field, text, count in obstacles(view)]
     broken = tuple(
@@ -115,25 +117,27 @@ def _without_layout(view: View) -> tuple[Reason, ...]:
             code="no-setting",
             constraint=field,
             where=where,
-            message=f"Here {text}. Change `{field}`"
+            message=f"In these, {text}. Change `{field}`"
             + ("." if field == "search" else ", or allow other values in `search`."),
         )
         for field, text, where in found
     )
     message = (
-        "No setting has enough GPUs, groups that suit the nodes, a layer for each chunk, and a "
-        "global batch that data degree times micro-batch divides (with interleaving, times the "
-        "stages too). Allow other values in `search`."
+        "No configuration meets all of these: enough GPUs, groups that fit the nodes, a layer for "
+        "each chunk, and a global batch divisible by DP x micro-batch size (x PP with "
+        "interleaving). Allow other values in `search`."
     )
-    other = Reason(code="no-setting", constraint="search", where="all settings", message=message)
+    other = Reason(
+        code="no-setting", constraint="search", where="all configurations", message=message
+    )
     # A fabric would help only where the GPUs within reach are too few.
     return *(broken or (other,)), *(_apart(view) if view.most_gpus < view.gpus else ())
 
 
 def _out_of_memory(lacking: float, setting: object) -> Reason:
     message = (
-        f"Every setting is out of memory; the closest lacks at least {readable(lacking, SIZE)} "
-        "per GPU. Add nodes, or allow more in `search`."
+        "Every configuration runs out of memory; the closest is short by at least "
+        f"{readable(lacking, SIZE)} per GPU. Add nodes, or allow more values in `search`."
     )
     return Reason(code="nothing-fits", constraint="clusters", where=str(setting), message=message)
 
@@ -146,19 +150,24 @@ def _apart(view: View) -> Iterator[Reason]:
                 code="no-common-fabric",
                 constraint=f"clusters[{members[-1]}].nics",
                 where=" and ".join(view.clusters[at].name for at in members),
-                message="Their nodes have no working fabric in common, and no plan does without. "
-                "Give all of them a card on one fabric, such as Ethernet.",
+                message="Their nodes have no working fabric in common, and every plan needs "
+                "one. Give "
+                "them all a NIC on the same fabric, such as Ethernet.",
             )
 
 
 def _crowded(view: View) -> Reason:
     if view.search.every_cluster:
-        message = "No plan that fits uses them all. Set it to false, or allow more stages."
+        message = "No feasible plan uses all clusters. Set it to false, or allow more stages."
         return Reason(
             code="no-setting",
             constraint="search.every_cluster",
             where="all clusters",
             message=message,
         )
-    message = "Too few GPUs have the memory for a stage. Add nodes, or allow more in `search`."
-    return Reason(code="nothing-fits", constraint="clusters", where="all settings", message=message)
+    message = (
+        "Too few GPUs have enough memory for a stage. Add nodes, or allow more values in `search`."
+    )
+    return Reason(
+        code="nothing-fits", constraint="clusters", where="all configurations", message=message
+    )

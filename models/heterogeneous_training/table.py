@@ -17,66 +17,86 @@ from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridP
 
 METRICS = {
     "iteration_time": Measure(
-        meaning="From the first forward pass to the last update.", unit=DURATION
+        meaning="Step time, from the first forward pass to the last optimizer update.",
+        unit=DURATION,
     ),
     "communication_time": Measure(
-        meaning="Of scattered devices: `sync_time` plus `boundary_time`.", unit=DURATION
+        meaning="For `scattered`: `sync_time` plus `boundary_time`.", unit=DURATION
     ),
-    "micro_batch_time": Measure(meaning="Of a graph: its slowest stage.", unit=DURATION),
-    "tensor": Measure(meaning="Largest tensor-parallel degree.", is_main=True),
-    "pipeline": Measure(meaning="Number of stages.", is_main=True),
-    "data": Measure(meaning="Data-parallel degree.", is_main=True),
-    "context": Measure(meaning="Context-parallel degree.", is_main=True),
-    "expert": Measure(meaning="Expert-parallel degree.", is_main=True),
-    "expert_tensor": Measure(meaning="Tensor-parallel degree of the routed experts."),
-    "sharding": Measure(meaning="What the replicas divide among them.", is_main=True),
-    "micro_batch": Measure(meaning="Samples of a micro-batch.", is_main=True),
-    "interleave": Measure(meaning="Chunks of layers per stage.", is_main=True),
-    "micro_batches": Measure(meaning="Micro-batches of one pipeline in an iteration."),
-    "gpus": Measure(meaning="GPUs that take part.", label="GPUs", is_main=True),
-    "idle_gpus": Measure(meaning="GPUs that do not.", label="idle GPUs"),
-    "parameters": Measure(meaning="Of the model, without prediction layers."),
-    "active_parameters": Measure(meaning="Those of them that one token uses."),
-    "samples_per_second": Measure(meaning="Global batch over iteration time.", sense="max"),
-    "tokens_per_second": Measure(meaning="The same in tokens.", sense="max"),
+    "micro_batch_time": Measure(
+        meaning="For `graph`: time per micro-batch of the slowest stage.", unit=DURATION
+    ),
+    "tensor": Measure(meaning="Largest tensor-parallel degree.", label="TP", is_main=True),
+    "pipeline": Measure(
+        meaning="Pipeline-parallel degree (number of stages).", label="PP", is_main=True
+    ),
+    "data": Measure(meaning="Data-parallel degree.", label="DP", is_main=True),
+    "context": Measure(meaning="Context-parallel degree.", label="CP", is_main=True),
+    "expert": Measure(meaning="Expert-parallel degree.", label="EP", is_main=True),
+    "expert_tensor": Measure(
+        meaning="Tensor-parallel degree of the routed experts.", label="expert TP"
+    ),
+    "sharding": Measure(
+        meaning="Which state is sharded over the data-parallel replicas.", is_main=True
+    ),
+    "micro_batch": Measure(
+        meaning="Micro-batch size in samples.", label="micro-batch size", is_main=True
+    ),
+    "interleave": Measure(meaning="Virtual pipeline stages (chunks) per stage.", is_main=True),
+    "micro_batches": Measure(meaning="Micro-batches per pipeline and iteration."),
+    "gpus": Measure(meaning="GPUs in use.", label="GPUs", is_main=True),
+    "idle_gpus": Measure(meaning="GPUs not in use.", label="idle GPUs"),
+    "parameters": Measure(meaning="Model parameters, without multi-token prediction layers."),
+    "active_parameters": Measure(meaning="Parameters active per token."),
+    "samples_per_second": Measure(meaning="Training throughput in samples.", sense="max"),
+    "tokens_per_second": Measure(meaning="Training throughput in tokens.", sense="max"),
     "mfu": Measure(
-        meaning="Model FLOP, with masked attention scores as in PaLM, over the 16-bit peak of the "
-        "GPUs that take part.",
+        meaning="Model FLOPs utilisation, relative to the 16-bit peak of the GPUs in use; counts "
+        "masked attention scores, as in PaLM.",
         sense="max",
         label="MFU",
         is_main=True,
     ),
     "flops_per_gpu": Measure(
-        meaning="Model FLOP without masked scores, as Megatron-LM logs them, per GPU and second.",
+        meaning="Model FLOP/s per GPU without masked attention scores, as Megatron-LM logs it.",
         unit=COMPUTE,
         sense="max",
         label="FLOP/s per GPU",
     ),
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
-    "stage_memory": Measure(meaning="Memory of a GPU of each stage.", unit=SIZE),
-    "peak_memory": Measure(meaning="The largest of them, as allocated.", unit=SIZE),
+    "stage_memory": Measure(meaning="Memory per GPU in each stage.", unit=SIZE),
+    "peak_memory": Measure(meaning="Peak allocated memory over all stages.", unit=SIZE),
     "expected_error": Measure(
-        meaning="Mean relative error of the predicted time on such runs, left out of the fit."
+        meaning="Mean relative error of the predicted time on similar runs held out of the "
+        "calibration."
     ),
-    "reserved_memory": Measure(meaning="What PyTorch's allocator reserves for it.", unit=SIZE),
+    "reserved_memory": Measure(meaning="Peak memory reserved by PyTorch's allocator.", unit=SIZE),
     "compute_time": Measure(
-        meaning="The busiest stage computes; with the next four, the iteration.", unit=DURATION
+        meaning="Compute time of the busiest stage; this and the next four add up to the "
+        "iteration.",
+        unit=DURATION,
     ),
     "tensor_time": Measure(
-        meaning="It waits for its tensor, context, expert and FSDP groups.", unit=DURATION
+        meaning="Time the busiest stage waits for TP, CP, EP and FSDP collectives.", unit=DURATION
     ),
-    "stall_time": Measure(meaning="It waits between its first and its last pass.", unit=DURATION),
-    "bubble_time": Measure(meaning="It waits while the pipeline fills and drains.", unit=DURATION),
+    "stall_time": Measure(
+        meaning="Time the busiest stage stalls between its first and last pass.", unit=DURATION
+    ),
+    "bubble_time": Measure(
+        meaning="Time the busiest stage waits while the pipeline fills and drains.", unit=DURATION
+    ),
     "tail_time": Measure(
-        meaning="Gradients and updates after the pipeline has drained.", unit=DURATION
+        meaning="Gradient synchronisation and optimizer step after the pipeline has drained.",
+        unit=DURATION,
     ),
     "sync_time": Measure(
-        meaning="Longest synchronisation of a stage that no pass hides.", unit=DURATION
+        meaning="Longest exposed gradient synchronisation of a stage.", unit=DURATION
     ),
-    "update_time": Measure(meaning="Longest step of the optimizer.", unit=DURATION),
+    "update_time": Measure(meaning="Longest optimizer step.", unit=DURATION),
     "boundary_time": Measure(
-        meaning="Of scattered devices: all boundaries, both ways.", unit=DURATION
+        meaning="For `scattered`: transfers at all stage boundaries, in both directions.",
+        unit=DURATION,
     ),
 }
 

@@ -16,7 +16,7 @@ def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
     """Return a lane per stage, and one per boundary that takes time; a closed form has none."""
     if not isinstance(plan, PipelinePlan) or instance.sailor_network:
         raise CapabilityError(
-            "this instance is priced by a closed form, without a schedule; export `table`"
+            "this instance is evaluated by a closed form and has no schedule; export `table`"
         )
     played, count = Iteration(instance.view, plan), len(plan.stages)
     names, bars = [], []

@@ -40,7 +40,7 @@ class Setting(NamedTuple):
 
     def __str__(self) -> str:
         return (
-            f"tensor {'/'.join(map(str, self.tensors))}, pipeline {self.stages}, data {self.data}, "
+            f"TP {'/'.join(map(str, self.tensors))}, PP {self.stages}, DP {self.data}, "
             f"micro-batch {self.micro_batch}, interleave {self.interleave}, "
             f"recompute {'/'.join(self.recomputes)}"
         )
@@ -200,11 +200,11 @@ class View:
     def indivisible(self, data: int, micro_batch: int, interleave: int, stages: int) -> str | None:
         """Return why batch or layers cannot be divided so, or `None`."""
         if not self.training.pad and self.training.global_batch % (data * micro_batch):
-            return "data degree times micro-batch does not divide the global batch"
+            return "DP x micro-batch size does not divide the global batch"
         if stages * interleave - 2 * (interleave - self.least_layers(interleave)) > self.layers:
             return "there are fewer layers than stages times chunks"
         if interleave > 1 and (stages == 1 or self.batches(data, micro_batch) % stages):
-            return "interleaving needs several stages, whose number divides the micro-batches"
+            return "interleaving needs PP above 1, and PP must divide the number of micro-batches"
         if self.needs_full_pipeline and self.batches(data, micro_batch) < stages:
             return "TorchTitan needs at least as many micro-batches as stages"
         return None
@@ -214,20 +214,18 @@ class View:
         cluster, model = self.clusters[at], self.model
         width = cluster.gpus_per_domain
         if width % tensor and (tensor % width or self.network.hop((at,)) is None):
-            return f"tensor groups of {tensor} do not suit the nodes of {cluster.name}"
+            return f"TP groups of {tensor} do not fit evenly into the nodes of {cluster.name}"
         if model is None:
             if all(
                 (name, tensor, micro_batch) not in self.profiles
                 for name in (cluster.name, cluster.gpu.name)
             ):
-                return (
-                    f"{cluster.name} has no profile for tensor {tensor}, micro-batch {micro_batch}"
-                )
+                return f"{cluster.name} has no profile for TP {tensor}, micro-batch {micro_batch}"
         elif (
             math.gcd(model.heads, model.hidden, model.key_value_heads or 0, model.feed_forward or 0)
             % tensor
         ):
-            return f"tensor degree {tensor} does not divide the heads and widths of the model"
+            return f"TP {tensor} does not divide the heads and widths of the model"
         return None
 
     def costs(self, at: int, tensor: int, micro_batch: int, recompute: Recompute) -> Layers:

@@ -19,7 +19,7 @@ from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "mfu-implausible": (
-        "The predicted model FLOP utilisation is above 60 %, skipped attention scores aside.",
+        "The predicted MFU is above 60 %, not counting skipped attention scores.",
         "`calibration: ideal`",
         "Fit the calibration with `planner import training-runs`.",
     ),
@@ -29,17 +29,19 @@ WARNINGS = {
         "Untie the embedding, or add the stated time.",
     ),
     "window-as-full-attention": (
-        "Cost model 1 prices windowed attention as full attention, which overstates its time.",
+        "Cost model 1 treats sliding-window attention as full attention, which overstates its "
+        "time.",
         "`gemma-3-27b` with a sequence above 1,024 tokens",
-        "Take the time as an upper estimate, or leave out `cost_model`.",
+        "Treat the time as an upper estimate, or remove `cost_model`.",
     ),
     "gpu-link-assumed": (
-        "GPUs of a node communicate at an assumed rate: an A100's NVLink, or a line rate.",
+        "The intra-node bandwidth is an assumption: an A100's NVLink, or a line rate.",
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
         "Set `gpu.link_bandwidth` of the cluster.",
     ),
     "sends-may-block": (
-        "Transfers between profiled stages overlap with passes; waiting for them adds over 2 %.",
+        "Sends between profiled stages are assumed to overlap with compute; blocking adds over 2 "
+        "%.",
         "`profiles` across a slow link, without `training.framework`",
         "Set `training.framework: megatron` to plan for blocking sends.",
     ),
@@ -79,9 +81,9 @@ def _blocking_sends(played: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="sends-may-block",
             field="training.framework",
-            message="Transfers between stages are taken to overlap with passes. Megatron-LM's "
-            f"1F1B waits for each, and would take {readable(seconds, DURATION)}. "
-            "`training.framework: megatron` plans for that.",
+            message="Sends between stages are assumed to overlap with compute. Megatron-LM's 1F1B "
+            f"blocks on each send and would take {readable(seconds, DURATION)}. Set "
+            "`training.framework: megatron` to plan for that.",
         )
 
 
@@ -153,9 +155,8 @@ def _window(view: View) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="window-as-full-attention",
             field="model.window",
-            message=f"{layers} of {model.layers} layers see {model.window:,} of "
-            f"{model.sequence:,} tokens, but are priced with full attention, so their time is "
-            "overstated.",
+            message=f"{layers} of {model.layers} layers see {model.window:,} of {model.sequence:,} "
+            "tokens, but are costed as full attention, so their time is overstated.",
         )
 
 
@@ -171,16 +172,16 @@ def _assumed_links(played: Iteration) -> Iterator[PlanWarning]:
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
-                message=f"GPUs in a node of `{cluster.name}` are taken to communicate at "
-                f"{readable(cluster.gpu.link_bandwidth, RATE)}. {LINK_LIMITS[cluster.gpu.link]} "
-                "Give the bus bandwidth that nccl-tests measures: "
-                f"`gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
+                message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at "
+                f"{readable(cluster.gpu.link_bandwidth, RATE)}. "
+                f"{LINK_LIMITS[cluster.gpu.link]} Give the bus bandwidth that nccl-tests "
+                f"measures: `gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
             )
         elif cluster.gpu.link_bandwidth == default and "a100" not in cluster.gpu.name.lower():
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
-                message=f"GPUs in a node of `{cluster.name}` are taken to communicate at "
+                message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at "
                 f"{readable(default, RATE)}, as over an A100's NVLink; PCIe is far slower. "
                 f"Set `{field}`, or `gpu.name: A100` if that is the GPU.",
             )

@@ -150,7 +150,9 @@ def _answer(search: Search | LayoutSearch, spare: PipelinePlan | None = None) ->
     plan = spare or PipelinePlan(
         micro_batch=view.micro_batches[0], sharded_optimizer=view.shardings[0], stages=(whole,)
     )
-    return replace(answer, plan=plan, notes=("The rule has no plan that keeps the limits.",))
+    return replace(
+        answer, plan=plan, notes=("This baseline finds no plan that meets the constraints.",)
+    )
 
 
 def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:

@@ -7,9 +7,9 @@ from planner.solvers.contract import Answer, Method
 _ROOM = "planner.solvers.heterogeneous_training"
 
 _BASELINES = {
-    "holmes": "Holmes: clusters in the order given, layers in proportion to their speed.",
-    "uniform": "Megatron-LM as it comes: clusters in the order given, equal layers per stage.",
-    "closed_form": "The plan that looks best by sum + (m - 1) max, as in AMP, Alpa and Metis.",
+    "holmes": "Holmes: clusters in the given order, layers in proportion to their speed.",
+    "uniform": "Megatron-LM's default: clusters in the given order, equal layers per stage.",
+    "closed_form": "The best plan by the closed form sum + (m - 1) max, as in AMP, Alpa and Metis.",
     "single_cluster": "The best plan found inside any one cluster.",
 }
 
@@ -20,7 +20,7 @@ def _needs_clusters(instance: HeterogeneousTraining) -> str | None:
 
 def _not_for_ilp(instance: HeterogeneousTraining) -> str | None:
     if instance.clusters and (instance.sailor_network or instance.view.gpus > 256):
-        return "it takes up to 256 GPUs, and no `sailor_network`; `chain` takes these"
+        return "it handles up to 256 GPUs and no `sailor_network`; use `chain`"
     return _needs_clusters(instance)
 
 
@@ -38,12 +38,12 @@ METHODS = (
     Method(
         name="chain",
         proves="exact",
-        summary="Good plans first, then all plans that bounds leave open.",
+        summary="Heuristic search, followed by all plans that the bounds cannot prune.",
         entry=f"{_ROOM}.chain:solve",
         uses_seed=True,
         is_quick=_is_quick,
         refuses=_needs_clusters,
-        fits=lambda instance: "the stages of a pipeline are a chain over the clusters",
+        fits=lambda instance: "the job is a pipeline over `clusters`",
         wins_on="ib_roce_7b5",
     ),
     Method(
@@ -59,7 +59,7 @@ METHODS = (
     Method(
         name="graph",
         proves="exact",
-        summary="A graph of layers: a dynamic programme over its cuts, a knapsack in each stage.",
+        summary="A layer graph: dynamic programming over its cuts, with a knapsack per stage.",
         entry=f"{_ROOM}.graph:solve",
         refuses=lambda instance: None if instance.graph else "it needs a `graph`",
         fits=lambda instance: "the layers are given as a graph",
@@ -68,7 +68,7 @@ METHODS = (
     Method(
         name="ilp",
         proves="bounded",
-        summary="Stage assignment as an integer programme in PuLP, by the period of 1F1B.",
+        summary="Stage assignment as an integer program in PuLP, minimising the 1F1B period.",
         entry=f"{_ROOM}.ilp:solve",
         isolated=True,
         refuses=_not_for_ilp,

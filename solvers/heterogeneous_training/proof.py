@@ -57,7 +57,7 @@ def proved(
             value = (floor + high) / 2
     answer = replace(
         answer,
-        solver="the dynamic programme",
+        solver="the dynamic program",
         solver_scope=SCOPE if instance.clusters else None,
         stopped_by=answer.stopped_by or part.stopping(),
     )

@@ -103,7 +103,7 @@ def test_sensitivity_and_noise(shipped):
     instance = shipped("ring_mixed")
     result = pl.solve(instance)
     saved = {x: y for x, y in sensitivity(instance, result.plan).items() if y}
-    assert saved == pytest.approx({"all cards on eth": 2.16 / 3.125 / 1.01})
+    assert saved == pytest.approx({"all NICs on eth": 2.16 / 3.125 / 1.01})
     instance = shipped("holmes_48_layers")
     result = pl.solve(instance)
     noisy = robustness(instance, result.plan)

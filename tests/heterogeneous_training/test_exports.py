@@ -143,7 +143,7 @@ def test_deepspeed_takes_only_equal_stages(shipped, result, export):
     [
         ("one_f_one_b_warmup", "megatron", "warm-up"),
         ("ring_mixed", "holmes", "several clusters"),
-        ("three_regions", "hostfile", "needs a pipeline"),
+        ("three_regions", "hostfile", "needs a feasible pipeline"),
         ("three_regions", "chrome-trace", "closed form"),
     ],
 )

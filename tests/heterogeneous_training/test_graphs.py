@@ -108,5 +108,5 @@ def test_broken_plans(shipped, change, code):
 
 
 def test_an_input_must_come_first(shipped):
-    with pytest.raises(pl.InputError, match="no earlier layer"):
+    with pytest.raises(pl.InputError, match="not an earlier layer"):
         shipped("two_towers", "graph.layers[0].inputs={head: 1 MB}")

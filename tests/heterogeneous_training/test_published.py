@@ -147,5 +147,5 @@ def test_sailor_across_zones(public):
     instance = pl.load(pl.import_("sailor", path, options))
     fits = json.loads(path.with_name(zones).read_text())["us-central1-a"]["us-west1-b"]
     assert list(instance.view.fits[0, 2, 1, 4]) == fits["A100-40"]["2"]["V100-16"]["4"]
-    with pytest.raises(pl.InputError, match="no known zone"):
+    with pytest.raises(pl.InputError, match="not in a known zone"):
         pl.import_("sailor", path, options | {"gpus": "A100-40:4"})

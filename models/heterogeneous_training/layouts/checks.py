@@ -37,7 +37,7 @@ def misplaced(view: View, layout: Layout, place: Place) -> str | None:
     for at, first, replicas in place.parts:
         name = view.clusters[at].name
         if not view.prices.can_run(at, layout):
-            return f"groups of {block} GPUs do not suit the nodes of {name}"
+            return f"groups of {block} GPUs do not fit evenly into the nodes of {name}"
         if first % block or replicas * place.tensor % block:
             return f"its GPUs in {name} do not begin and end at multiples of {block}"
     return None
@@ -63,5 +63,5 @@ def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
         ("shard_group", group or replicas, has_group),
     ):
         if not is_offered:
-            where = f"{value} is not offered"
+            where = f"{value} is not allowed by `search`"
             yield Violation(code="outside-search", constraint=f"search.{name}", where=where)

@@ -68,14 +68,14 @@ class Degrees(NamedTuple):
     def __str__(self) -> str:
         """Return the degrees in words, without those that are not in use."""
         words = [
-            f"tensor {'/'.join(map(str, self.tensors))}",
-            f"pipeline {self.stages}",
-            f"data {self.data}",
+            f"TP {'/'.join(map(str, self.tensors))}",
+            f"PP {self.stages}",
+            f"DP {self.data}",
         ]
         optional = {
-            "context": self.context,
-            "expert": self.expert,
-            "expert tensor": self.expert_tensor,
+            "CP": self.context,
+            "EP": self.expert,
+            "expert TP": self.expert_tensor,
             "shard group": self.shard_group or 1,
         }
         words += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]

@@ -86,16 +86,19 @@ def out_of_range(view: View) -> Iterator[tuple[str, str]]:
         return
     gpus = view.tensors[0] * ranges.contexts[0] * view.datas[0] * stages
     if gpus > view.most_gpus:
-        degrees = "the least tensor, context, data and pipeline degrees"
+        degrees = "the smallest TP, CP, DP and PP degrees"
         yield "search", f"{degrees} need {gpus:,} GPUs of {view.most_gpus:,}"
     if (gpus := ranges.experts[0] * ranges.expert_tensors[0]) > max(view.usable):
         yield "search.expert", f"the experts need {gpus:,} GPUs in one cluster"
     batches = product(view.datas, view.micro_batches)
     if all(view.indivisible(data, micro_batch, 1, 1) for data, micro_batch in batches):
-        yield "training.global_batch", "no data degree times micro-batch divides the global batch"
+        yield "training.global_batch", "no DP x micro-batch size divides the global batch"
     stages = max(stages, min(chunks, 2))
     if stages * chunks - 2 * (chunks > 1) > view.layers:
         field = "search.interleave" if chunks > 1 else "search.pipeline"
         yield field, f"{view.layers} layers are too few for {stages * chunks:,} chunks"
     if view.search.every_cluster and not view.may_mix and view.pipelines[-1] < len(view.alive):
-        yield "search.every_cluster", "there are fewer stages than clusters, and none is mixed"
+        yield (
+            "search.every_cluster",
+            "there are fewer stages than clusters, and no stage spans clusters",
+        )

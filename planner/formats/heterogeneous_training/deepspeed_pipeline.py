@@ -1,4 +1,4 @@
-"""DeepSpeed's configuration for a pipeline; its `PipelineModule` takes no list of layers."""
+"""The DeepSpeed configuration of a pipeline; `PipelineModule` does not accept a layer split."""
 
 from dataclasses import replace
 from pathlib import Path

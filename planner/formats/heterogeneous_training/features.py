@@ -47,13 +47,13 @@ def _stage_features(launch: "Launch") -> list[Feature]:
             "tensor",
             len({stage.tensor for stage in stages}) > 1,
             "tensor" in search.per_stage,
-            Obstacle("a tensor degree per stage (FlagScale can)", ("search.per_stage=[]",)),
+            Obstacle("a TP degree per stage (supported by FlagScale)", ("search.per_stage=[]",)),
         ),
         Feature(
             "recompute",
             len({stage.recompute for stage in stages}) > 1,
             "recompute" in search.per_stage,
-            Obstacle("recomputation per stage (Galvatron can)", ("search.per_stage=[]",)),
+            Obstacle("recomputation per stage (supported by Galvatron)", ("search.per_stage=[]",)),
         ),
         Feature(
             "selective",
@@ -110,7 +110,10 @@ def _model_features(launch: "Launch") -> list[Feature]:
             "experts",
             bool(model and (model.moe_layers or model.prediction_layers)),
             False,
-            Obstacle("experts or prediction layers", advice="export `megatron` for such a model"),
+            Obstacle(
+                "experts or multi-token prediction layers",
+                advice="export `megatron` for such a model",
+            ),
         ),
     ]
 

@@ -1,4 +1,4 @@
-"""The heterogeneous training of FlagScale: a process mesh for each run of like stages."""
+"""A FlagScale heterogeneous training configuration: one process mesh per run of equal stages."""
 
 from itertools import groupby
 from pathlib import Path
@@ -38,7 +38,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if launch.first.tensor != plan.stages[-1].tensor:
         if instance.model and instance.model.tied:
             raise launch.refusal(
-                "tied embeddings on two tensor degrees", "solve with `--set 'search.per_stage=[]'`"
+                "tied embeddings with two different TP degrees",
+                "solve with `--set 'search.per_stage=[]'`",
             )
         system["untie_embeddings_and_output_weights"] = True
     meshes = [

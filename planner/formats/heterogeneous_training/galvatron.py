@@ -62,8 +62,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     written = save(path, json_text(strategy) + "\n")
     layout = launch.layout()
     log.warning(
-        "A strategy of Galvatron holds neither model nor precision. The plan counts on bf16, "
-        "%g-byte gradients%s, and %s sequence parallelism.",
+        "A Galvatron strategy does not include model or precision. The plan assumes bf16, %g-byte "
+        "gradients%s, and %s sequence parallelism.",
         layout.gradient_bytes,
         f", {launch.sequence} tokens" if launch.sequence else "",
         "has" if layout.sequence_parallel else "has no",

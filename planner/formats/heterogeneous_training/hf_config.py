@@ -41,7 +41,7 @@ FAULTS = {
     "hub-unavailable": (
         "The `config.json` of a repository cannot be fetched from the Hugging Face Hub.",
         "a gated repository without a token",
-        "Do as the message says, or download the file and give its path.",
+        "Follow the message, or download the file and give its path.",
     ),
 }
 
@@ -146,7 +146,7 @@ def _download(repository: str) -> Path:
     try:
         hub = importlib.import_module("huggingface_hub")
     except ImportError:
-        message = f"`{repository}` is no file, and a repository id needs `huggingface_hub`"
+        message = f"`{repository}` is not a file, and a repository id needs `huggingface_hub`"
         fix = "Install the extra `hub`: pip install '.[hub]' in the repository; or give the file."
         raise refuse("hub-unavailable", message, fix) from None
     try:

@@ -45,7 +45,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     ]
     if len(runs) > len(launch.members) or "heter" in names:
         raise launch.refusal(
-            "a cluster that is entered twice or called `heter`", "export `megatron`"
+            "a cluster that the pipeline enters twice, or one named `heter`", "export `megatron`"
         )
     groups = {name: (at,) for (name, _), at in zip(runs, launch.members, strict=True)}
     kinds = []

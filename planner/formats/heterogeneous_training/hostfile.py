@@ -1,4 +1,4 @@
-"""The nodes of a plan for DeepSpeed, MPI or torchrun: the line of a node is its node rank."""
+"""The hostfile for DeepSpeed, MPI or torchrun, with nodes in the order of their node rank."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -59,7 +59,7 @@ class Launch:
 
         if not isinstance(result.plan, PipelinePlan) or result.violations:
             raise CapabilityError(
-                f"{target} needs a pipeline over clusters within its limits; the result has none"
+                f"{target} needs a feasible pipeline plan over `clusters`, and the result has none"
             )
         assert isinstance(instance, HeterogeneousTraining)
         self.target, self.plan, self.view = target, result.plan, instance.view
@@ -131,12 +131,14 @@ class Launch:
             raise options.refuse(
                 "ends",
                 "embedding and loss may be among the profiled layers",
-                "Say `ends=true` if they are the first and the last, else `ends=false`.",
+                "Give `ends=true` if they are the first and the last, else `ends=false`.",
             )
         if options.flag("ends"):
             if self.view.model or self.view.layers < 3:
                 raise options.refuse(
-                    "ends", "no profiled layers lie between two ends", "Leave it out."
+                    "ends",
+                    "there are no profiled layers between embedding and loss",
+                    "Leave it out.",
                 )
             counts[0] -= 1
             counts[-1] -= 1

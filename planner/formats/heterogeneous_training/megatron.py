@@ -68,7 +68,7 @@ def _notes(job: MegatronJob) -> list[str]:
     if model is None or job.sequence is None:
         return [*notes, "Add the model, sequence length and kernels that were profiled."]
     unknown = "; ".join(unknown_settings(model))
-    notes.append(f"Not part of a planned model, so at Megatron's defaults: {unknown}.")
+    notes.append(f"Not specified by the planned model, so left at Megatron's defaults: {unknown}.")
     if job.layout.cuda_graphs == "full" and model.moe_layers:
         notes.append(
             f"A step runs twice if a GPU gets over {EXPERT_CAPACITY} times its share of tokens; "
@@ -86,8 +86,8 @@ def _script(launch: Launch, job: MegatronJob, notes: list[str]) -> str:
     nodes = launch.nodes()
     usage = (
         f"For {VERSION}. On each node, in a checkout of Megatron-LM: NODE_RANK=n sh THIS_FILE "
-        "[your arguments]. The nodes count from 0 in the order of the export `hostfile`. Without "
-        "arguments, it takes 20 steps on random tokens."
+        "[your arguments]. Nodes are numbered from 0 in the order of the export `hostfile`. "
+        "Without arguments, it runs 20 steps on random tokens."
     )
     node_ranks: dict[tuple[int, ...], list[str]] = {}
     for node_rank, node in enumerate(nodes):

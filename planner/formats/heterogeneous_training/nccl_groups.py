@@ -68,7 +68,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if world == "Socket" and inside != "Socket":
         notes.append("The world group needs sockets too, which this file cannot set; Holmes does.")
         if pipeline == "Socket" and any(a == b for a, b in pairwise(stages)):
-            notes.append("`pp` takes sockets inside clusters too; the plan counts on RDMA there.")
+            notes.append("`pp` also uses sockets within clusters, where the plan assumes RDMA.")
     if data is None:
         notes.append("Stages need different networks for their gradients, so `dp` is left to NCCL.")
     is_hybrid = layout.shards < layout.replicas

@@ -1,4 +1,4 @@
-"""Every rank of a plan: where it runs, what it does, and over which fabrics."""
+"""Every rank of a plan with its host, its role and its fabrics."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -174,7 +174,7 @@ def _values(cells: Mapping[str, str], needed: tuple[str, ...]) -> dict[str, Any]
 
 def _value(name: str, cell: str) -> Any:
     value: Any = cell.lower() if name in _WORDS else cell
-    fix = "Write a bare number above zero; leave out runs that failed."
+    fix = "Write a plain number above zero; leave out runs that failed."
     if name in _COUNTS:
         value = whole_cell(cell) or None
     elif name in _FIGURES:
@@ -188,7 +188,7 @@ def _value(name: str, cell: str) -> Any:
     elif name == "dense_layers":
         indices = [whole_cell(word) for word in re.split(r"[\s,]+", cell.strip("[] "))]
         value = None if None in indices else indices
-        fix = "Write the indices of the layers, from 0, with blanks between them."
+        fix = "Write the layer indices, counted from 0 and separated by spaces."
     if value is None:
         raise _RowError(f"`{name}` is {quote(cell) if cell else 'empty'}", fix)
     return value
@@ -205,7 +205,9 @@ def _run(row: Mapping[str, Any], seconds: float) -> "Measurement":
     gpus = row["tensor"] * row.get("context", 1) * row["pipeline"] * row["data"]
     if row.get("gpus", gpus) != gpus:
         message = f"tensor x context x pipeline x data is {gpus}, but `gpus` is {row['gpus']}"
-        raise _RowError(message, "Correct the degrees; expert parallelism is no further factor.")
+        raise _RowError(
+            message, "Correct the degrees; expert parallelism does not multiply the number of GPUs."
+        )
     if "memory_gib" in row and row.get("memory_kind") not in ("allocated", "reserved"):
         message = "`memory_gib` needs a `memory_kind`"
         raise _RowError(message, "Write `allocated` or `reserved`, as PyTorch reports them.")

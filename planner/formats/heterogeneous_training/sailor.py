@@ -1,7 +1,7 @@
 """Layers profiled by Sailor (Strati et al., SOSP 2025), with its fits of the network.
 
-`profiles_MODEL.json` is `[gpu][micro_batch][tensor][layer] = [forward, backward, update]`. Beside
-it lie `layers_MODEL.json` (`[tensor][layer]`, counts of 4-byte floats) and `network_inter.json`
+`profiles_MODEL.json` is `[gpu][micro_batch][tensor][layer] = [forward, backward, update]`. Next to
+it are `layers_MODEL.json` (`[tensor][layer]`, counts of 4-byte floats) and `network_inter.json`
 (`[gpu][count][gpu][count]`). A file of zones has such a table for each `[zone][zone]`.
 """
 
@@ -57,12 +57,15 @@ def _clusters(options: Options, known: list[str], zones: list[str]) -> list[dict
         name, _, zone = cluster.partition("@")
         if zone not in (zones or [""]):
             fix = f"Write NAME@ZONE:COUNT, with a zone of {', '.join(zones) or 'the file `zones`'}."
-            raise options.refuse("gpus", f"`{word}` is in no known zone", fix)
+            raise options.refuse("gpus", f"`{word}` is not in a known zone", fix)
         width, count = 8 if name in _GIBIBYTES else 4, whole(number)
         memory = _GIBIBYTES.get(name) or whole(name.rpartition("-")[2])
         if name not in known or not memory or not count or (count > width and count % width):
-            fix = f"Write NAME:COUNT for whole nodes, with commas between; of {', '.join(known)}."
-            raise options.refuse("gpus", f"`{word}` is no number of profiled GPUs", fix)
+            fix = (
+                "Write a comma-separated list of NAME:COUNT for whole nodes, with names from "
+                f"{', '.join(known)}."
+            )
+            raise options.refuse("gpus", f"`{word}` is not a count of profiled GPUs", fix)
         found.append(
             {
                 "name": cluster,
@@ -118,7 +121,7 @@ def read(source: Path, options: Options) -> InstanceData:
     profiles = _parsed(source)
     sizes = _parsed(source.with_name("layers_" + source.name.removeprefix("profiles_")))
     if "zones" in options and "bandwidth" in options:
-        raise options.refuse("zones", "it does not go with `bandwidth`", "Give one of them.")
+        raise options.refuse("zones", "it cannot be combined with `bandwidth`", "Give one of them.")
     fits = source.parent / options.text("zones", "network_inter.json")
     network = None if "bandwidth" in options else _parsed(fits)
     zones = list(network) if "zones" in options and isinstance(network, dict) else []
@@ -161,12 +164,12 @@ def read(source: Path, options: Options) -> InstanceData:
             }
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         message = (
-            f"{error} is missing in" if isinstance(error, KeyError) else "there is another form in"
+            f"{error} is missing in" if isinstance(error, KeyError) else "unexpected structure in"
         )
         Source(source).stop(
             "import-syntax",
-            f"{message} this file or one beside it",
-            "Give the files of one model; without a fit of the network, the option `bandwidth`.",
+            f"{message} this file or one next to it",
+            "Give the files of one model; if there is no network fit, give the option `bandwidth`.",
         )
     for cluster in clusters if network is None else ():
         rate = options.quantity("bandwidth", LINK_RATE, "")

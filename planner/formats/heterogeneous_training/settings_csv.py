@@ -1,4 +1,4 @@
-"""Every combination of degrees, and what speaks against it."""
+"""Every combination of parallelism degrees, with its time or the reason it was rejected."""
 
 from itertools import product
 from pathlib import Path
@@ -117,7 +117,9 @@ def _layout_rows(instance: "Instance", plan: Any, time: float | None) -> list[li
         if degrees in times:
             return "chosen" if degrees == chosen else "alternative"
         if lacks[degrees]:
-            return "out of memory" if lacks[degrees] < np.inf else "no GPUs suit these degrees"
+            return (
+                "out of memory" if lacks[degrees] < np.inf else "these degrees do not fit the GPUs"
+            )
         if time and bounds[degrees] > time:
             return "its bound is above the plan's time"
         return "no plan found" + " within 10 %" * bool(time)

@@ -58,7 +58,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             notes.append("The sharded optimizer becomes FSDP that keeps its gathered parameters.")
     if not layout.flash_attention:
         notes.append(
-            "TorchTitan never stores attention scores; the plan counts time and memory for that."
+            "TorchTitan never stores attention scores; the plan includes time and memory for "
+            "storing them."
         )
     job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
     if is_recipe:

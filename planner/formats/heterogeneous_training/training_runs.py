@@ -1,4 +1,4 @@
-"""Measured iteration times, one run per row, turned into a cluster with fitted constants."""
+"""Calibrate a cluster's constants on measured iteration times, one run per row."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -102,7 +102,7 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
                 f"worst {size.max():.1%}."
             )
     if not has_groups:
-        told.append("The error on other models is unknown: all runs are of one.")
+        told.append("The error on other models is unknown: all runs use the same model.")
     return told
 
 
