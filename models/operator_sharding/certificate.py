@@ -16,24 +16,26 @@ Price = Annotated[float, Field(ge=0, le=1e100)]
 
 
 class Leaf(Record):
-    """The plans of a case are bounded by one elimination."""
+    """A leaf of the branch-and-bound tree, bounded by one variable elimination."""
 
     case: Literal["leaf"] = "leaf"
     price: Price | None
-    """Seconds per byte; `null` where none of them fits."""
+    """Lagrange multiplier of memory, in seconds per byte; `null` if no plan of the leaf fits."""
     tolls: tuple[Price, ...] = ()
-    """Seconds per counted variable for the splits by count above, from the root; 0 if left out."""
+    """Multipliers of the count branches above, from the root, in seconds per variable; 0 if
+    omitted.
+    """
 
 
 class WorkingSplit(Record):
-    """Two cases follow: the largest working set is at most `cap` bytes, and it is larger."""
+    """Branch on whether the largest working set is at most `cap` bytes."""
 
     case: Literal["working"] = "working"
     cap: float
 
 
 class ValueSplit(Record):
-    """Two cases follow: a variable has one of these values, and it has another."""
+    """Branch on whether a variable has one of these values."""
 
     case: Literal["values"] = "values"
     variable: Index
@@ -41,7 +43,7 @@ class ValueSplit(Record):
 
 
 class CountSplit(Record):
-    """Two cases follow: at most `most` of these variables have one of these values, and more do."""
+    """Branch on whether at most `most` of these variables have one of these values."""
 
     case: Literal["count"] = "count"
     variables: tuple[Index, ...]
@@ -54,19 +56,20 @@ Case = Leaf | Split
 
 
 class Eliminated(Certificate):
-    """What a replay of the elimination needs."""
+    """The data needed to repeat the variable elimination."""
 
     order: Integers
-    """The variables in the order in which they are minimised out."""
+    """The elimination order of the variables."""
     readers: Count | None = None
-    """The moves of a tensor are priced for groups of at most so many readers, which pay no more
-    than all of them; `null` where all costs are exact."""
+    """Resharding costs are relaxed to groups of at most this many consumers of a tensor; `null` if
+    all costs are exact.
+    """
     cases: tuple[Annotated[Case, Field(discriminator="case")], ...]
-    """A tree of cases that holds every plan, in preorder."""
+    """The branch-and-bound tree, in preorder; it covers every plan."""
 
 
 class EliminationCertificate(Eliminated):
-    """The least bound of all leaves."""
+    """The minimum of the bounds of all leaves."""
 
     kind: Literal["elimination"] = "elimination"
     value: float
@@ -74,7 +77,7 @@ class EliminationCertificate(Eliminated):
 
 
 class NoPlanCertificate(Eliminated):
-    """In every leaf the least memory exceeds the limit, or the pins leave no plan."""
+    """In every leaf the minimum memory exceeds the limit, or the pins allow no plan."""
 
     kind: Literal["no_plan"] = "no_plan"
     smallest: Integers | None
@@ -82,7 +85,7 @@ class NoPlanCertificate(Eliminated):
 
 
 class MessageCertificate(Certificate):
-    """Costs shifted between tensors and their readers; any shifts give a bound."""
+    """Dual variables that shift cost between tensors and consumers; any values give a bound."""
 
     kind: Literal["messages"] = "messages"
     value: float
@@ -93,7 +96,7 @@ class MessageCertificate(Certificate):
 
 
 class StageCertificate(Certificate):
-    """Every number of stages on offer is tried again."""
+    """Verification tries every candidate number of stages again."""
 
     kind: Literal["stages"] = "stages"
     value: float

@@ -38,7 +38,7 @@ from planner.models.operator_sharding.tables.messages import message_bound, mess
 
 REASONS = {
     "pins-unreachable": (
-        "A pin asks for a partial sum that no signature before it makes.",
+        "A pin requires a partial sum that no preceding operator can produce.",
         "`P` of the output of a norm",
     ),
 }
@@ -51,7 +51,9 @@ class _ShapeError(ValueError):
 def check_certificate(instance: OperatorSharding, certificate: AnyCertificate) -> CheckedBound:
     """Return what a certificate proves, recomputed without a solver."""
     if isinstance(certificate, StageCertificate) != (instance.pipeline is not None):
-        return refused("certificate-kind", "proofs of kind `stages` go with `model.gnn.pipeline`")
+        return refused(
+            "certificate-kind", "certificates of kind `stages` need `model.gnn.pipeline`"
+        )
     try:
         if isinstance(certificate, NoPlanCertificate):
             return _no_plan(instance, certificate)
@@ -73,7 +75,7 @@ def check_certificate(instance: OperatorSharding, certificate: AnyCertificate) -
 def _by_messages(instance: OperatorSharding, certificate: MessageCertificate) -> float:
     costs, messages = instance.costs, certificate.messages
     if len(messages) != message_count(costs) or (np.abs(messages) > HUGE).any():
-        raise _ShapeError(f"{message_count(costs)} messages of at most {HUGE:g} are due")
+        raise _ShapeError(f"expected {message_count(costs)} messages of at most {HUGE:g}")
     return message_bound(costs, messages, certificate.price, instance.view.capacity)
 
 
@@ -104,13 +106,15 @@ def _leaves(
     costs = instance.costs.relaxed(certificate.readers)
     factors, order = Factors(costs), certificate.order.tolist()
     if sorted(order) != [each for each, size in enumerate(factors.sizes) if size > 1]:
-        raise _ShapeError("the order does not hold every variable once")
+        raise _ShapeError("the order does not contain every variable exactly once")
     if max(map(factors.entries, factors.scopes)) > MOST_STORED:
-        raise _ShapeError("a tensor has too many readers for a joint table")
+        raise _ShapeError("a tensor has too many consumers for a joint table")
     waiting, found = [Region()], []
     for case in certificate.cases:
         if not waiting or not _is_sound(case, waiting[-1], costs):
-            raise _ShapeError("a case belongs to no split, or does not suit its variables")
+            raise _ShapeError(
+                "a node of the tree belongs to no branch, or does not match its variables"
+            )
         region = waiting.pop()
         if isinstance(case, Leaf):
             least = floor = region.floor(costs)
@@ -122,7 +126,7 @@ def _leaves(
         else:
             waiting += reversed(region.halves(case, costs))
     if waiting:
-        raise _ShapeError("the cases leave plans out")
+        raise _ShapeError("the tree does not cover all plans")
     return found
 
 
@@ -151,7 +155,7 @@ def _replay(factors: Factors, tables: list[Factor], order: Sequence[int]) -> flo
         key = tuple(sorted((id(table), *map(joined.index, scope)) for scope, table in bucket))
         if key not in done:
             if factors.entries(joined) > MOST_JOINED or factors.entries(rest) > MOST_STORED:
-                raise _ShapeError("the order makes a table that is too large")
+                raise _ShapeError("the order produces a table that is too large")
             done[key] = _without(variable, rest, bucket, factors.sizes)
         buckets[min((turn[each] for each in rest), default=-1)].append((rest, done[key]))
     return math.fsum(float(table) for _, table in buckets[-1])
@@ -178,8 +182,8 @@ def _no_plan(instance: OperatorSharding, certificate: NoPlanCertificate) -> Chec
         pins = instance.view.pins.items()
         names = [owner.name for owner, pin in pins if any(word[0] == "P" for word, _ in pin)]
         message = (
-            "A partial sum is pinned where no signature makes one. "
-            "Remove the pin, or set `policy.to_partial`."
+            "A partial sum is pinned where no operator produces one. Remove the pin, or set "
+            "`policy.to_partial`."
         )
         where = ", ".join(names[:8])
         reason = Reason(code="pins-unreachable", constraint="pin", where=where, message=message)
@@ -197,7 +201,7 @@ def _too_small(instance: OperatorSharding, certificate: NoPlanCertificate, least
         raise _ShapeError("`smallest` is not a value for every variable")
     sharding, faults = read_plan(instance.view, costs.plan(values.tolist()))
     if faults:
-        raise _ShapeError(f"`smallest` is no plan: {faults[0].where}")
+        raise _ShapeError(f"`smallest` is not a valid plan: {faults[0].where}")
     memory = sharding.memory()
     term, total = max(memory, key=memory.__getitem__), sum(memory.values())
     remedy = "add devices"
@@ -205,8 +209,8 @@ def _too_small(instance: OperatorSharding, certificate: NoPlanCertificate, least
         can_recompute = term == "saved" and all(x.form.passes == 1 for x in instance.view.nodes)
         remedy = "shrink the batch" + " or set `training.recompute: layer`" * can_recompute
     message = (
-        f"Every plan needs at least {readable(least, SIZE, 5)}; the largest term of the smallest "
-        f"is `{term}` with {readable(memory[term], SIZE)}. "
-        f"Raise the limit to {limit(total, SIZE, upper=False)}, or {remedy}."
+        f"Every plan needs at least {readable(least, SIZE, 5)}; the largest part of the smallest "
+        f"plan is `{term}` with {readable(memory[term], SIZE)}. Raise the limit to "
+        f"{limit(total, SIZE, upper=False)}, or {remedy}."
     )
     return Reason(code="memory-too-small", constraint="limits.memory", where=term, message=message)

@@ -21,65 +21,67 @@ METRICS = {
     "step_time": Measure(meaning="Compute and communication of one step.", unit=DURATION),
     "compute_time": Measure(meaning="Roofline time of the operators.", unit=DURATION, is_main=True),
     "activation_time": Measure(
-        meaning="Moves of activations and their gradients, and collectives inside operators.",
+        meaning="Resharding of activations and their gradients, and collectives inside operators.",
         unit=DURATION,
         is_main=True,
     ),
     "parameter_time": Measure(
-        meaning="Moves of parameters and their gradients that compute does not hide.",
+        meaning="Exposed communication of parameters and their gradients.",
         unit=DURATION,
         is_main=True,
     ),
-    "unhidden_time": Measure(meaning="The step if compute hid no move.", unit=DURATION),
+    "unhidden_time": Measure(meaning="Step time without any overlap.", unit=DURATION),
     "memory": Measure(meaning="Peak memory of a device.", unit=SIZE, is_main=True),
-    "memory_parameters": Measure(meaning="Parameters at rest or kept gathered.", unit=SIZE),
+    "memory_parameters": Measure(
+        meaning="Stored parameters, and gathered ones that are kept.", unit=SIZE
+    ),
     "memory_states": Measure(meaning="Gradients and optimizer state.", unit=SIZE),
-    "memory_saved": Measure(meaning="Operands saved for the backward pass.", unit=SIZE),
+    "memory_saved": Measure(meaning="Activations saved for the backward pass.", unit=SIZE),
     "memory_working": Measure(meaning="Largest working set of an operator.", unit=SIZE),
     "megatron_memory": Measure(
-        meaning="Peak memory in Megatron-LM, for a plan with its layout made without its policy.",
+        meaning="Peak memory in Megatron-LM, for a plan that has its layout but not its policy.",
         label="memory in Megatron-LM",
         unit=SIZE,
         is_main=True,
     ),
     "sent": Measure(
-        meaning="What a device sends along each mesh dimension.",
+        meaning="Bytes that a device sends along each mesh dimension.",
         unit=SIZE,
         names=lambda instance: [each.name for each in instance.topology.dimensions],
     ),
-    "reshardings": Measure(meaning="Moves that send something."),
+    "reshardings": Measure(meaning="Reshardings that need communication."),
     "stages": Measure(meaning="Pipeline stages of a GNN.", is_main=True),
-    "graph_parts": Measure(meaning="Parts of the graph within a stage.", is_main=True),
-    "volume": Measure(meaning="What all devices send in an epoch.", unit=SIZE, is_main=True),
+    "graph_parts": Measure(meaning="Graph partitions within a stage.", is_main=True),
+    "volume": Measure(meaning="Bytes sent by all devices in an epoch.", unit=SIZE, is_main=True),
 }
 
 VIOLATIONS = {
     "sharding-incomplete": (
-        "The plan does not name every operator and parameter once, or has stages not on offer.",
+        "The plan does not list every operator and parameter once, or its stages are not allowed.",
         "no signature for `down`",
     ),
     "sharding-invalid": (
-        "A signature or placement does not exist, or cuts an axis unevenly.",
+        "A signature or placement does not exist, or shards an axis unevenly.",
         "attention split along `s`",
     ),
-    "sharding-forbidden": ("A pin or a framework rules the choice out.", "`B` with `w1: S0`"),
+    "sharding-forbidden": ("A pin or a framework does not allow this choice.", "`B` with `w1: S0`"),
     "partial-unreachable": (
-        "A partial sum is wanted of a tensor that is none.",
+        "An operator expects a partial sum, but the tensor is not one.",
         "`P` from `B` without `policy.to_partial`",
     ),
 }
 
 _INFERENCE = "This is one forward pass; `training: {}` adds gradients and optimizer state."
 _STALE = (
-    "Stages work with old embeddings of other chunks, which may cost accuracy. "
-    "Latency, memory bandwidth and the gradients of weights are not counted."
+    "Stages use stale embeddings of other chunks, which may reduce accuracy. Latency, memory "
+    "bandwidth and weight gradients are not counted."
 )
 
 
 def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Evaluation:
     """Return the step time (in seconds), metrics and violations of a plan."""
     if isinstance(plan, StagePlan) != (instance.pipeline is not None):
-        return _void(_incomplete("plans of kind `stages` go with `model.gnn.pipeline`"))
+        return _void(_incomplete("plans of kind `stages` need `model.gnn.pipeline`"))
     if isinstance(plan, StagePlan):
         return _evaluate_stages(instance, plan)
     view = instance.view
@@ -159,7 +161,7 @@ def _misnamed(view: View, plan: SignaturePlan) -> Iterator[Violation]:
         for name in Counter(due) - Counter(named):
             yield _incomplete(f"the {what} {name} is missing")
         for name in Counter(named) - Counter(due):
-            yield _incomplete(f"{name} is no {what}, or is named twice")
+            yield _incomplete(f"{name} is not a known {what}, or is listed twice")
 
 
 def _broken(sharding: Sharding, memory: dict[str, float]) -> Iterator[Violation]:
@@ -180,7 +182,7 @@ def _evaluate_stages(instance: OperatorSharding, plan: StagePlan) -> Evaluation:
     assert instance.model.gnn is not None
     epochs, stages, layers = offers(instance), len(plan.layers), instance.model.gnn.layers
     if stages not in epochs:
-        return _void(_incomplete(f"{stages} stages; on offer: {', '.join(map(str, epochs))}"))
+        return _void(_incomplete(f"{stages} stages; allowed: {', '.join(map(str, epochs))}"))
     if sum(plan.layers) != layers or max(plan.layers) > math.ceil(layers / stages):
         return _void(_incomplete(f"the stages do not share {layers} layers evenly"))
     epoch = epochs[stages]

@@ -68,8 +68,8 @@ def _add_mesh(
         )
         if tiers.domains > 1 and not isinstance(network.nic.efficiency, float):
             expansion.notes.append(
-                "Of the NICs' efficiency curves, the value at the largest size is used for all "
-                f"transfers: {network.nic.large_efficiency:.0%}."
+                "All transfers use the NICs' efficiency at the largest size of their curves: "
+                f"{network.nic.large_efficiency:.0%}."
             )
     inside = quantity(tiers.link_bandwidth * pool.fit.link_efficiency, RATE)
     dimensions.append({"name": "gpu", "size": tiers.gpus_per_domain, "bandwidth": inside})
@@ -107,9 +107,9 @@ def _add_transformer(expansion: Expansion, model: Transformer, sequence: int) ->
         )
     expansion.notes += uncounted_parameters_notes(model)
     if model.window_layers and (model.window or 0) < sequence:
-        expansion.notes.append("Windowed attention is priced as full attention.")
+        expansion.notes.append("Sliding-window attention is costed as full attention.")
     if model.moe_layers:
-        expansion.notes.append("Tokens are taken to be routed evenly; the router is left out.")
+        expansion.notes.append("Tokens are assumed to be routed evenly; the router is not counted.")
 
 
 def _pad_vocabulary(expansion: Expansion, vocabulary: int, tensor: int) -> None:
@@ -127,7 +127,7 @@ def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None
         raise ExpansionError(
             "job.flash_attention",
             "attention is one fused operator here, which never stores its scores",
-            "Remove `flash_attention: false`, or take `heterogeneous_training`.",
+            "Remove `flash_attention: false`, or use `heterogeneous_training`.",
         )
     fields = expansion.fields.setdefault("model", {})
     for own, name, example in (("sequence", "sequence", "4096"), ("batch", "global_batch", "64")):

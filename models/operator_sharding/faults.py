@@ -15,27 +15,27 @@ from planner.models.operator_sharding.view import View
 
 FAULTS = {
     "graph-fields": (
-        "The model is not described, or fields are given that do not go together.",
+        "The model is missing, or its fields cannot be combined.",
         "`transformer` without `batch`",
         "Add or remove the field that the message names.",
     ),
     "axis-letters": (
-        "Axes are not different small letters, or a letter has no length.",
+        "Axes are not distinct lowercase letters, or a letter has no length.",
         "`w: hh`",
         "Give each axis a letter, and each letter a length under `model.axes`.",
     ),
     "graph-name": (
-        "A name belongs to no tensor or operator, or to a tensor that is made later.",
+        "A name is not a tensor or operator, or refers to a tensor that is produced later.",
         "`inputs: [x, w9]`",
-        "Take the name in the message, or move the operator down.",
+        "Use the name in the message, or move the operator down.",
     ),
     "operator-shape": (
-        "The operands, letters or lengths of an operator do not suit its kind.",
+        "The operands, letters or lengths of an operator do not match its kind.",
         "a `matmul` with one operand",
         "Follow the example in the message.",
     ),
     "pin-layout": (
-        "A pin is no placement or signature of what it names, or two pins disagree.",
+        "A pin is not a valid placement or signature, or two pins conflict.",
         "`w1: S2` of a matrix",
         "Write one entry per mesh dimension, from those in the message.",
     ),
@@ -47,7 +47,7 @@ FAULTS = {
     "mesh-too-fine": (
         "A tensor has more than 700 placements on the mesh.",
         "three axes on four mesh dimensions",
-        "Merge mesh dimensions of like bandwidth.",
+        "Merge mesh dimensions of similar bandwidth.",
     ),
 }
 
@@ -81,7 +81,7 @@ def _model_faults(model: Model) -> Iterator[Issue]:
     owners |= dict.fromkeys(("batch", "sequence", "layers"), "transformer")
     for name, owner in owners.items():
         if getattr(model, name) and owner not in given:
-            yield _issue(f"model.{name}", f"`{name}` goes with `{owner}` only", "Remove it.")
+            yield _issue(f"model.{name}", f"`{name}` applies only with `{owner}`", "Remove it.")
     shape = model.transformer
     if shape is not None:
         if model.batch is None or model.sequence is None:
@@ -95,10 +95,10 @@ def _model_faults(model: Model) -> Iterator[Issue]:
 def _mesh_faults(instance: Fields) -> Iterator[Issue]:
     if instance.is_normalised:
         fix = "Remove `units`, and write every quantity with its unit."
-        yield _issue("units", "operator sharding has no normalised form", fix, "units-physical")
+        yield _issue("units", "operator sharding needs physical units", fix, "units-physical")
     names = [each.name for each in instance.topology.dimensions]
     if len(set(names)) < len(names):
-        message, fix = "two mesh dimensions share a name", "Give each a name of its own."
+        message, fix = "two mesh dimensions share a name", "Give each its own name."
         yield _issue("topology.dimensions", message, fix, "name-repeated")
     for name in instance.policy.frameworks:
         if not is_for(name, instance):
@@ -112,7 +112,7 @@ def _pipeline_faults(instance: Fields) -> Iterator[Issue]:
     path, mesh, training = "model.gnn.pipeline", instance.topology, instance.training
     if training is None or len(mesh.dimensions) > 1:
         fix = "Give `training: {}` and one dimension, or remove `pipeline`."
-        yield _issue(path, "stages are planned for training on one mesh dimension", fix)
+        yield _issue(path, "pipeline stages need training and a one-dimensional mesh", fix)
         return
     for name, value in {
         "limits.memory": instance.limits.memory,
@@ -122,10 +122,12 @@ def _pipeline_faults(instance: Fields) -> Iterator[Issue]:
         "training.recompute": training.recompute != "none",
     }.items():
         if value:
-            yield _issue(name, f"`{name}` has no part in the choice of stages", "Remove it.")
+            yield _issue(
+                name, f"`{name}` does not apply when planning pipeline stages", "Remove it."
+            )
     cuts, devices = [each.parts for each in instance.pipeline.partitions], mesh.dimensions[0].size
     if len(set(cuts)) < len(cuts) or any(devices % parts or parts == devices for parts in cuts):
-        message = f"parts are not different divisors of {devices} below {devices}"
+        message = f"`parts` must be distinct divisors of {devices} below {devices}"
         fix = f"The halo of {devices} parts is `gnn.halo`; name each smaller divisor at most once."
         yield _issue(f"{path}.partitions", message, fix)
 
@@ -135,7 +137,7 @@ def _choice_faults(view: View) -> Iterator[Issue]:
         count = sum(1 for _ in layouts.every_layout(layouts.placement_words(shape), view.sizes))
         if count > MOST_PLACEMENTS:
             message = f"`{tensor.name}` has {count} placements, more than {MOST_PLACEMENTS}"
-            fix = "Merge mesh dimensions of like bandwidth."
+            fix = "Merge mesh dimensions of similar bandwidth."
             yield _issue("topology.dimensions", message, fix, "mesh-too-fine")
     is_recomputed = view.training is not None and view.training.recompute == "layer"
     if is_recomputed and all(node.layer is None for node in view.nodes):

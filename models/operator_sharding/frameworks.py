@@ -13,12 +13,13 @@ MEGATRON = ("megatron", "megatron_sequence")
 FLOAT32 = 4
 
 RULES = {
-    "dtensor": "mesh dimensions cut an axis from left to right",
+    "dtensor": "mesh dimensions shard an axis from left to right",
     "jax": "no operator takes a partial sum",
-    "oneflow": "at most two mesh dimensions, which cut from left to right",
+    "oneflow": "at most two mesh dimensions, which shard from left to right",
     "megatron": "a dense `transformer`, tensor parallel on the last mesh dimension and data "
     "parallel on the others",
-    "megatron_sequence": "as `megatron`, with norms and sums split along the sequence",
+    "megatron_sequence": "as `megatron`, with sequence parallelism for norms and residual "
+    "additions",
 }
 
 

@@ -16,9 +16,9 @@ from planner.models.operator_sharding.view import View
 
 
 class OperatorSharding(Fields):
-    """Give every operator a signature on a device mesh so that one step takes the least time.
+    """Choose a sharding for every operator on a device mesh to minimise the step time.
 
-    The objective is the time of compute and re-sharding, within the memory of a device.
+    The step time is compute plus resharding; the plan must fit in the memory of a device.
     """
 
     @functools.cached_property
@@ -53,7 +53,7 @@ class OperatorSharding(Fields):
                 f"{model.vocabulary * model.hidden:,} parameters."
             )
         if model.window and model.window < (self.model.sequence or 0):
-            yield f"The windowed attention of `{model.name}` is priced as full attention."
+            yield f"The sliding-window attention of `{model.name}` is costed as full attention."
 
     def corrected(self) -> Self:
         """Send gradients at their own width, and count memory as Megatron-LM allocates it."""

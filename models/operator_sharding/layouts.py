@@ -111,7 +111,9 @@ def parse(written: str, words: dict[str, int], letters: str, sizes: Shape) -> La
     entries = re.sub(r"\(dim=|\(sum\)|[()\[\]]", "", written).replace(",", " ").split()
     entries *= len(sizes) if len(entries) == 1 else 1
     if len(entries) != len(sizes):
-        raise ValueError(f"`{written}` has {len(entries)} entries, the mesh {len(sizes)}")
+        raise ValueError(
+            f"`{written}` has {len(entries)} entries, but the mesh has {len(sizes)} dimensions"
+        )
     names = dict(_WORDS)
     for axis, letter in enumerate(letters):
         names |= {letter: f"S{axis}", f"S{axis}": letter}
@@ -120,14 +122,16 @@ def parse(written: str, words: dict[str, int], letters: str, sizes: Shape) -> La
         name, _, turn = re.sub("^S(?=[a-z]$)", "", entry.replace("Shard", "S")).partition(".")
         word = name if name in words else names.get(name, name)
         if word not in words or turn not in ("", "1", "2", "3", "4"):
-            raise ValueError(f"`{entry}` is none of {', '.join(words)}")
+            raise ValueError(f"`{entry}` is not one of {', '.join(words)}")
         read.append((word if sizes[at] > 1 else "B", int(turn or 5)))
     layout = []
     for at, (word, _) in enumerate(read):
         group = cutters(tuple(read), word)
         pieces = math.prod(sizes[each] for each in group)
         if words[word] % pieces:
-            raise ValueError(f"`{word}` is {words[word]} long and has no {pieces} even shards")
+            raise ValueError(
+                f"`{word}` has length {words[word]} and cannot be split into {pieces} equal shards"
+            )
         layout.append((word, group.index(at) if is_split(word) else 0))
     return tuple(layout)
 

@@ -12,22 +12,23 @@ class OperatorChoice(Record):
 
     name: Name
     signature: Written
-    """Per mesh dimension the letter that it splits, `B` (repeated), or `P`, `P0`, `P1` (partial
-    sums pass); `t.2 t.1` where the second dimension cuts first."""
+    """Per mesh dimension: the sharded axis, `B` (replicated), or `P`, `P0`, `P1` (partial sums pass
+    through). `t.2 t.1` means that the second dimension shards first.
+    """
 
 
 class ParameterChoice(Record):
-    """Where one parameter lies between steps."""
+    """The placement in which one parameter is stored between steps."""
 
     name: Name
     placement: Written
     """Per mesh dimension `S0`, `S1`, ... or `B`."""
     state: Written | None = None
-    """Of its gradient and optimizer state; that of the parameter if not given."""
+    """Placement of its gradient and optimizer state; by default that of the parameter."""
 
 
 class SignaturePlan(Plan):
-    """Every operator and parameter once, in any order; re-shardings take their fastest path."""
+    """Every operator and parameter once, in any order; resharding takes the fastest path."""
 
     kind: Literal["signatures"] = "signatures"
     operators: tuple[OperatorChoice, ...]
@@ -39,7 +40,7 @@ class StagePlan(Plan):
 
     kind: Literal["stages"] = "stages"
     layers: tuple[Count, ...]
-    """Layers of each stage, as even as can be."""
+    """Layers of each stage, as even as possible."""
 
 
 PLANS = (SignaturePlan, StagePlan)

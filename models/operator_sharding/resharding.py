@@ -64,7 +64,7 @@ class Router:
             found = self._paths[key] = self._search(tensor, source, target)
             small = tuple(min(size, 2) for size in self._view.sizes)
             if found and not arrives(found, small):
-                raise AuditError(f"blocks do not get from {text(source)} to {text(target)}")
+                raise AuditError(f"cannot reshard from {text(source)} to {text(target)}")
         return self._paths[key]
 
     def _search(self, tensor: Tensor, source: Layout, target: Layout) -> Path | None:

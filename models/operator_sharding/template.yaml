@@ -1,4 +1,4 @@
-# How every tensor of a model lies on a mesh of devices.
+# Choose how every tensor of a model is sharded on a device mesh (DP, TP, SP, EP, FSDP).
 problem: operator_sharding
 schema_version: 1
 name: LLaMA-3 8B on four nodes
@@ -10,7 +10,7 @@ job: {sequence: 4096, global_batch: 32}
 training: {recompute: none}           # or `layer`; `training: null` for inference
 
 # pin: {w_head: [B, S1], attention_*: [b, b]}   # one entry per mesh dimension
-# policy: {frameworks: [dtensor]}               # only what these can express
+# policy: {frameworks: [dtensor]}               # only plans these can run
 
 # `planner check --expanded` shows the problem's own fields. In place of `cluster`:
 # topology:
@@ -18,7 +18,7 @@ training: {recompute: none}           # or `layer`; `training: null` for inferen
 #     - {name: node, size: 4, bandwidth: 50 GB/s, latency: 10 us}
 #     - {name: gpu, size: 8, bandwidth: 400 GB/s, latency: 2 us}
 #   device: {compute: 400 TFLOP/s, memory_bandwidth: 3 TB/s}   # achieved, not peak
-# limits: {memory: 80 GB}      # of one device
+# limits: {memory: 80 GB}      # per device
 #
 # In place of `model` and `job`: `moe`, `gnn`, or a graph of your own:
 # model:

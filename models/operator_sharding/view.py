@@ -163,7 +163,12 @@ class View:
         try:
             layout = self.read(owner, written, is_pin=True)
         except ValueError as error:
-            fix = "Write one entry per mesh dimension, with cuts that divide their axes."
+            fix = "Write one entry per mesh dimension, with shard counts that divide their axes."
             raise wrong("pin-layout", loc, f"`{name}`: {error}", fix) from None
         if self.pins.setdefault(owner, layout) != layout:
-            raise wrong("pin-layout", loc, f"two patterns pin `{name}` differently", "Narrow one.")
+            raise wrong(
+                "pin-layout",
+                loc,
+                f"two patterns pin `{name}` differently",
+                "Make one pattern more specific.",
+            )

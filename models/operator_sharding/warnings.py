@@ -11,12 +11,12 @@ from planner.models.operator_sharding.view import View
 
 WARNINGS = {
     "memory-traffic-free": (
-        "A model given by name has no memory bandwidth, so only FLOP take time.",
+        "A named model is planned without a memory bandwidth, so only FLOP take time.",
         "`device: {compute: 400 TFLOP/s}`",
         "Set `topology.device.memory_bandwidth`.",
     ),
     "overlap-exceeds-compute": (
-        "More communication counts as hidden than there is compute to hide it behind.",
+        "`training.hidden` overlaps more communication than there is compute.",
         "`hidden: 1` with 1.3 s of collectives and 0.9 s of compute",
         "Lower `training.hidden`.",
     ),
@@ -59,7 +59,8 @@ def uncounted_time(sharding: Sharding, compute: float, hidden: float) -> Iterato
         yield PlanWarning(
             code="overlap-exceeds-compute",
             field="training.hidden",
-            message=f"{readable(hidden, DURATION)} of communication count as hidden behind only "
+            message=f"{readable(hidden, DURATION)} of communication are assumed to overlap "
+            f"with only "
             f"{readable(compute, DURATION)} of compute. Lower `training.hidden`.",
         )
     for tensor in () if view.training else view.tensors.values():

@@ -33,7 +33,7 @@ NAMES = (
 def refuses(name: str, instance: OperatorSharding) -> str | None:
     """Say why a baseline has no layout for an instance."""
     if name.startswith("megatron") and not frameworks.is_for(name, instance):
-        return "it is a layout of a dense `model.transformer`"
+        return "it needs a dense `model.transformer`"
     return None
 
 
@@ -155,7 +155,7 @@ def opening(instance: OperatorSharding, run: Run) -> None:
 def _solve(name: str, instance: OperatorSharding, run: Run) -> Answer:
     point = layout(name, instance)
     if point is None:
-        return Answer(notes=("This layout does not make the partial sums that are pinned.",))
+        return Answer(notes=("This layout does not produce the partial sums that are pinned.",))
     return Answer(plan=instance.costs.plan(point.values), objective=point.seconds)
 
 

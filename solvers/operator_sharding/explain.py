@@ -19,15 +19,15 @@ from planner.solvers.operator_sharding.alternatives import Alternative, Alternat
 
 REASONS = {
     "dear-resharding": (
-        "One of the moves that take longest, with its collectives (`planner explain`).",
+        "One of the slowest reshardings, with its collectives (`planner explain`).",
         "gradient of `w1` from `P` to `S0`",
     ),
     "placement-decided": (
-        "Why one of the largest parameters rests where it does.",
-        "replicated, since a split adds gathers",
+        "The reason for the placement of one of the largest parameters.",
+        "replicated, since sharding adds all-gathers",
     ),
     "next-signature": (
-        "The next best split of one of the longest operators, or another number of stages.",
+        "The next best sharding of one of the slowest operators, or another number of stages.",
         "`f` instead of `t` adds 240 us",
     ),
 }
@@ -35,13 +35,13 @@ REASONS = {
 T = TypeVar("T")
 SHOWN = 4
 _TERMS = {
-    "gather": "the gathers before its use decide",
-    "update": "the move of the new weights decides",
-    "memory": "the memory limit decides",
-    "tie": "time does not decide",
-    "pin": "its pin decides",
-    "no_choice": "lengths and policy leave no shard of another size",
-    "nothing": "that is not the best",
+    "gather": "this needs the least all-gather time",
+    "update": "this needs the least time to distribute updated weights",
+    "memory": "the memory limit requires it",
+    "tie": "an alternative is equally fast",
+    "pin": "it is pinned",
+    "no_choice": "axis lengths and policy allow no other shard size",
+    "nothing": "this is not the best placement",
 }
 
 
@@ -78,7 +78,7 @@ def _heaviest(
     for each in things:
         groups[key(each)].append(each)
     for group in sorted(groups.values(), key=lambda group: -sum(map(weight, group)))[:SHOWN]:
-        rest = f" and {len(group) - 1} like it" * (len(group) > 1)
+        rest = f" and {len(group) - 1} similar" * (len(group) > 1)
         yield group[len(group) // 2], rest, sum(map(weight, group))
 
 
@@ -115,8 +115,9 @@ def _moves(sharding: Sharding) -> Iterator[Reason]:
             code="dear-resharding",
             constraint=f"topology.dimensions[{max(steps, key=lambda x: x.seconds).dimension}]",
             where=move.tensor.name + rest,
-            message=f"{move.phase.capitalize()} from `{text(move.source)}` to `{text(move.target)}`"
-            f"{', twice' * (move.times > 1)}: {path}; {readable(seconds, DURATION)} in all.",
+            message=f"{move.phase.capitalize()} from `{text(move.source)}` to "
+            f"`{text(move.target)}`{', twice' * (move.times > 1)}: {path}; "
+            f"{readable(seconds, DURATION)} in total.",
         )
 
 
@@ -125,7 +126,7 @@ def _change(found: Alternative) -> str:
         return f"{'saves' if value < 0 else 'adds'} {readable(abs(value), dimension)}"
 
     memory = f" and {signed(found.memory, SIZE)}" if found.memory else ""
-    others = "chosen anew, memory aside" if found.memory is None else "unchanged"
+    others = "re-optimised, ignoring memory" if found.memory is None else "unchanged"
     return f"`{text(found.layout)}` {signed(found.seconds, DURATION)}{memory}, all else {others}."
 
 
@@ -135,10 +136,10 @@ def _parameters(sharding: Sharding, others: Alternatives) -> Iterator[Reason]:
         view.parameters, lambda x: (role_of(x.name), x.shape, sharding.home(x)), lambda x: x.size
     ):
         (term, found), home = others.decision(tensor), sharding.home(tensor)
-        message = "Replicated" if home == view.everywhere else f"Rests in `{text(home)}`"
+        message = "Replicated" if home == view.everywhere else f"Stored as `{text(home)}`"
         message += f"; {_TERMS[term]}" + (f": {_change(found)}" if found else ".")
         if home == view.everywhere and view.limit is None and found:
-            message += " No `limits.memory` asks for less."
+            message += " There is no `limits.memory` to favour a smaller shard."
         field = {"memory": "limits.memory", "pin": "pin"}.get(term, "model")
         yield Reason(
             code="placement-decided", constraint=field, where=tensor.name + rest, message=message

@@ -7,8 +7,8 @@ from planner.solvers.operator_sharding import baselines, milp, pricing
 from planner.solvers.operator_sharding.elimination import elimination_of
 
 _ROOM = "planner.solvers.operator_sharding"
-_STAGES = "`model.gnn.pipeline` asks for stages; take `layer_level`"
-_WIDE = "the graph is too wide for exact tables, which pins and fewer mesh dimensions shrink"
+_STAGES = "`model.gnn.pipeline` asks for pipeline stages; use `layer_level`"
+_WIDE = "the graph is too wide for exact elimination, unless you add pins or merge mesh dimensions"
 
 
 def recheck_seconds(instance: OperatorSharding, answer: Answer) -> float:
@@ -28,23 +28,23 @@ def _not_exact(instance: OperatorSharding, *, has_limit: bool) -> str | None:
     if not elimination_of(instance).is_narrow:
         return _WIDE
     if instance.limits.memory is None:
-        return "there is no memory limit; take `elimination`" if has_limit else None
-    return None if has_limit else "there is a memory limit; take `memory_price`"
+        return "there is no memory limit; use `elimination`" if has_limit else None
+    return None if has_limit else "there is a memory limit; use `memory_price`"
 
 
 def _not_relaxed(instance: OperatorSharding) -> str | None:
     if instance.pipeline:
         return _STAGES
     if elimination_of(instance).is_narrow:
-        return "exact tables fit; take `elimination` or `memory_price`"
+        return "exact elimination is possible; use `elimination` or `memory_price`"
     if pricing.tightest(instance) is None:
-        return "too many tensors are alive at once; take `milp`, or pin some operators"
+        return "too many tensors are live at once; use `milp`, or pin some operators"
     return None
 
 
 def _milp_fits(instance: OperatorSharding) -> str | None:
     if milp.columns(instance.costs) <= milp.QUICK_COLUMNS or _not_relaxed(instance):
-        return "the graph is too wide to eliminate"
+        return "the graph is too wide for variable elimination"
     return None
 
 
@@ -62,7 +62,8 @@ METHODS = (
     Method(
         name="elimination",
         proves="exact",
-        summary="Minimises one operator out after the other; equal layers are worked out once.",
+        summary="Exact variable elimination over the operators; identical layers are "
+        "computed once.",
         entry=f"{_ROOM}.pricing:solve",
         refuses=lambda instance: _not_exact(instance, has_limit=False),
         fits=lambda instance: "exact, and no memory limit couples the operators",
@@ -71,16 +72,18 @@ METHODS = (
     Method(
         name="memory_price",
         proves="bounded",
-        summary="Eliminates with a price on memory, splices plans, and splits into cases.",
+        summary="Variable elimination with Lagrangian relaxation of the memory limit, and "
+        "branch and "
+        "bound.",
         entry=f"{_ROOM}.pricing:solve",
         refuses=lambda instance: _not_exact(instance, has_limit=True),
-        fits=lambda instance: "a price turns the memory limit into a few eliminations",
+        fits=lambda instance: "the memory limit can be handled by Lagrangian relaxation",
         wins_on="llama3_8b_tight",
     ),
     Method(
         name="milp",
         proves="exact",
-        summary="The integer programme in PuLP; the duals of its relaxation are the proof.",
+        summary="An integer program in PuLP; the duals of its LP relaxation are the certificate.",
         entry=f"{_ROOM}.milp:solve",
         isolated=True,
         opening=f"{_ROOM}.baselines:opening",
@@ -90,10 +93,12 @@ METHODS = (
     Method(
         name="relaxed_elimination",
         proves="bounded",
-        summary="Eliminates with the moves of much-read tensors priced for pairs of readers.",
+        summary="Variable elimination with resharding costs relaxed to pairs of consumers.",
         entry=f"{_ROOM}.pricing:solve",
         refuses=_not_relaxed,
-        fits=lambda instance: "too wide for exact tables and too large for the MILP",
+        fits=lambda instance: (
+            "the graph is too wide for exact elimination and too large for the MILP"
+        ),
         wins_on="unfused_attention",
     ),
     Method(
@@ -102,13 +107,20 @@ METHODS = (
         summary="Tries every number of pipeline stages of a GNN, as in GNNPipe.",
         entry=f"{_ROOM}.layer_level:solve",
         refuses=lambda instance: None if instance.pipeline else "there is no `model.gnn.pipeline`",
-        fits=lambda instance: "the instance asks for stages",
+        fits=lambda instance: "the instance asks for pipeline stages",
         wins_on="gnn_pipeline",
     ),
-    _baseline("data_parallel", "Splits the batch everywhere; parameters are replicated."),
-    _baseline("fully_sharded", "Splits the batch everywhere, and parameters too, as FSDP does."),
-    _baseline("megatron", "Tensor parallel on the last mesh dimension, data parallel on others."),
-    _baseline("megatron_sequence", "As `megatron`, with norms and sums split along the sequence."),
-    _baseline("per_dimension", "Solves each mesh dimension alone and stitches the answers."),
-    _baseline("propagate", "Gives each operator in turn what is cheapest after those before it."),
+    _baseline(
+        "data_parallel", "Data parallelism: the batch is sharded and parameters are replicated."
+    ),
+    _baseline("fully_sharded", "FSDP: the batch and the parameters are sharded over all devices."),
+    _baseline(
+        "megatron", "Tensor parallel on the last mesh dimension, data parallel on the others."
+    ),
+    _baseline("megatron_sequence", "As `megatron`, with sequence parallelism."),
+    _baseline("per_dimension", "Solves each mesh dimension separately and combines the results."),
+    _baseline(
+        "propagate",
+        "Greedy propagation: each operator takes its cheapest sharding given the earlier ones.",
+    ),
 )

@@ -36,7 +36,7 @@ def refuses(instance: OperatorSharding) -> str | None:
     if count <= MOST_COLUMNS:
         return None
     return (
-        f"it would have {count:,} columns, more than {MOST_COLUMNS:,}; take `auto`, pin some "
+        f"it would have {count:,} columns, more than {MOST_COLUMNS:,}; use `auto`, pin some "
         "operators or merge mesh dimensions"
     )
 
@@ -163,6 +163,6 @@ def _no_plan(instance: OperatorSharding, run: Run) -> Answer:
         code="memory-too-small" if has_limit else "pins-unreachable",
         constraint="limits.memory" if has_limit else "pin",
         where="every device",
-        message="No plan keeps pins and limits. Raise the limit, or remove pins.",
+        message="No plan satisfies both the pins and the limits. Raise the limit, or remove pins.",
     )
     return Answer(infeasible=True, solver="highs", reasons=(reason,))

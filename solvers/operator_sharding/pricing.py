@@ -281,7 +281,11 @@ class _Search:
                 cases=tuple(self.root.proof(bound)),
             )
         is_open = self.stopped_by is None and not self._is_within(bound, 1e-6)
-        more = "`milp` is exact." if self.readers else "`--gap 1e-7` with a time limit goes on."
+        more = (
+            "`milp` is exact."
+            if self.readers
+            else "To continue, use `--gap 1e-7` with a time limit."
+        )
         return Answer(
             plan=None if best is None else self.costs.plan(best.values),
             objective=None if best is None else best.seconds,

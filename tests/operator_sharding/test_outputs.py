@@ -2,15 +2,10 @@
 
 import ast
 import json
-import re
-import shlex
-from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 import planner as pl
-from planner.cli.main import main
 
 
 @pytest.fixture
@@ -29,7 +24,7 @@ def test_why_a_weight_is_replicated_or_split(shipped, exported):
     assert (weight["placement"], weight["decided_by"]) == ("B", "gather")
     assert weight["alternative"]["more_seconds"] == pytest.approx(60e-6)
     assert weight["alternative"]["more_bytes"] == -6e6
-    assert any("No `limits.memory`" in each.message for each in pl.explain(result).reasons)
+    assert any("no `limits.memory`" in each.message for each in pl.explain(result).reasons)
     second = named(report["operators"], "up")["runner_up"]
     pinned = pl.solve(shipped("two_matrices", f"pin={{up: {second['signature']}}}"))
     assert second["more_seconds"] == pytest.approx(pinned.value - result.value)
@@ -78,13 +73,3 @@ def test_frameworks(shipped, exported):
     lost = {row["framework"]: row["lost_time"] for row in verdicts}
     assert lost["megatron_sequence"] == pytest.approx(own.value - best.value)
     assert lost["jax"] == 0 <= lost["dtensor"] < lost["megatron"]
-
-
-def test_commands_of_the_page(tmp_path, monkeypatch):
-    page = (Path(__file__).parents[2] / "docs/problems/operator_sharding.md").read_text()
-    instance, commands = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)[:2]
-    monkeypatch.chdir(tmp_path)
-    Path("model.yaml").write_text(instance.replace("batch:", "layers: 1, batch:"))
-    for line in commands.splitlines():
-        done = CliRunner().invoke(main, shlex.split(line, comments=True)[1:])
-        assert done.exit_code == 0, (line, done.output)

@@ -101,7 +101,7 @@ def test_a_refusal_names_the_true_obstacle(exported):
     embedding, *others = plan.parameters
     sharded = embedding.model_copy(update={"placement": "S1 S0"})
     result = pl.evaluate(job(), plan.model_copy(update={"parameters": (sharded, *others)}))
-    with pytest.raises(pl.CapabilityError, match="`w_embedding` rests as `S1 S0`"):
+    with pytest.raises(pl.CapabilityError, match="`w_embedding` is stored as `S1 S0`"):
         exported(result, "megatron-layout")
 
 

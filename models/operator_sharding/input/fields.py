@@ -26,7 +26,7 @@ def _letters(value: object) -> object:
         value = "".join(value)
     word = "" if value is None else re.sub(r"[\s,]", "", str(value))
     if not re.fullmatch("[a-z]{0,6}", word) or len(set(word)) < len(word):
-        message = f"`{word[:60]}` is not up to six different small letters"
+        message = f"`{word[:60]}` is not a list of up to six distinct lowercase letters"
         raise fault("axis-letters", message, "Give each axis a letter of its own, as in `th`.")
     return word
 
@@ -53,84 +53,85 @@ class MeshDimension(Record):
     """One dimension of the device mesh."""
 
     name: Name
-    """What plans call it, for example `node` or `gpu`."""
+    """Name used in plans, for example `node` or `gpu`."""
     size: Annotated[int, Field(strict=True, ge=1, le=65_536), WHOLE]
-    """Devices along it."""
+    """Number of devices along this dimension."""
     bandwidth: Rate
-    """What one device sends along it while all do."""
+    """Bandwidth per device along this dimension while all devices send."""
     latency: Duration = 0.0
-    """Of one ring step."""
+    """Latency of one ring step."""
 
 
 class Device(Record):
-    """What one device achieves; not its peak."""
+    """The achieved, not peak, performance of a device."""
 
     compute: Compute
     """Floating-point operations per second."""
     memory_bandwidth: Rate | None = None
-    """Without it, operators that have no FLOP take no time."""
+    """Memory bandwidth; without it, operators with no FLOP take no time."""
 
 
 class Mesh(Record):
-    """Equal devices on a grid; ranks count along the last dimension first."""
+    """Identical devices on a grid; the last dimension has consecutive ranks."""
 
     kind: Literal["mesh"] = "mesh"
     dimensions: Annotated[tuple[MeshDimension, ...], Field(min_length=1, max_length=4)]
-    """Slowest first."""
+    """The mesh dimensions, slowest first."""
     device: Device
-    """Any one of the devices."""
+    """The performance of each device."""
 
 
 class Operator(Record):
-    """One operator; it stands after those whose outputs it reads."""
+    """One operator, listed after those whose outputs it reads."""
 
     name: Name
-    """Used once."""
+    """A unique name."""
     kind: Kind
-    """Decides which letters may be split, the FLOP, and what is saved for the backward pass."""
+    """Determines which axes can be sharded, the FLOP, and what is saved for the backward pass."""
     inputs: Annotated[tuple[Name, ...], Field(min_length=1, max_length=8)]
-    """Its operands; of an `embedding` the ids, then the table."""
+    """The operands; for an `embedding`, the ids and then the table."""
     output: Annotated[Mapping[Name, Letters], Field(min_length=1, max_length=1)]
-    """Name and axes of the tensor that it makes."""
+    """Name and axes of the output tensor."""
     reads: tuple[Letters, ...] | None = None
-    """Letters of each operand inside this operator, where they are not those of the tensors."""
+    """Axis letters of each operand within this operator, if they differ from the tensor's own."""
     axis: Letters | None = None
-    """Letter that it works along: the sequence of `attention` (default `s`), the last of the first
-    operand for `norm` and `cross_entropy`, the first for `aggregate`, the last but one for
-    `dispatch` and `combine`."""
+    """The axis it operates on: the sequence of `attention` (default `s`), the last of the first
+    operand for `norm` and `cross_entropy`, the first for `aggregate`, the second to last for
+    `dispatch` and `combine`.
+    """
     flop: Annotated[float, Field(ge=0, le=1e30), NUMBER] | None = None
-    """Of the forward pass; counted for `matmul` and `attention`, else 0."""
+    """FLOP of the forward pass; computed for `matmul` and `attention`, otherwise 0 by default."""
     top: Count = 1
     """`dispatch`, `combine`: experts per token."""
     halo: Halo | None = None
-    """Required of `aggregate`: mean number of foreign parts that need a vertex."""
+    """Required for `aggregate`: mean number of other partitions that need a vertex."""
     layer: Annotated[int, Field(strict=True, ge=0, le=100_000), WHOLE] | None = None
-    """Number of its layer, for `training.recompute` and pictures."""
+    """Layer index, for `training.recompute` and plots."""
 
 
 class Transformer(Record):
     """The shape of a decoder-only transformer."""
 
     layers: Layers
-    """Blocks of attention and feed-forward."""
+    """Transformer layers."""
     hidden: Count
-    """Width of the residual stream."""
+    """Hidden size."""
     heads: Count
     """Query heads."""
     kv_heads: Count | None = None
-    """Key-value groups; as many as heads if not given."""
+    """Key-value heads (GQA); by default equal to `heads`."""
     head: Count | None = None
-    """Width of a head; hidden / heads if not given."""
+    """Head dimension; by default hidden / heads."""
     ffn: Count
     """Width of the feed-forward block."""
     vocabulary: Count
-    """Rows of the embedding."""
+    """Vocabulary size."""
     gated: bool = False
-    """Whether the feed-forward block has three matrices."""
+    """Whether the MLP is gated (three matrices, as in SwiGLU)."""
     experts: Count = 1
-    """Feed-forward blocks per layer."""
+    """Experts per layer; 1 for a dense model."""
     top: Count = 2
-    """Experts per token, where there are several."""
+    """Experts per token (top-k)."""
 
 
 def transformer_fields(model: shared.Transformer) -> dict[str, Any]:
@@ -146,8 +147,8 @@ def transformer_fields(model: shared.Transformer) -> dict[str, Any]:
         lacking.append("dense layers among MoE layers")
     if lacking:
         label = f"`{model.name}`" if model.name else "the model"
-        message = f"{label} has {', '.join(lacking)}, which `operator_sharding` cannot price"
-        fix = "Take `hierarchical_sharding`, or list the model's `operators`."
+        message = f"{label} has {', '.join(lacking)}, which `operator_sharding` does not model"
+        fix = "Use `hierarchical_sharding`, or list the model's `operators`."
         raise fault("model-unsupported", message, fix)
     fields = model.model_dump(include={"layers", "hidden", "heads", "vocabulary", "gated"})
     fields |= {"kv_heads": model.key_value_heads, "ffn": model.effective_feed_forward}
@@ -169,50 +170,53 @@ class Moe(Record):
     """A stack of mixture-of-experts blocks without attention; routing is balanced."""
 
     layers: Layers = 1
-    """Blocks."""
+    """Number of blocks."""
     tokens: Length
-    """Of one step, on all devices together."""
+    """Tokens per step, over all devices."""
     hidden: Count
-    """Width of the residual stream."""
+    """Hidden size."""
     ffn: Count
     """Width of an expert."""
     experts: Count
-    """Of one block."""
+    """Experts per block."""
     top: Count = 1
     """Experts per token."""
 
 
 class Partition(Record):
-    """One way to cut the graph of a GNN."""
+    """One partitioning of the graph of a GNN."""
 
     parts: Annotated[int, Field(strict=True, ge=2, le=65_536), WHOLE]
-    """Number of parts."""
+    """Number of partitions."""
     halo: Halo
-    """Mean number of foreign parts that need a vertex."""
+    """Mean number of other partitions that need a vertex."""
 
 
 class Pipeline(Record):
     """Layer-level parallelism after GNNPipe (Chen et al., arXiv 2308.10087)."""
 
     chunks: Count
-    """Pieces of the graph that follow each other through the stages."""
+    """Chunks of the graph that are pipelined through the stages."""
     partitions: Annotated[tuple[Partition, ...], Field(max_length=200)] = ()
-    """Cuts on offer beside none and the one over all devices, whose halo is `gnn.halo`."""
+    """Candidate partitionings, in addition to none and the one over all devices (halo `gnn.halo`).
+    """
 
 
 class Gnn(Record):
-    """A graph neural network on a whole graph: aggregate, matmul and activation per layer."""
+    """A full-graph GNN: aggregation, matmul and activation in each layer."""
 
     layers: Layers
     """Rounds of aggregation."""
     vertices: Length
-    """Of the graph."""
+    """Number of vertices."""
     width: Count
-    """Features of a vertex."""
+    """Features per vertex."""
     halo: Halo
-    """Mean number of foreign parts that need a vertex, along a mesh dimension that splits them."""
+    """Mean number of other partitions that need a vertex, along a mesh dimension that shards
+    vertices.
+    """
     pipeline: Pipeline | None = None
-    """Asks for the number of pipeline stages instead of a signature per operator."""
+    """Plan the number of pipeline stages instead of a signature per operator."""
 
 
 class Model(Record):
@@ -225,69 +229,76 @@ class Model(Record):
     parameters: Mapping[Name, Letters] = {}
     """With `operators`: the weights."""
     operators: Annotated[tuple[Operator, ...], Field(max_length=20_000)] = ()
-    """The graph, in an order in which it can run."""
+    """The operators in topological order."""
     transformer: Annotated[
         Transformer | None,
         BeforeValidator(_by_name, json_schema_input_type=Transformer | str | None),
     ] = None
-    """A shape, or a model of the catalog such as `llama-3-8b` or `mixtral-8x7b`. Of a named model,
-    a tied embedding counts twice and windowed attention as full attention."""
+    """A shape, or a model of the catalog such as `llama-3-8b` or `mixtral-8x7b`. For a named model,
+    a tied embedding counts twice and sliding-window attention as full attention.
+    """
     batch: Count | None = None
-    """With `transformer`: sequences of one step, on all devices together."""
+    """With `transformer`: global batch size in sequences."""
     sequence: Count | None = None
-    """With `transformer`: tokens of a sequence."""
+    """With `transformer`: sequence length in tokens."""
     layers: Layers | None = None
-    """With `transformer`: so many layers instead of its own."""
+    """With `transformer`: overrides its number of layers."""
     moe: Moe | None = None
-    """Expert blocks alone; with attention they are a `transformer` with `experts`."""
+    """MoE blocks without attention; for a full model use `transformer` with `experts`."""
     gnn: Gnn | None = None
     """A graph neural network."""
     element_bytes: Width = 2.0
-    """Bytes of an element; ids and losses have 4."""
+    """Bytes per element; ids and losses always have 4."""
     bytes: Mapping[Name, Width] = {}
-    """Bytes of an element of single tensors. Names may hold `*`: `w_*: 1` for 8-bit weights."""
+    """Bytes per element of individual tensors. Names may contain `*`: `w_*: 1` for 8-bit weights.
+    """
 
 
 class Training(Record):
     """A step has a backward pass and an update."""
 
     optimizer_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 12.0
-    """Optimizer state per parameter."""
+    """Bytes of optimizer state per parameter."""
     gradient_bytes: Annotated[float, Field(ge=0, le=64), NUMBER] = 2.0
-    """Of a gradient in memory."""
+    """Bytes per gradient in memory."""
     reduce_at_gradient_bytes: bool | None = None
-    """Whether a gradient that is wider than its parameter is also sent with `gradient_bytes`.
-    Loading sets it to true unless it is given."""
+    """Whether a gradient that is wider than its parameter is also sent with `gradient_bytes`. True
+    by default in loaded files.
+    """
     keep_gathered: bool = False
-    """Whether gathered parameters stay in memory for the backward pass, which saves a gather."""
+    """Whether gathered parameters stay in memory for the backward pass, which saves an all-gather.
+    """
     recompute: Literal["none", "layer"] = "none"
-    """`layer`: only inputs of layers are saved, and the operands of one layer; forward compute and
-    moves of activations count twice."""
+    """`layer`: save only layer inputs and the operands of one layer; forward compute and activation
+    resharding count twice.
+    """
     hidden: Share = 0.0
-    """Share of the moves of parameters and their gradients that compute hides."""
+    """Fraction of parameter and gradient communication that overlaps with compute."""
 
 
 class Limits(Record):
-    """What a plan must keep to."""
+    """Constraints on the plan."""
 
     memory: Size | None = None
-    """Of one device."""
+    """Memory per device."""
 
 
 class Policy(Record):
-    """Which plans count."""
+    """Restrictions on the plans to choose from."""
 
     to_partial: bool = False
-    """Whether a copy may be turned into a partial sum, which few frameworks can do."""
+    """Whether a replicated tensor may become a partial sum, which few frameworks support."""
     frameworks: tuple[Framework, ...] = ()
     """Only signatures and placements that all of these can express."""
     framework_memory: bool | None = None
     """Whether `megatron` and `megatron_sequence` also count memory as Megatron-LM allocates it,
-    with unsharded gradients. Loading sets it to true unless it is given."""
+    with unsharded gradients. True by default in loaded files.
+    """
     regather_inputs: bool | None = None
-    """Whether `megatron_sequence` and the metric `megatron_memory` count the output of a norm as
-    saved split along the sequence; Megatron-LM gathers it again beside the backward pass. Loading
-    sets it to true for a dense transformer, unless it is given or `framework_memory` is false."""
+    """Whether `megatron_sequence` and the metric `megatron_memory` count a norm's output as saved
+    in sequence shards; Megatron-LM gathers it again during the backward pass. In loaded files it is
+    true by default for a dense transformer, unless `framework_memory` is false.
+    """
 
 
 class Fields(Instance):
@@ -296,18 +307,19 @@ class Fields(Instance):
     problem: Literal["operator_sharding"]
     schema_version: Literal[1]
     topology: Mesh
-    """The devices."""
+    """The device mesh."""
     model: Model
-    """What they compute."""
+    """The model or operator graph."""
     training: Training | None = None
-    """`{}` for training with the defaults; left out for inference."""
+    """`{}` for training with the defaults; omit it for inference."""
     limits: Limits = Limits()
-    """What a plan must keep to."""
+    """Constraints on the plan."""
     pin: Annotated[Mapping[Name, Written], Field(max_length=50_000)] = {}
-    """The signature of an operator, where a parameter rests, where an input arrives, or where an
-    activation is moved before it is read. Names may hold `*`."""
+    """Fixes an operator's signature, or the placement of a parameter, input or activation. Names
+    may contain `*`.
+    """
     policy: Policy = Policy()
-    """Which plans count."""
+    """Restrictions on the plans to choose from."""
 
     @property
     def pipeline(self) -> Pipeline | None:

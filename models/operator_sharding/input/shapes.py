@@ -20,7 +20,7 @@ _SAVE_NOTHING = ("add", "dispatch", "combine", "aggregate")
 
 
 class GraphError(PicklableError, ValueError):
-    """Faults of the input that leave no graph to plan."""
+    """Input errors that leave no graph to plan."""
 
     def __init__(self, *issues: Issue) -> None:
         super().__init__(issues[0].message)
@@ -36,7 +36,7 @@ def unknown(loc: Loc, what: str, name: str, known: Collection[str]) -> GraphErro
     """Return the error of a name that leads nowhere, with the names closest to it."""
     close = ", ".join(f"`{each}`" for each in difflib.get_close_matches(name, known, 5, 0.0))
     fix = f"Closest: {close}." if close else "List it under `model.inputs`."
-    return wrong("graph-name", loc, f"`{name}` is no {what}", fix)
+    return wrong("graph-name", loc, f"`{name}` is not a known {what}", fix)
 
 
 def build_graph(model: Model, training: Training | None) -> tuple[list[Node], dict[str, Tensor]]:
@@ -93,13 +93,13 @@ def _widths(model: Model) -> dict[str, float]:
         for name in sorted(names):
             if (name == key or name not in model.bytes) and widths.setdefault(name, width) != width:
                 message = f"two patterns give `{name}` different bytes"
-                raise wrong("graph-fields", loc, message, "Narrow one.")
+                raise wrong("graph-fields", loc, message, "Make one pattern more specific.")
     return widths
 
 
 def _require_new(loc: Loc, name: str, known: Collection[str]) -> None:
     if name in known:
-        raise wrong("name-repeated", loc, f"`{name}` is used twice", "Give each a name of its own.")
+        raise wrong("name-repeated", loc, f"`{name}` is used twice", "Give each its own name.")
 
 
 def _length(model: Model, letter: str, loc: Loc) -> int:
@@ -131,8 +131,8 @@ def _form(
     reads = operator.reads or tuple(tensor.letters for tensor in operands)
     lengths = _lengths(reads, operands, loc)
     if not _suits(kind, reads, out):
-        message = f"`{','.join(reads)}->{out}` is no `{kind}`"
-        fix = f"One is `{_EXAMPLES[kind]}`; `reads` gives operands other letters."
+        message = f"`{','.join(reads)}->{out}` is not a valid `{kind}`"
+        fix = f"An example is `{_EXAMPLES[kind]}`; use `reads` to rename the axes of operands."
         raise wrong("operator-shape", loc, message, fix)
     axis = _axis(operator, reads[0], out, loc)
     lengths |= {each: _length(model, each, loc) for each in out if each not in lengths}
@@ -170,8 +170,15 @@ def _lengths(reads: tuple[str, ...], operands: tuple[Tensor, ...], loc: Loc) -> 
     for letters, tensor in zip(reads, operands, strict=True):
         for letter, length in zip(letters, tensor.shape, strict=True):
             if lengths.setdefault(letter, length) != length:
-                message = f"`{letter}` is {lengths[letter]} long, but {length} in `{tensor.name}`"
-                raise wrong("operator-shape", loc, message, "Tell the two axes apart in `reads`.")
+                message = (
+                    f"`{letter}` has length {lengths[letter]}, but {length} in `{tensor.name}`"
+                )
+                raise wrong(
+                    "operator-shape",
+                    loc,
+                    message,
+                    "Give the two axes different letters in `reads`.",
+                )
     return lengths
 
 
@@ -205,7 +212,7 @@ def _axis(operator: Operator, first: str, out: str, loc: Loc) -> str:
         if is_idle:
             raise wrong("operator-shape", (*loc, field), f"`{kind}` has no `{field}`", "Remove it.")
     if kind == "aggregate" and operator.halo is None:
-        fix = "Give the mean number of foreign parts that need a vertex."
+        fix = "Give the mean number of other partitions that need a vertex."
         raise wrong("operator-shape", loc, "`aggregate` needs `halo`", fix)
     axis = operator.axis or usual.get(kind, "")
     offered = [each for each in first if (each in out) != (kind == "cross_entropy")]

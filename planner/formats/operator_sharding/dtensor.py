@@ -1,4 +1,4 @@
-"""A plan as placements of PyTorch's DTensor, with the functions that apply them."""
+"""The plan as PyTorch DTensor placements, with functions that apply them."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -111,12 +111,15 @@ def write(
         if not is_in_order(layout)
     }
     about = (
-        "Cuts in another order than DTensor's, major first. They run from left to right here,\n"
-        "# with the same numbers and other traffic; `policy.frameworks: [dtensor]` avoids them."
+        "Shard orders that differ from DTensor's, major first. They run left to right here, "
+        "with\n# the same results but different traffic; `policy.frameworks: [dtensor]` avoids "
+        "them."
     )
     more = [
         script.table(
-            "GRADIENTS", "Of operands, where an operator needs no other block.", gradients
+            "GRADIENTS",
+            "Gradient placements of operands, where an operator needs no other shard.",
+            gradients,
         ),
         script.table("SHARD_ORDER", about, orders),
     ]

@@ -1,4 +1,4 @@
-"""A plan as partition specs of JAX, with the functions that apply them."""
+"""The plan as JAX partition specs, with functions that apply them."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,7 @@
-"""The last mesh dimension of a plan as styles of PyTorch's `parallelize_module`.
+"""The last mesh dimension of a plan as styles for PyTorch's `parallelize_module`.
 
-Products with a weight, embeddings and norms are modules, which can move their input and output.
-Other operators work on the local blocks as they come.
+Linear layers, embeddings and norms are modules, which can reshard their input and output. Other
+operators work on the local shards that they receive.
 """
 
 from pathlib import Path
@@ -73,14 +73,16 @@ def write(
         if any(word != "S0" and size > 1 for (word, _), size in outer):
             raise _refusal(node, "does not split the batch on all mesh dimensions but the last")
         if node.form.kind not in _MODULES and not _is_plain(sharding, node):
-            raise _refusal(node, "is no module, and needs a move or a collective")
+            raise _refusal(node, "is not a module, but needs resharding or a collective")
     plan = {x.name: _styles(sharding, x) for x in view.nodes if x.form.kind in _MODULES}
     given = [each for each in view.tensors.values() if each.role == "input"]
     inputs = {each.name: spell_word(_passed(sharding, each)) for each in given}
     tables = [
         f"SIZE = {view.sizes[-1]}\n",
-        script.table("INPUTS", "Which block of each input a device is given.", inputs),
-        script.table("PLAN", "The styles of each module, in the order of applying.", plan),
+        script.table("INPUTS", "The shard of each input that a device receives.", inputs),
+        script.table(
+            "PLAN", "The styles of each module, in the order in which they are applied.", plan
+        ),
     ]
     script.warn_of_state(sharding, places_parameters=False)
     return script.write_script(path, [_HEAD, *tables, _FUNCTIONS])
@@ -131,7 +133,7 @@ def _tokens(node: "Node") -> str:
     tokens = "".join(each for each in form.letters[0] if each not in features)
     is_batched = form.kind != "norm" and set(form.letters[0]) & set(form.letters[-1]) != set(tokens)
     if is_batched or not all(form.letters[slot].startswith(tokens) for slot in (0, -1)):
-        raise _refusal(node, "is no module that works on the last axes")
+        raise _refusal(node, "is not a module that works on the last axes")
     return tokens
 
 
@@ -144,7 +146,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     is_inner = any(each[0] == "S" and int(each[1]) > len(tokens) for each in words)
     if is_inner or "P" in (word[0], words[0]) or word == node.form.axis:
         raise _refusal(
-            node, f"runs as `{word}` from `{words[0]}` to `{words[-1]}`, as no style does"
+            node, f"runs as `{word}` from `{words[0]}` to `{words[-1]}`, which no style supports"
         )
     given, wanted, made, passed = map(spell_word, words)
     local = not any(

@@ -46,14 +46,15 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
     from planner.models.operator_sharding.layouts import text
 
     if not is_for(framework, instance):
-        return f"it takes {RULES[framework]}"
+        return f"it requires {RULES[framework]}"
     for owner, layout, is_state in sharding.choices():
         if not instance.view.expresses(framework, owner, layout, is_state=is_state):
             name = f"{'the state of ' * is_state}`{owner.name}`"
             if framework in MEGATRON and isinstance(owner, Tensor):
                 return (
-                    f"{name} rests as `{text(layout)}`, but Megatron-LM keeps a weight where its "
-                    "operator uses it, and shards only optimizer state over data-parallel ranks"
+                    f"{name} is stored as `{text(layout)}`, but Megatron-LM keeps a weight where "
+                    "its operator uses it, and shards only optimizer state over data-parallel "
+                    "ranks"
                 )
             return f"{name} is `{text(layout)}`, and its rule is: {RULES[framework]}"
     for move in sharding.moves(sharding.view.tensors.values()):
@@ -65,8 +66,8 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
 def refusal(target: str, why: str, framework: str) -> CapabilityError:
     """Return the error of a plan that cannot be exported, with the way to one that can."""
     return CapabilityError(
-        f"{target} cannot run this plan: {why}. Where model and mesh suit it, "
-        f"`--set 'policy={{frameworks: [{framework}]}}'` solves for one that it can run."
+        f"{target} cannot run this plan: {why}. If model and mesh allow, `--set "
+        f"'policy={{frameworks: [{framework}]}}'` solves for one that it can run."
     )
 
 
@@ -115,12 +116,12 @@ def tables(sharding: "Sharding", spell: "Callable[[Layout], object]") -> list[st
     return [
         table("MESH", "Slowest dimension first.", {each.name: each.size for each in view.mesh}),
         table("AXES", "Placements count the axes of a tensor in this order.", axes),
-        table("INPUTS", "Where inputs arrive.", inputs),
-        table("PARAMETERS", "Where parameters rest.", weights),
-        table("STATES", "Where their gradients and optimizer state belong.", states),
-        table("OPERANDS", "Where each operator wants its operands.", operands),
-        table("OUTPUTS", "Where it leaves its output.", outputs),
-        table("PINS", "Where that is pinned.", pins),
+        table("INPUTS", "Placements of the inputs.", inputs),
+        table("PARAMETERS", "Placements in which parameters are stored.", weights),
+        table("STATES", "Placements of their gradients and optimizer state.", states),
+        table("OPERANDS", "Placements in which each operator needs its operands.", operands),
+        table("OUTPUTS", "Placement of each operator's output.", outputs),
+        table("PINS", "Pinned placements of those outputs.", pins),
     ]
 
 

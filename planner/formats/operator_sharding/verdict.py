@@ -1,4 +1,4 @@
-"""Which frameworks can run a plan, and what the best plan of each of the others loses."""
+"""Which frameworks can run a plan, and the extra cost of the best plan for each of the others."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
