@@ -1,5 +1,5 @@
-# A billion parameters between two sites: what bandwidth keeps the chips busy, by published method.
-# Every column of the table is a method: dp, diloco, streaming, overlap, fp4.
+# A 1B model on two sites: the bandwidth that each published method needs. The columns of the
+# Streaming DiLoCo table are the methods dp, diloco, streaming, overlap and fp4.
 
 problem: wan_training
 schema_version: 1

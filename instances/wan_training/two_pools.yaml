@@ -1,4 +1,4 @@
-# Llama 3 8B at two sites with unequal GPUs: how much of the time do they compute?
+# Llama 3 8B at two sites with different GPUs: what compute utilisation do they reach?
 
 problem: wan_training
 schema_version: 1

@@ -19,33 +19,35 @@ from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.recheck import OPERATIONS, Priced, every_plan, not_beaten, price
 from planner.models.wan_training.ring import evenly, has_no_ring, rates_of
 
-REASONS = {"no-ring": ("No ring leads through all sites.", "a site with one link")}
+REASONS = {"no-ring": ("No ring connects all sites.", "a site with one link")}
 NO_RING = Reason(
     code="no-ring",
     constraint="link.between",
     where="all sites",
-    message="No ring passes every site once. List more pairs, also those routed over other sites.",
+    message="No ring visits every site exactly once. List more pairs, including those routed "
+    "through "
+    "other sites.",
 )
 COSTS = "memory_overhead", "synchronisation_period", "staleness"
 
 
 class EnumerationCertificate(Certificate):
-    """Every variant within the limits was simulated, and is again in the check."""
+    """Every variant within the limits was simulated; verification repeats this."""
 
     kind: Literal["enumeration"] = "enumeration"
     value: float
-    """Best objective: B/s, or the share of the time spent computing."""
+    """Best objective: bandwidth in B/s, or compute utilisation."""
     variants: int
-    """How many variants keep the limits."""
+    """Number of variants within the limits."""
     front_variant: tuple[str, ...]
-    """The variants that no other beats in the objective and every cost."""
+    """The Pareto-optimal variants."""
     front_value: Floats
     front_memory: Floats
     """Memory overhead in bytes."""
     front_period: Integers
     """Steps between two synchronisations of the same parameters."""
     front_staleness: Integers
-    """Steps computed while an all-reduce is under way."""
+    """Steps computed while an all-reduce is in flight."""
 
 
 class CapacityCertificate(Certificate):
@@ -56,11 +58,11 @@ class CapacityCertificate(Certificate):
 
 
 class ExhaustedCertificate(Certificate):
-    """No variant keeps the limits and reaches the target; all are tried again in the check."""
+    """No variant within the limits reaches the target; verification tries them all again."""
 
     kind: Literal["exhausted"] = "exhausted"
     variants: int
-    """How many variants keep the limits."""
+    """Number of variants within the limits."""
 
 
 EvenCertificate = EnumerationCertificate | CapacityCertificate | ExhaustedCertificate
@@ -73,7 +75,7 @@ class RingCertificate(Certificate):
     bandwidth: Number
     """B/s; 0 where there is no ring."""
     schedules: EvenCertificate | None = None
-    """The proof for sites that are all linked at that bandwidth."""
+    """The certificate for sites that are all linked at that bandwidth."""
 
 
 WanCertificate = EvenCertificate | RingCertificate
@@ -89,7 +91,10 @@ def check_certificate(instance: WanTraining, certificate: WanCertificate) -> Che
     the front differ in length) and `certificate-kind` (a proof that does not suit the instance).
     """
     if isinstance(certificate, RingCertificate) != bool(instance.link.between):
-        return refused("certificate-kind", "`link.between` and a proof of the ring go together")
+        return refused(
+            "certificate-kind",
+            "a `ring` certificate is needed exactly when `link.between` is given",
+        )
     if isinstance(certificate, RingCertificate):
         return _check_ring(instance, certificate)
     if isinstance(certificate, CapacityCertificate):
@@ -97,7 +102,7 @@ def check_certificate(instance: WanTraining, certificate: WanCertificate) -> Che
     count, found = sum(1 for _ in every_plan(instance)), not_beaten(instance)
     if isinstance(certificate, ExhaustedCertificate) == bool(found):
         which = "a" if found else "no"
-        return refused("certificate-kind", f"{which} variant keeps the limits and has a value")
+        return refused("certificate-kind", f"{which} variant is within the limits and has a value")
     if certificate.variants != count:
         where = f"variants: claimed {certificate.variants}, there are {count}"
         return refused("certificate-value", where)
@@ -125,7 +130,7 @@ def _check_ring(instance: WanTraining, certificate: RingCertificate) -> CheckedB
     if not certificate.bandwidth:
         return CheckedBound(bounds={}, infeasible=True, reasons=(NO_RING,))
     if certificate.schedules is None:
-        return refused("certificate-shape", "schedules: there is no proof")
+        return refused("certificate-shape", "schedules: there is no certificate")
     checked = check_certificate(evenly(instance, certificate.bandwidth), certificate.schedules)
     return checked.model_copy(update={"holds_at": checked.bounds.get(instance.objective)})
 
@@ -157,7 +162,7 @@ def _front_faults(
             yield certificate_fault("certificate-value", where)
         others = rows[:place] + rows[place + 1 :]
         if any(_covers(other, rows[place], COMBINATORIAL / 10) for other in others):
-            yield certificate_fault("certificate-value", f"front_variant: {name} is beaten")
+            yield certificate_fault("certificate-value", f"front_variant: {name} is dominated")
     for each in found:
         figures = (sign * each.value, *each.costs)
         if not any(_covers(row, figures, 10 * COMBINATORIAL) for row in rows):
@@ -172,7 +177,7 @@ def _covers(one: tuple[float, ...], other: tuple[float, ...], slack: float) -> b
 def _check_capacity(instance: WanTraining, certificate: CapacityCertificate) -> CheckedBound:
     variants = [plan for plan, _ in every_plan(instance)]
     if not variants:
-        return refused("certificate-kind", "no variant keeps the limits")
+        return refused("certificate-kind", "no variant is within the limits")
     bound = capacity_bound(instance, variants)
     outward = upper(bound) if instance.objective == "utilisation" else lower(bound)
     faults: tuple[Violation, ...] = ()

@@ -13,18 +13,21 @@ from planner.models.wan_training.ring import hops, on_ring
 from planner.models.wan_training.warnings import warnings_of
 
 VIOLATIONS = {
-    "ring-broken": ("The ring lacks a site or a link, or has a site too many.", "no link A - B"),
+    "ring-broken": (
+        "The ring misses a site, has an extra site, or uses a link that does not exist.",
+        "no link A - B",
+    ),
     "variant-not-allowed": (
-        "The choices hold no such schedule.",
+        "The schedule is not among the `choices`.",
         "3 fragments where 8 are allowed",
     ),
     "cost-over-limit": (
-        "Memory overhead, period or staleness is over its limit; the amount is what is over.",
-        "100 steps of 50",
+        "Memory overhead, period or staleness exceeds its limit; the amount is the excess.",
+        "100 steps with a limit of 50",
     ),
     "target-missed": (
-        "The target utilisation is not reached at any bandwidth of the search.",
-        "0.99 with a long start-up time",
+        "The target utilisation is not reached at any bandwidth in the search range.",
+        "a target of 0.99 with a high latency",
     ),
 }
 
@@ -75,7 +78,7 @@ def _shape_faults(instance: WanTraining, plan: SchedulePlan) -> Iterator[Violati
     """Yield what makes a plan unreadable: sites, links, layers or fragments that are not there."""
     ring, sites = plan.ring if isinstance(plan, RingPlan) else (), instance.link.sites
     if sites and sorted(ring) != sorted(sites):
-        yield _fault("ring-broken", "ring", f"not each of {', '.join(sites)} once")
+        yield _fault("ring-broken", "ring", f"the ring must visit each of {', '.join(sites)} once")
     elif sites and not (slowest := min(hops(instance.link, ring)))[0]:
         yield _fault("ring-broken", "ring", f"no link {slowest[1]}")
     layers, fragments = instance.model.layers, len(plan.send_step)

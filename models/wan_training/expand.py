@@ -66,14 +66,16 @@ def _step_seconds(
 ) -> float:
     """Return the seconds in which the slowest site computes its equal share of the batch."""
     if cluster is None:
-        message = "the time of a step needs a `cluster`, or a measurement"
+        message = "the step time needs a `cluster` or a measurement"
         fix = "Add `cluster`, or for example `job: {step_time: 2 s}`."
         raise ExpansionError("model", message, fix, code="missing-key")
     pools = working_pools(cluster)
     sites = len(pools)
     if sites == 1:
         sites = _sites_of_own_link(given)
-        expansion.notes.append(f"Each of the {sites} sites is taken to be like `{pools[0].name}`.")
+        expansion.notes.append(
+            f"Each of the {sites} sites is assumed to be identical to `{pools[0].name}`."
+        )
     sequence = job_value(job, "sequence", "4096")
     samples = job_value(job, "global_batch", "256") / sites
     seconds = {}
@@ -88,14 +90,14 @@ def _step_seconds(
             raise ExpansionError("cluster.pools", message, fix)
     slowest = max(seconds, key=seconds.__getitem__)
     expansion.notes.append(
-        f"A step is estimated at {seconds[slowest]:.3g} s: `{slowest}` computes {samples:.4g} "
-        "samples, without recomputation or communication within the site. A measured "
-        "`job.step_time` replaces it."
+        f"The step time is estimated at {seconds[slowest]:.3g} s: `{slowest}` computes "
+        f"{samples:.4g} samples, not counting recomputation or communication within the site. Set "
+        "a measured `job.step_time` to replace it."
     )
     if features := [each.phrase for name, each in model.features.items() if name != "head_size"]:
         expansion.notes.append(
-            "All layers count as the mean layer, at the efficiency of dense models, although the "
-            f"model has {', '.join(features)}."
+            "All layers are treated as identical, with the efficiency of dense models, although "
+            f"the model has {', '.join(features)}."
         )
     used = ("sequence", "global_batch", "flash_attention", "parameter_bytes", "optimizer_bytes")
     expansion.uses |= {"cluster", "job.memory_share", *(f"job.{name}" for name in used)}

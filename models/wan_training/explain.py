@@ -15,7 +15,7 @@ from planner.models.wan_training.ring import on_ring
 
 REASONS = {
     "not-beaten": (
-        "A variant that no other beats in objective and costs together (`planner explain`).",
+        "A Pareto-optimal variant (`planner explain`).",
         "less memory, more bandwidth",
     ),
 }
@@ -35,7 +35,7 @@ def explain(
         message = "The last gradients of a step are needed at once, so some step always waits."
     else:
         least = readable(found.bandwidth, LINK_RATE)
-        message = f"From {least} on no step waits for a fragment that is alone on the link."
+        message = f"At {least} or more, no step waits for a fragment that has the link to itself."
     reasons.append(
         Reason(code="busiest", constraint="link.bandwidth", where=plan.schedule, message=message)
     )
@@ -58,7 +58,7 @@ def _row(instance: WanTraining, certificate: EnumerationCertificate, row: int) -
         constraint="choices",
         where=certificate.front_variant[row],
         message=(
-            f"{figure}, {memory} more memory, a period of {period}, staleness {staleness}; "
-            "no other variant beats all of that."
+            f"{figure}, {memory} of extra memory, period {period}, staleness {staleness}; this "
+            "variant is Pareto-optimal."
         ),
     )

@@ -8,13 +8,17 @@ from planner.models.wan_training.plan import count_variants
 
 FAULTS = {
     "link-twice": (
-        "`link.between` stands beside a bandwidth, or another number of sites.",
+        "`link.between` is combined with a bandwidth or a different number of sites.",
         "`participants: 3` and four sites",
         "Remove that field.",
     ),
-    "sites-too-many": ("`link.between` names over 64 sites.", "100 hosts", "Merge nearby sites."),
+    "sites-too-many": (
+        "`link.between` names more than 64 sites.",
+        "100 hosts",
+        "Merge nearby sites.",
+    ),
     "target-missing": (
-        "A required bandwidth is asked for without a target.",
+        "The objective `required_bandwidth` has no target utilisation.",
         "no `target_utilisation`",
         "Give one, for example 0.9.",
     ),
@@ -24,29 +28,29 @@ FAULTS = {
         "Give a value, or leave the field out.",
     ),
     "choice-repeated": (
-        "A value stands twice in a list of choices.",
+        "A value appears twice in a list of choices.",
         "`outer_bits: [16, 16]`",
         "Give it once.",
     ),
     "fragment-too-large": (
         "A fragment has more layers than the model.",
         "30 of 24 layers",
-        "Give at most as many as there are.",
+        "Give at most the number of layers.",
     ),
     "overlap-too-long": (
-        "An overlap lasts as long as a period, or longer.",
+        "An overlap is not shorter than the period.",
         "100 of 100 steps",
         "Give fewer steps.",
     ),
     "variants-too-many": (
-        "The lists have more combinations than are tried.",
-        "5,000 of them",
+        "The lists of choices have too many combinations.",
+        "5,000 combinations",
         "Give shorter lists.",
     ),
     "search-empty": (
-        "The upper end of the search is not above the lower.",
+        "The upper end of the search range is not above the lower end.",
         "`highest: 1 Gbit/s` above `lowest: 2 Gbit/s`",
-        "Exchange them.",
+        "Swap them.",
     ),
 }
 
@@ -72,7 +76,7 @@ def find_faults(instance: Fields) -> Iterator[Issue]:
         yield Issue(
             code="units-physical",
             loc=("units",),
-            message="bandwidths belong to parameters and bits here, so they need a unit",
+            message="this problem needs bandwidths in physical units",
             fix="Remove `units: normalised` and write bandwidths as `10 Gbit/s`.",
         )
 
@@ -106,7 +110,7 @@ def _objective_faults(instance: Fields) -> Iterator[Issue]:
         yield Issue(
             code="bandwidth-missing",
             loc=("link", "bandwidth"),
-            message="a utilisation is one at some bandwidth",
+            message="the objective `utilisation` needs a bandwidth",
             fix="Give `link.bandwidth`, for example `10 Gbit/s`.",
         )
 
@@ -119,14 +123,14 @@ def _choice_faults(instance: Fields) -> Iterator[Issue]:
             yield Issue(
                 code="choice-empty",
                 loc=("choices", name),
-                message="nothing is left to choose from",
+                message="the list of choices is empty",
                 fix="Give at least one value, or leave the field out.",
             )
         elif len(set(values)) < len(values):
             yield Issue(
                 code="choice-repeated",
                 loc=("choices", name),
-                message="a value stands twice",
+                message="a value appears twice",
                 fix="Give each value once.",
             )
     if "streaming" in choices.schedules or "overlap" in choices.schedules:
@@ -147,7 +151,7 @@ def _fragment_faults(instance: Fields) -> Iterator[Issue]:
             yield Issue(
                 code="fragment-too-large",
                 loc=("choices", "fragment_layers", position),
-                message=f"a fragment of {size} layers, and the model has {layers}",
+                message=f"a fragment has {size} layers, but the model has {layers}",
                 fix=f"Give at most {layers}.",
             )
     shortest = min(choices.inner_steps, default=1)
@@ -156,6 +160,6 @@ def _fragment_faults(instance: Fields) -> Iterator[Issue]:
             yield Issue(
                 code="overlap-too-long",
                 loc=("choices", "overlap_steps", position),
-                message=f"an overlap of {steps} steps, and a period of {shortest}",
+                message=f"an overlap of {steps} steps is not shorter than the period of {shortest}",
                 fix="Give an overlap that is shorter than every entry of `inner_steps`.",
             )

@@ -24,16 +24,16 @@ StepTime = Annotated[float, Field(gt=0), Quantity(DURATION)]
 
 
 class TrainedModel(Record):
-    """What is trained: equal layers, and how long a step computes without communication."""
+    """The model: identical layers, and the step time without communication."""
 
     layers: Layers
-    """Layers, all alike."""
+    """Number of layers, all identical."""
     parameters: Annotated[float, Field(ge=1, le=1e18), COUNT]
     """Parameters of the whole model; each layer holds an equal share."""
     step_time: StepTime
     """Compute time of one optimiser step, forward and backward."""
     gradient_bits: Bits = 16
-    """Bits per parameter that plain data parallelism reduces in every step."""
+    """Bits per parameter that plain data parallelism all-reduces in every step."""
     copy_bytes: Annotated[int, Field(strict=True, ge=1, le=16), WHOLE] = 4
     """Bytes per parameter of each copy of the model that the optimisers keep."""
 
@@ -44,23 +44,24 @@ class Pair(Record):
     a: Name
     """One site."""
     b: Name
-    """The other."""
+    """The other site."""
     bandwidth: LinkRate
-    """In either direction; of several entries for one pair the slowest counts."""
+    """Bandwidth per direction; if a pair is listed several times, the slowest counts."""
 
 
 class Link(Record):
-    """The slow link between sites; one all-reduce after the other travels over it."""
+    """The wide-area link between sites; it carries one all-reduce at a time."""
 
     bandwidth: LinkRate | None = None
     """Bandwidth of a site; the objective `utilisation` needs it, or `between`."""
     participants: Annotated[int, Field(strict=True, ge=2, le=1_000_000), WHOLE] = 2
     """Sites M; a ring all-reduce sends 2 (1 - 1/M) times the data (1 for two sites)."""
     latency: Duration = 0.0
-    """Start-up time of every all-reduce, during which the link is busy."""
+    """Latency of each all-reduce, during which the link is busy."""
     between: tuple[Pair, ...] = ()
-    """Uneven links among up to 64 sites, in place of `bandwidth` and `participants`. The plan then
-    has a ring; pairs that are not listed cannot be neighbours in it."""
+    """Pairwise bandwidths among up to 64 sites, instead of `bandwidth` and `participants`. The plan
+    then includes a ring; unlisted pairs cannot be neighbours in it.
+    """
 
     @property
     def sites(self) -> list[str]:
@@ -69,46 +70,48 @@ class Link(Record):
 
 
 class Choices(Record):
-    """The variants among which the plan is chosen: every combination of the lists."""
+    """The candidate variants: every combination of these lists."""
 
     schedules: tuple[Schedule, ...] = ("dp", "diloco", "streaming", "overlap", "co2")
-    """Which schedules are open."""
+    """Candidate schedules."""
     inner_steps: tuple[Steps, ...] = (100,)
     """Steps between two synchronisations of the same parameters (H; CO2 calls it tau)."""
     fragment_layers: tuple[Layers, ...] = (3,)
     """Layers per fragment of the streaming schedules."""
     fragment_interval: tuple[Steps, ...] = ()
-    """Steps from one fragment to the next; evenly over the inner steps if not given."""
+    """Steps between two fragments; by default spread evenly over the inner steps."""
     overlap_steps: tuple[Steps, ...] = (1,)
-    """By how many further steps an all-reduce of the schedule `overlap` may last; fewer than every
-    entry of `inner_steps`."""
+    """Extra steps that an all-reduce of the schedule `overlap` may take; fewer than every entry of
+    `inner_steps`.
+    """
     outer_bits: tuple[Bits, ...] = (16, 4)
-    """Bits per parameter of outer gradients (all schedules but `dp`); a mean may be 2.5."""
+    """Bits per parameter of outer gradients (all schedules but `dp`); may be fractional."""
 
 
 class Search(Record):
-    """Where a required bandwidth is looked for."""
+    """The search range for the required bandwidth."""
 
     rule: Literal["continuous", "grid", "published"] = "continuous"
-    """`continuous`: the least bandwidth that reaches the target. `grid`: the least such point of
-    the grid. `published`: the largest point of the grid that does not, as tables print it."""
+    """`continuous`: the minimum bandwidth that reaches the target. `grid`: the lowest grid point
+    that does. `published`: the highest grid point that does not, as in the Streaming DiLoCo paper.
+    """
     lowest: LinkRate = 1.25e7
-    """Lower end, 0.1 Gbit/s unless given."""
+    """Lower end; 0.1 Gbit/s by default."""
     highest: LinkRate = 1.25e11
-    """Upper end, 1000 Gbit/s unless given."""
+    """Upper end; 1000 Gbit/s by default."""
     points: Annotated[int, Field(strict=True, ge=2, le=1_000), WHOLE] = 50
-    """Points of the grid, evenly in the logarithm."""
+    """Number of grid points, logarithmically spaced."""
 
 
 class Limits(Record):
-    """What a plan may cost beside bandwidth."""
+    """Limits on memory, synchronisation period and staleness."""
 
     memory_overhead: AnySize | None = None
-    """Most memory beyond plain data parallelism, of all devices of one site together."""
+    """Maximum memory beyond plain data parallelism, summed over the devices of one site."""
     synchronisation_period: Count | None = None
-    """Most steps between two synchronisations of the same parameters."""
+    """Maximum steps between two synchronisations of the same parameters."""
     staleness: Annotated[int, Field(strict=True, ge=0, le=1_000_000), WHOLE] | None = None
-    """Most steps that are computed while an all-reduce is under way (`co2`: a whole period)."""
+    """Maximum steps computed while an all-reduce is in flight (`co2`: a whole period)."""
 
 
 class Fields(Instance):
@@ -117,21 +120,22 @@ class Fields(Instance):
     problem: Literal["wan_training"]
     schema_version: Literal[1]
     model: TrainedModel
-    """What is trained."""
+    """The model to train."""
     link: Link = Link()
-    """What lies between the sites; two of them without start-up time if not given."""
+    """The network between the sites; by default two sites and no latency."""
     choices: Choices = Choices()
     """The schedules to choose from: every combination of the lists, at most 2,000."""
     rules: Literal["table", "web_simulator"] = "table"
-    """How a step computes and how many steps are counted: as in the utilisation table of Streaming
-    DiLoCo, or as in the DiLoCo Bandwidth Simulator."""
+    """The simulation rules: those of the utilisation table of Streaming DiLoCo, or of the DiLoCo
+    Bandwidth Simulator.
+    """
     offload: bool = False
     """Whether outer parameters and momentum stay in host memory between synchronisations."""
     objective: Literal["required_bandwidth", "utilisation"] = "required_bandwidth"
-    """What is to be best."""
+    """Minimise the required bandwidth, or maximise the compute utilisation."""
     target_utilisation: Annotated[float, Field(gt=0, lt=1), SHARE] | None = None
-    """Share of the time that is to be spent computing; needed for `required_bandwidth`."""
+    """Target fraction of time spent computing; needed for `required_bandwidth`."""
     search: Search = Search()
-    """Where a required bandwidth is looked for, and the grid of the curve in the metrics."""
+    """The search range for the required bandwidth, and the grid of the utilisation curve."""
     limits: Limits = Limits()
-    """What a plan may cost."""
+    """Limits on memory, synchronisation period and staleness."""

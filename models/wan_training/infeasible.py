@@ -11,10 +11,10 @@ from planner.models.wan_training.utilisation import curve_of
 REASONS = {
     "target-out-of-reach": (
         "No variant reaches the target utilisation.",
-        "0.99 with a long start-up time",
+        "a target of 0.99 with a high latency",
     ),
     "limit-too-tight": (
-        "No variant keeps a limit; the least value that would do is told.",
+        "No variant meets a limit; the message gives the smallest feasible value.",
         "1 GB of memory overhead",
     ),
 }
@@ -36,9 +36,9 @@ def explain_none(instance: WanTraining) -> tuple[Reason, ...]:
             constraint="target_utilisation",
             where=str(found[most][0]),
             message=(
-                f"At {at[0] * 8e-9:.6g} Gbit/s the best variant computes {reached[most]:.6g} of "
-                f"the time. Lower the target to that, raise `search.highest`{aid}, or open other "
-                "`choices`: longer `inner_steps`, fewer `outer_bits`, more `schedules`."
+                f"At {at[0] * 8e-09:.6g} Gbit/s the best variant reaches a utilisation of "
+                f"{reached[most]:.6g}. Lower the target to that, raise `search.highest`{aid}, or "
+                "widen `choices`: longer `inner_steps`, fewer `outer_bits`, more `schedules`."
             ),
         ),
     )
@@ -63,15 +63,16 @@ def _over_limits(instance: WanTraining) -> tuple[Reason, ...]:
         if limit is None or keeps(costs[place][axis], limit):
             continue
         unit = "B" if name == "memory_overhead" else "steps"
-        which = "keeps the other limits" if others else "is allowed"
+        which = "meet the other limits" if others else "are allowed"
         reasons.append(
             Reason(
                 code="limit-too-tight",
                 constraint=f"limits.{name}",
                 where=str(every[place]),
                 message=(
-                    f"The least of any variant that {which} is {costs[place][axis]:.10g} {unit}, "
-                    f"and the limit is {limit:.10g} {unit}. Raise it, or allow other choices."
+                    f"The minimum over all variants that {which} is {costs[place][axis]:.10g} "
+                    f"{unit}, and the limit is {limit:.10g} {unit}. Raise it, or allow other "
+                    "choices."
                 ),
             )
         )

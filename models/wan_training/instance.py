@@ -9,12 +9,11 @@ from planner.models.wan_training.plan import count_variants
 
 
 class WanTraining(Fields):
-    """Choose how often, in which pieces and with how many bits sites synchronise their models.
+    """Choose how often, in which fragments and at what precision sites synchronise a model.
 
-    Objective `required_bandwidth`: the least bandwidth with which `target_utilisation` of the time
-    is spent computing. Objective `utilisation`: the largest share of the time spent computing at
-    `link.bandwidth`. Ties go to the smaller memory overhead, then to the shorter period and the
-    smaller staleness.
+    The objective `required_bandwidth` is the minimum bandwidth that reaches `target_utilisation`.
+    The objective `utilisation` is the fraction of time spent computing at `link.bandwidth`. Ties
+    are broken by memory overhead, then period, then staleness.
     """
 
     def summary(self) -> str:

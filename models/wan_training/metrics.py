@@ -20,14 +20,14 @@ from planner.models.wan_training.utilisation import (
 
 METRICS = {
     "required_bandwidth": Measure(
-        meaning="Least bandwidth of a site that reaches the target utilisation.", unit=LINK_RATE
+        meaning="Minimum bandwidth per site that reaches the target utilisation.", unit=LINK_RATE
     ),
     "utilisation": Measure(
-        meaning="Share of the time that goes into computing, at the bandwidth of the link.",
+        meaning="Fraction of time spent computing, at the link's bandwidth.",
         sense="max",
         is_main=True,
     ),
-    "ring": Measure(meaning="Order of the sites of `link.between`.", is_main=True),
+    "ring": Measure(meaning="Ring order of the sites of `link.between`.", is_main=True),
     "ring_bandwidth": Measure(
         meaning="Bandwidth of the ring's slowest link.", unit=LINK_RATE, sense="max", is_main=True
     ),
@@ -36,53 +36,53 @@ METRICS = {
     "synchronisation_period": Measure(
         meaning="Steps between two synchronisations of the same parameters.", unit="steps"
     ),
-    "staleness": Measure(
-        meaning="Steps that are computed while an all-reduce is under way.", unit="steps"
-    ),
+    "staleness": Measure(meaning="Steps computed while an all-reduce is in flight.", unit="steps"),
     "schedule": Measure(meaning="`dp`, `diloco`, `streaming`, `overlap` or `co2`.", is_main=True),
     "bits": Measure(meaning="Bits per parameter on the link.", is_main=True),
-    "fragments": Measure(meaning="Groups of layers that are sent one after the other."),
+    "fragments": Measure(meaning="Groups of layers that are synchronised separately."),
     "overlap_steps": Measure(
-        meaning="Further steps until what was sent has to be there.", unit="steps"
+        meaning="Extra steps before the result of an all-reduce is needed.", unit="steps"
     ),
     "required_gbit_s": Measure(
-        meaning="Bandwidth for the target, by the rule of the search.",
+        meaning="Bandwidth for the target, according to `search.rule`.",
         label="bandwidth for the target",
         unit="Gbit/s",
     ),
     "required_gbit_s_printed": Measure(
-        meaning="The same, rounded as the published table prints it.",
-        label="the same as printed",
+        meaning="Bandwidth for the target, rounded as in the published table.",
+        label="bandwidth as published",
         unit="Gbit/s",
     ),
     "sufficient_gbit_s": Measure(
-        meaning="Least bandwidth that reaches the target, whatever the rule.",
-        label="least bandwidth for it",
+        meaning="Minimum bandwidth that reaches the target, regardless of `search.rule`.",
+        label="sufficient bandwidth",
         unit="Gbit/s",
     ),
     "memory_overhead_ratio": Measure(
-        meaning="Memory overhead over parameters and moments of the inner optimiser."
+        meaning="Memory overhead relative to the parameters and moments of the inner optimiser."
     ),
     "bytes_per_step": Measure(meaning="Bytes that a site sends per step, on average.", unit=SIZE),
     "peak_bandwidth_cut": Measure(
-        meaning="By which factor fragments are smaller than the model.", sense="max"
+        meaning="Factor by which a fragment is smaller than the model.", sense="max"
     ),
     "hidden_from_gbit_s": Measure(
-        meaning="Bandwidth from which on no fragment, alone on the link, is waited for.",
-        label="all hidden from",
+        meaning="Bandwidth above which no step waits for a fragment that has the link to itself.",
+        label="bandwidth for full overlap",
         unit="Gbit/s",
     ),
     "fragment_window": Measure(
-        meaning="Longest transfer of each fragment that nothing waits for.", unit=DURATION
+        meaning="Longest transfer time of each fragment that is fully overlapped.", unit=DURATION
     ),
     "all_reduce_time": Measure(meaning="Time to send the whole model.", unit=DURATION),
     "fragment_transfer": Measure(meaning="Time to send each fragment.", unit=DURATION),
     "fragment_hidden": Measure(meaning="1 for each fragment that fits its window."),
     "closed_form_utilisation": Measure(
-        meaning="Utilisation of the long run, where a formula is known.", sense="max"
+        meaning="Long-run utilisation, where a closed form is known.", sense="max"
     ),
     "curve_gbit_s": Measure(
-        meaning="Bandwidths of the curve.", label="bandwidths of the curve", unit="Gbit/s"
+        meaning="Bandwidths at which the utilisation curve is evaluated.",
+        label="bandwidths of the curve",
+        unit="Gbit/s",
     ),
     "utilisation_curve": Measure(meaning="Utilisation at each of these bandwidths."),
 }

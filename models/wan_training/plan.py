@@ -13,12 +13,12 @@ from planner.models.wan_training.fields import Bits, Choices, Fields, Schedule, 
 
 
 class SchedulePlan(Plan):
-    """One period of synchronisation, which is repeated until the end of training.
+    """One synchronisation period, repeated until the end of training.
 
-    `dp` reduces the gradients of all layers in every step; `diloco` the outer gradients of all
-    layers once per period; `streaming` one fragment after the other; `overlap` likewise, but
-    training goes on for `overlap_steps` more steps meanwhile; `co2` the whole model while the next
-    period is computed.
+    `dp` all-reduces all gradients in every step. `diloco` all-reduces the outer gradients once per
+    period, and `streaming` does so one fragment at a time. `overlap` is `streaming` with
+    `overlap_steps` more training steps during each transfer. `co2` all-reduces the whole model
+    while the next period is computed.
     """
 
     kind: Literal["schedule"] = "schedule"
@@ -30,13 +30,13 @@ class SchedulePlan(Plan):
     send_step: Integers
     """Step of the period, counted from 1, at whose end each fragment is sent."""
     overlap_steps: int = Field(default=0, strict=True, ge=0, le=1_000_000)
-    """Further steps until what was reduced has to be there."""
+    """Extra steps before the result of an all-reduce is needed."""
     bits: Bits
     """Bits per parameter on the link."""
 
 
 class RingPlan(SchedulePlan):
-    """A schedule, and the ring in which unevenly linked sites reduce."""
+    """A schedule, and the ring order for sites with different link bandwidths."""
 
     kind: Literal["ring"] = "ring"  # type: ignore[assignment]
     ring: tuple[str, ...]

@@ -5,12 +5,12 @@ from planner.solvers.contract import Method
 _ROOM = "planner.solvers.wan_training"
 
 _BASELINES = {
-    "dp": "Data parallelism: gradients of all layers in every step.",
-    "diloco": "DiLoCo: outer gradients of all layers once per period.",
-    "streaming": "Streaming DiLoCo: one fragment of layers after the other.",
-    "overlap": "Streaming DiLoCo that trains on while a fragment is sent.",
-    "fp4": "The same with 4-bit outer gradients.",
-    "co2": "CO2: the whole model while the next period is computed.",
+    "dp": "Data parallelism: all-reduce all gradients in every step.",
+    "diloco": "DiLoCo: all-reduce the outer gradients once per period.",
+    "streaming": "Streaming DiLoCo: synchronise one fragment of layers at a time.",
+    "overlap": "Streaming DiLoCo that keeps training while a fragment is sent.",
+    "fp4": "Overlapped Streaming DiLoCo with 4-bit outer gradients.",
+    "co2": "CO2: all-reduce the whole model while the next period is computed.",
 }
 
 METHODS = (

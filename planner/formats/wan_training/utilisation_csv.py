@@ -1,4 +1,4 @@
-"""Utilisation over bandwidth as a table for plotting: the plan, and each published method."""
+"""Utilisation against bandwidth as a table, for the plan and each published method."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

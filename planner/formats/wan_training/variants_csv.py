@@ -1,4 +1,4 @@
-"""The variants that no other beats in objective and costs together, one line each."""
+"""The Pareto-optimal variants, one per line."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -32,7 +32,7 @@ def write(result: "Result", instance: "WanTraining", path: Path, options: Option
     if isinstance(proof, RingCertificate):
         if proof.bandwidth > cast("float", result.metrics.get("ring_bandwidth", proof.bandwidth)):
             raise CapabilityError(
-                "the proof speaks of a faster ring; solve with the ring's `link.bandwidth`"
+                "the certificate is for a faster ring; solve with the ring's `link.bandwidth`"
             )
         proof = proof.schedules
     if not isinstance(proof, EnumerationCertificate):
