@@ -1,4 +1,4 @@
-# From 512 devices to 4,096: each old device keeps one of the eight pieces that it is cut into.
+# From 512 devices to 4,096: each old shard is split into eight, and its device keeps one.
 
 problem: checkpoint_resharding
 schema_version: 1

@@ -1,5 +1,5 @@
-# The same eight pieces on the same eight devices, which the scheduler lists in another order.
-# Nothing has to move, where numbering alone would move everything.
+# The same eight shards on the same eight devices, which the scheduler lists in another order.
+# Nothing has to move, although keeping the rank order would move everything.
 
 problem: checkpoint_resharding
 schema_version: 1

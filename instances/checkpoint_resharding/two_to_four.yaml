@@ -1,5 +1,5 @@
 # Two devices become four: each keeps half of what it has, and the other halves go to the new ones.
-# By number alone (`in_place`) device1 would drop everything it holds.
+# In rank order (`in_place`) device1 would drop everything it holds.
 
 problem: checkpoint_resharding
 schema_version: 1

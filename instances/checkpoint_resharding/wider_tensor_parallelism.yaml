@@ -1,5 +1,5 @@
-# A model of 24 layers on two tensor-parallel ranks is brought to four. Padding of the vocabulary
-# depends on the ranks, so that the rows of the embedding are cut at other places than halves.
+# A 24-layer model goes from TP 2 to TP 4. Vocabulary padding depends on the TP degree, so the new
+# embedding shards are not halves of the old ones.
 
 problem: checkpoint_resharding
 schema_version: 1

@@ -24,15 +24,15 @@ ROUNDED = 3
 
 
 class PricesCertificate(Certificate):
-    """A dual solution of the assignment; prices are numbers of parameters, zero or more.
+    """A dual solution of the assignment problem, in numbers of parameters (zero or more).
 
-    Wherever a device holds a part of a shard, the two prices together cover it. So no placement
-    keeps more than the sum of all prices.
+    The duals of a shard and a device together cover their overlap, so no placement keeps more than
+    the sum of all duals.
     """
 
     kind: Literal["prices"] = "prices"
     value: float
-    """Least bytes that have to move."""
+    """Minimum number of bytes that must move."""
     shard_price: Integers
     device_price: Integers
     """One entry per new device, in the order of the list."""
@@ -73,7 +73,7 @@ def check_certificate(
         if len(column) != length:
             return refused("certificate-shape", f"{name}: {len(column)} entries, not {length}")
         if _is_outside(column, view.parameters):
-            where = f"{name}: a price is negative or above {view.parameters}"
+            where = f"{name}: a dual variable is negative or above {view.parameters}"
             return refused("certificate-price", where)
     overlaps = instance.overlaps
     pair = unpaid(overlaps, certificate.shard_price, certificate.device_price)
@@ -103,7 +103,7 @@ def _check_shortage(
     instance: CheckpointResharding, certificate: ShortageCertificate, slots: int, devices: int
 ) -> CheckedBound:
     if slots <= devices:
-        return refused("certificate-kind", f"{slots} shards have room on {devices} devices")
+        return refused("certificate-kind", f"{slots} shards fit on {devices} devices")
     if (certificate.shards, certificate.devices) != (slots, devices):
         claimed = f"{certificate.shards} shards and {certificate.devices} devices"
         return refused("certificate-value", f"claimed {claimed}, there are {slots} and {devices}")
@@ -160,10 +160,11 @@ def explain_shortage(layout: Layout, slots: int, devices: int) -> tuple[Reason, 
     elif isinstance(layout, ParallelLayout):
         field = "`layout.new.tensor` x `pipeline` x `data`"
     else:
-        field = "the shards of `layout.new` with their copies"
+        field = "`layout.new` with its replicas"
     message = (
-        f"{field} makes {slots:,} shards, and `devices.new` has {devices:,} devices, one for each. "
-        f"Add {slots - devices:,} new devices, or cut the state into at most {devices:,} shards."
+        f"{field} has {slots:,} shards, each of which needs a device, but `devices.new` has "
+        f"{devices:,} devices. Add {slots - devices:,} new devices, or split the state into at "
+        f"most {devices:,} shards."
     )
     return (
         Reason(

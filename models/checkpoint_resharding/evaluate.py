@@ -27,9 +27,9 @@ from planner.models.checkpoint_resharding.warnings import missing_rates, split_g
 
 METRICS = {
     "moved_bytes": Measure(meaning="Bytes that devices receive.", unit=SIZE),
-    "resharding_time": Measure(meaning="Time that the busiest port needs.", unit=DURATION),
+    "resharding_time": Measure(meaning="Transfer time of the busiest port.", unit=DURATION),
     "moved_bytes_per_parameter": Measure(
-        meaning="Bytes moved over the parameters of the state.", unit="B"
+        meaning="Bytes moved per parameter of the state.", unit="B"
     ),
     "kept_bytes": Measure(
         meaning="Bytes that stay on the device that holds them.",
@@ -37,37 +37,37 @@ METRICS = {
         unit=SIZE,
         is_main=True,
     ),
-    "transfers": Measure(meaning="Ranges of parameters that are sent; a strided one counts once."),
-    "most_received": Measure(meaning="Most bytes that one device receives.", unit=SIZE),
-    "most_sent": Measure(meaning="Most bytes that one device sends.", unit=SIZE),
-    "between_nodes": Measure(meaning="Bytes that cross from node to node.", unit=SIZE),
-    "busiest_port": Measure(meaning="Port that needs longest.", is_main=True),
+    "transfers": Measure(meaning="Parameter ranges sent; a strided range counts once."),
+    "most_received": Measure(meaning="Maximum bytes received by one device.", unit=SIZE),
+    "most_sent": Measure(meaning="Maximum bytes sent by one device.", unit=SIZE),
+    "between_nodes": Measure(meaning="Bytes sent between nodes.", unit=SIZE),
+    "busiest_port": Measure(meaning="The bottleneck port.", is_main=True),
     "direct_time": Measure(meaning="Time of the direct transfers.", unit=DURATION),
     "convert_time": Measure(
-        meaning="Time in which storage reads the checkpoint and writes it converted.",
+        meaning="Time to read the checkpoint from storage and write it converted.",
         unit=DURATION,
     ),
     "storage_time": Measure(
-        meaning="Time of going through storage instead: convert, then load.",
+        meaning="Time to reshard through storage instead: convert, then load.",
         unit=DURATION,
         is_main=True,
     ),
-    "faster": Measure(meaning="Which of the two ways is faster, `direct` or `storage`."),
+    "faster": Measure(meaning="The faster route, `direct` or `storage`."),
 }
 
 VIOLATIONS = {
     "unknown-device": (
-        "The plan names a device that is not there, or not among the new ones.",
+        "The plan names a device that does not exist or is not a new device.",
         "`device: 9` of 8",
     ),
-    "device-shared": ("Two shards are placed on one device.", "a device twice"),
+    "device-shared": ("Two shards are placed on one device.", "the same device listed twice"),
     "range-not-held": (
         "A device sends parameters that it does not hold.",
         "a sender without the range",
     ),
     "range-missing": (
-        "A device lacks parameters of its shard when all is done.",
-        "a transfer left out",
+        "A device still lacks parameters of its shard after all transfers.",
+        "a missing transfer",
     ),
 }
 
@@ -136,7 +136,7 @@ def _placement_faults(view: View, plan: ReshardingPlan) -> Iterator[Violation]:
         return
     is_new = np.isin(plan.device, view.new)
     for slot in np.flatnonzero(~is_new).tolist():
-        where = f"shard {slot}: {int(plan.device[slot])} is no new device"
+        where = f"shard {slot}: {int(plan.device[slot])} is not a new device"
         yield _fault("unknown-device", "plan.device", where)
     if is_new.all():
         device, times = np.unique(plan.device, return_counts=True)
@@ -201,7 +201,7 @@ def _range_faults(view: View, plan: DirectPlan) -> Iterator[Violation]:
     bands = Bands(view.state, view.shards, view.stored, transfers)
     pieces = max(bands.count(view.shards), bands.count(view.stored), bands.count(transfers))
     if pieces > max(MOST_PIECES, len(transfers)):
-        where = f"the transfers cut the state into {pieces:,} pieces, more than {MOST_PIECES:,}"
+        where = f"the transfers split the state into {pieces:,} pieces, more than {MOST_PIECES:,}"
         yield _fault("plan-shape", "plan", where)
         return
     devices = len(view.names)

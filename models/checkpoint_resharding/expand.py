@@ -88,7 +88,9 @@ def _devices(
     # The problem takes consecutive devices as a node, the old ones first.
     nodes = [name.rpartition("/")[0] for name in dict.fromkeys(names["old"] + names["new"])]
     if any(node != nodes[at - at % per_node] for at, node in enumerate(nodes)):
-        message = "the old devices end within a node that the new ones do not start with"
+        message = (
+            "the old devices end in the middle of a node, and the new devices do not start there"
+        )
         raise ExpansionError("devices", message, "List the hosts of both as whole nodes.")
     return {"per_node": per_node, **own, **names}
 
@@ -105,7 +107,9 @@ def _listed_hosts(value: Any, hosts: list[str], path: str) -> tuple[str, ...]:
     listed: tuple[str, ...] | None = _read(Hosts, value)
     fix = f"Give a number of GPUs, or hosts of the job such as `[{hosts[0]}]`."
     if not listed:
-        raise ExpansionError(path, "this is no number and no host list", fix, code="wrong-type")
+        raise ExpansionError(
+            path, "this is neither a number nor a list of hosts", fix, code="wrong-type"
+        )
     if unknown := set(listed).difference(hosts):
         message = f"the job has no host `{min(unknown)}`"
         raise ExpansionError(path, message, fix, code="unknown-node")
@@ -123,7 +127,7 @@ def _rates(expansion: Expansion, cluster: Cluster, links: Interconnect) -> dict[
     expansion.notes += links.notes
     if links.nic_bandwidth and links.nic_bandwidth < (links.gpu_bandwidth or 0):
         expansion.notes.append(
-            "A GPU sends and receives at the rate of its NIC, also within its node, so the direct "
-            "time may be too long."
+            "GPUs are assumed to transfer at their NIC's bandwidth even within a node, so the "
+            "direct time may be overestimated."
         )
     return {name: quantity(rate, RATE) for name, rate in rates.items() if rate}

@@ -26,7 +26,7 @@ from planner.models.checkpoint_resharding.view import View
 
 FAULTS = {
     "state-size": (
-        "The state is no whole number of parameters, or too many.",
+        "The parameter count is not an integer, or is too large.",
         "`size: 100 B` with 12 bytes each",
         "Give a multiple of `bytes_per_parameter`.",
     ),
@@ -36,24 +36,24 @@ FAULTS = {
         "List the device of every shard.",
     ),
     "nodes-missing": (
-        "A rate of nodes is given, and the devices have no nodes.",
+        "A node bandwidth is given without `devices.per_node`.",
         "`node_bandwidth` without `per_node`",
         "Give `devices.per_node`.",
     ),
     "tensors-missing": (
-        "A parallel layout cuts tensors, and the state names none.",
+        "A parallel layout needs `state.tensors`.",
         "`kind: parallel` with `parameters`",
         "Give `state.tensors`.",
     ),
     "tensor-indivisible": (
-        "A tensor does not divide into the pieces of tensor parallelism.",
+        "A tensor cannot be split evenly by the tensor-parallel degree.",
         "7 rows for `tensor: 2`",
-        "Take a factor that divides it, or pad a vocabulary.",
+        "Use a degree that divides it, or pad the vocabulary.",
     ),
     "layout-too-large": (
-        "The layouts cut the state into more pieces than fit in memory.",
-        "10,000 copies before and after",
-        "Describe a part of the layers, or fewer copies.",
+        "The layouts split the state into too many pieces.",
+        "10,000 replicas before and after",
+        "Describe fewer layers or fewer replicas.",
     ),
     "state-missing": (
         "Some parameters are in no shard.",
@@ -61,14 +61,14 @@ FAULTS = {
         "List every parameter in some shard.",
     ),
     "range-outside": (
-        "A range is empty or leaves the state; also of the transfers of a plan.",
+        "A range of a shard or transfer is empty or outside the state.",
         "`start: 5, stop: 5`",
-        "Stay within the state.",
+        "Keep ranges within the state.",
     ),
     "range-repeated": (
         "Two ranges of one shard overlap.",
         "0 to 10 and 5 to 15",
-        "Let them lie apart.",
+        "Make the ranges disjoint.",
     ),
 }
 
@@ -81,7 +81,7 @@ SIDES = ("old", "new")
 def check_fields(instance: Fields) -> Iterator[Issue]:
     """Yield faults that can be seen before any range is built."""
     if instance.is_normalised:
-        message = "state and bandwidths belong to bytes here, so they need a unit"
+        message = "this problem needs sizes and bandwidths in physical units"
         fix = "Remove `units: normalised` and write rates as `50 GB/s`."
         yield Issue(code="units-physical", loc=("units",), message=message, fix=fix)
     yield from _check_state(instance.state)
@@ -109,7 +109,7 @@ def check_ranges(view: View) -> Iterator[Issue]:
                 code="state-missing",
                 loc=("layout", side),
                 message=f"no shard holds {missing:,} of the {view.parameters:,} parameters",
-                fix="List every parameter in some shard; what is nowhere cannot be moved.",
+                fix="List every parameter in some shard.",
             )
     held, _ = on_new_devices(view)
     cuts = cut_points(view.wanted, view.held)
@@ -121,7 +121,7 @@ def check_ranges(view: View) -> Iterator[Issue]:
 
 def _too_many_shared(pieces: int) -> Issue:
     message = f"the two layouts share {pieces:,} pieces"
-    fix = f"Describe a part of the state or fewer copies, for at most {MOST_PIECES:,}."
+    fix = f"Describe part of the state or fewer replicas, for at most {MOST_PIECES:,} pieces."
     return Issue(code="layout-too-large", loc=("layout", "new"), message=message, fix=fix)
 
 
@@ -141,9 +141,9 @@ def _check_state(state: State) -> Iterator[Issue]:
         yield Issue(
             code="state-size",
             loc=("state", given[0]),
-            message=f"this makes {count:.17g} parameters",
-            fix=f"Give a whole number of parameters from 1 to {MOST_PARAMETERS:.0e}; a size is a "
-            "multiple of `bytes_per_parameter`.",
+            message=f"this gives {count:.17g} parameters",
+            fix=f"Give an integer number of parameters from 1 to {MOST_PARAMETERS:.0e}; a size "
+            "must be a multiple of `bytes_per_parameter`.",
         )
 
 
@@ -153,7 +153,7 @@ def _check_devices(instance: Fields) -> Iterator[Issue]:
         loc = ("devices", field)
         for name in names.repeated():
             message = f"two devices are called `{name}`"
-            fix = "Give each a name of its own."
+            fix = "Give each its own name."
             yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
         if len(names) > MOST_DEVICES:
             message = f"there are {len(names):,} devices"
@@ -163,7 +163,7 @@ def _check_devices(instance: Fields) -> Iterator[Issue]:
         yield Issue(
             code="devices-missing",
             loc=("devices", "old"),
-            message=f"the old layout has {slots['old']:,} shards with their copies, and there are "
+            message=f"the old layout has {slots['old']:,} shards including replicas, and there are "
             f"{len(devices.old_names()):,} old devices",
             fix="List the device of every shard, or correct the layout.",
         )
@@ -172,8 +172,8 @@ def _check_devices(instance: Fields) -> Iterator[Issue]:
         fix = f"Plan for at most {MOST_DEVICES:,} of them."
         yield Issue(code="devices-too-many", loc=("layout", "new"), message=message, fix=fix)
     if instance.rates.node_bandwidth is not None and devices.per_node is None:
-        message = "a rate of nodes says nothing without nodes"
-        fix = "Give `devices.per_node`, or leave the rate out."
+        message = "a node bandwidth needs the number of devices per node"
+        fix = "Give `devices.per_node`, or remove the bandwidth."
         yield Issue(code="nodes-missing", loc=("rates", "node_bandwidth"), message=message, fix=fix)
 
 
@@ -188,7 +188,7 @@ def _slots(instance: Fields) -> dict[str, int]:
 
 def _check_parallel(state: State, layout: ParallelLayout, side: str) -> Iterator[Issue]:
     if not state.tensors:
-        message = "parallel ranks cut tensors, and the state names none"
+        message = "a parallel layout needs the tensors of the state"
         fix = "Give `state.tensors`, or a layout of kind `flat` or `ranges`."
         yield Issue(code="tensors-missing", loc=("layout", side, "kind"), message=message, fix=fix)
         return
@@ -201,14 +201,15 @@ def _check_parallel(state: State, layout: ParallelLayout, side: str) -> Iterator
                 code="tensor-indivisible",
                 loc=("layout", side, "tensor"),
                 message=f"`{tensor.name}` (state.tensors[{number}]) has {axis} entries along the "
-                f"axis that is cut, and {tensor.parts} x {layout.tensor} pieces do not fit",
-                fix="Use a factor that divides it, or `split: vocabulary` where rows are padded.",
+                f"split axis, which cannot be divided into {tensor.parts} x {layout.tensor} "
+                "pieces",
+                fix="Use a degree that divides it, or `split: vocabulary` to pad the rows.",
             )
             return
     pieces = count_pieces(state, layout)
     if pieces > MOST_PIECES:
         message = f"the ranks hold up to {pieces:,} ranges"
-        fix = f"Describe a part of the layers; at most {MOST_PIECES:,} ranges are planned."
+        fix = f"Describe fewer layers; the limit is {MOST_PIECES:,} ranges."
         yield Issue(code="layout-too-large", loc=("layout", side), message=message, fix=fix)
 
 
@@ -237,7 +238,7 @@ def _check_columns(layout: RangesLayout, side: str) -> Iterator[Issue]:
         return
     arrays, file = layout.table.content.arrays, layout.table.file
     loc = ("layout", side, "table")
-    fix = "Give the columns `shard`, `start` and `stop`, one whole number per range in each."
+    fix = "Give the columns `shard`, `start` and `stop`, one integer per range in each."
     missing = [name for name in COLUMNS if name not in arrays]
     if missing:
         message = f"`{file}` has no `{missing[0]}`"
@@ -249,7 +250,7 @@ def _check_columns(layout: RangesLayout, side: str) -> Iterator[Issue]:
     for name in COLUMNS:
         column = arrays[name]
         if column.dtype.kind not in "iu" or (column > np.iinfo(np.int64).max).any():
-            message = f"`{name}` in `{file}` does not hold whole numbers"
+            message = f"`{name}` in `{file}` does not hold integers"
             if column.dtype.kind not in "iuf":
                 message += f": {no_number(layout.table.content, name)}"
             yield Issue(code="sidecar-dtype", loc=loc, message=message, fix=fix)
@@ -259,8 +260,8 @@ def _check_rows(layout: RangesLayout, side: str, parameters: float) -> Iterator[
     shard, start, stop = layout.columns().T
     field = "ranges" if layout.table is None else "table"
     if len(shard) * layout.replicas > MOST_PIECES:
-        message = f"there are {len(shard):,} ranges in {layout.replicas:,} copies"
-        fix = f"List fewer, for at most {MOST_PIECES:,} with all copies."
+        message = f"there are {len(shard):,} ranges in {layout.replicas:,} replicas"
+        fix = f"List fewer; the limit is {MOST_PIECES:,} including replicas."
         yield Issue(code="layout-too-large", loc=("layout", side), message=message, fix=fix)
         return
     bad = (shard < 0) | (start < 0) | (stop <= start) | (stop > parameters)
@@ -269,8 +270,8 @@ def _check_rows(layout: RangesLayout, side: str, parameters: float) -> Iterator[
         row = int(np.flatnonzero(bad)[0])
         place = layout.table.content.place(row) if layout.table else f"row {row} (counted from 0)"
         message = (
-            f"{int(bad.sum())} ranges are empty or leave the state, the first is "
-            f"{start[row]} to {stop[row]} of shard {shard[row]} in {place}"
+            f"{int(bad.sum())} ranges are empty or outside the state; the first is {start[row]} "
+            f"to {stop[row]} of shard {shard[row]} in {place}"
         )
         yield Issue(code="range-outside", loc=("layout", side, field), message=message, fix=fix)
         return
@@ -280,5 +281,5 @@ def _check_rows(layout: RangesLayout, side: str, parameters: float) -> Iterator[
     if len(clash):
         row = int(clash[0])
         message = f"shard {shard[row]} has parameter {start[row + 1]} in two ranges"
-        fix = "Let the ranges of one shard lie apart."
+        fix = "Make the ranges of a shard disjoint."
         yield Issue(code="range-repeated", loc=("layout", side, field), message=message, fix=fix)

@@ -22,19 +22,21 @@ Parameters = Annotated[float, Field(ge=1, le=MOST_PARAMETERS), COUNT]
 
 
 class Tensor(Record):
-    """A parameter tensor and how tensor parallelism cuts it (row-major storage)."""
+    """A parameter tensor and how tensor parallelism splits it (row-major storage)."""
 
     name: Name
-    """For messages."""
+    """Name used in messages."""
     shape: tuple[Count, ...] = Field(min_length=1, max_length=2)
     """Rows (outputs) and columns (inputs), stored row by row."""
     split: Literal["replicated", "column", "row", "vocabulary"] = "replicated"
-    """`replicated`: every rank has all of it. `column`: cut along the first axis (the outputs),
-    shards are concatenated along axis 0. `row`: cut along the last axis, concatenated along it.
-    `vocabulary`: as `column`, after padding the rows to a multiple."""
+    """`replicated`: every rank has all of it. `column`: split along the first axis (the outputs).
+    `row`: split along the last axis. `vocabulary`: like `column`, after padding the rows to a
+    multiple.
+    """
     parts: Count = 1
-    """Equal sub-tensors laid one after the other along the axis that is cut, for example 2 for
-    fused gate and up projections; every rank has its share of each."""
+    """Equal sub-tensors concatenated along the split axis, for example 2 for fused gate and up
+    projections; every rank has its share of each.
+    """
     place: Literal["layer", "first", "last"] = "layer"
     """In every layer, or once on the first or last pipeline stage."""
 
@@ -50,11 +52,12 @@ class State(Record):
     bytes_per_parameter: Annotated[float, Field(gt=0, le=64), NUMBER] = 12.0
     """12 for a 32-bit weight and both Adam moments; 1 to count ranges in bytes."""
     parameters: Parameters | None = None
-    """How many there are, for example `7e9`."""
+    """Number of parameters, for example `7e9`."""
     size: Size | None = None
     """Bytes of the whole state, a multiple of `bytes_per_parameter`."""
     tensors: tuple[Tensor, ...] = Field(default=(), max_length=1_000)
-    """In the order of storage: those of the first stage, all layers in turn, the last stage."""
+    """The tensors in storage order: those of the first stage, of each layer, and of the last stage.
+    """
     layers: Count = 1
     """With `tensors`: number of layers, each of which has every tensor with `place: layer`."""
 
@@ -81,28 +84,28 @@ COLUMNS = ("shard", "start", "stop")
 
 
 class FlatLayout(Record):
-    """Equal consecutive pieces of the flattened state, the last ones shorter if they must be.
+    """Equal consecutive shards of the flattened state (ZeRO, FSDP); the last may be shorter.
 
-    Shard k of n holds the parameters from k c to (k + 1) c with c the quotient rounded up, which
-    is how flat buffers are padded (arXiv 1910.02054); the padding itself is never moved.
+    Shard k of n holds the parameters from k c to (k + 1) c, where c is the quotient rounded up.
+    This is how flat buffers are padded (arXiv 1910.02054); the padding is never moved.
     """
 
     kind: Literal["flat"]
     shards: Count
-    """Pieces, without copies."""
+    """Number of shards, not counting replicas."""
     replicas: Count = 1
-    """Copies of every shard: copy r of shard k is shard r n + k."""
+    """Replicas of every shard: replica r of shard k is shard r n + k."""
 
 
 class Range(Record):
     """Consecutive parameters of one shard."""
 
     shard: Index
-    """Number of the shard, from 0."""
+    """Shard index, from 0."""
     start: Index
     """First parameter, counted from 0."""
     stop: Index
-    """First parameter behind the range."""
+    """End of the range (exclusive)."""
 
 
 class RangesLayout(Record):
@@ -110,11 +113,11 @@ class RangesLayout(Record):
 
     kind: Literal["ranges"]
     ranges: tuple[Range, ...] = ()
-    """Those of one shard lie apart; every parameter is in some shard."""
+    """The ranges of a shard must be disjoint, and every parameter must be in some shard."""
     table: Sidecar | None = None
     """`.csv` or `.npz` with the columns `shard`, `start` and `stop`."""
     replicas: Count = 1
-    """Copies of every shard: copy r of shard k is shard r n + k."""
+    """Replicas of every shard: replica r of shard k is shard r n + k."""
 
     def columns(self) -> IntArray:
         """Return one row (shard, start, stop) per range; the table must have been checked."""
@@ -135,14 +138,15 @@ class ParallelLayout(Record):
 
     kind: Literal["parallel"]
     tensor: Count = 1
-    """Ranks that cut each tensor as its `split` says."""
+    """Tensor-parallel (TP) degree; each tensor is split according to its `split`."""
     pipeline: Count = 1
-    """Stages that share the layers."""
+    """Pipeline-parallel (PP) degree."""
     data: Count = 1
-    """Ranks that train on data of their own."""
+    """Data-parallel (DP) degree."""
     zero: bool = False
-    """Whether data-parallel ranks hold equal pieces of the flattened state of their model-parallel
-    rank (ZeRO) instead of copies."""
+    """Whether data-parallel ranks shard the flattened state of their model-parallel rank (ZeRO)
+    instead of replicating it.
+    """
     vocabulary_multiple: Count = 1
     """Vocabularies are padded to a multiple of this times `tensor`; padding is never moved."""
 
@@ -152,31 +156,32 @@ Layout = Annotated[FlatLayout | RangesLayout | ParallelLayout, Field(discriminat
 
 
 class Layouts(Record):
-    """How the state is cut now, and how it shall be cut."""
+    """The current layout and the target layout."""
 
     old: Layout
-    """Of the old devices: shard k lies on the k-th."""
+    """The current layout: shard k is on the k-th old device."""
     new: Layout
-    """Of the new devices."""
+    """The target layout."""
 
 
 PREFIX = "device"
 
 
 class Devices(Record):
-    """Devices that hold the state now, and devices that shall hold it.
+    """The devices that hold the state now, and those that will.
 
-    A device that stands in both lists (by its name) keeps what it has. Shard k of the old layout
-    lies on the k-th old device.
+    A device named in both lists keeps its data. Shard k of the old layout is on the k-th old
+    device.
     """
 
     old: Nodes
-    """A number (`device0`, `device1`, ...) or the list of the names."""
+    """A count (`device0`, `device1`, ...) or a list of names."""
     new: Nodes
-    """Likewise; each new shard, copies included, needs one of its own."""
+    """A count or a list of names; every new shard and replica needs its own device."""
     per_node: Count | None = None
-    """Devices of one node, consecutive in the list of the old devices followed by those that are
-    only new; every device is on its own if not given."""
+    """Devices per node, counted through the old devices and then those that are only new; by
+    default each device is its own node.
+    """
 
     def old_names(self) -> Naming:
         """Return the names of the devices before."""
@@ -188,14 +193,14 @@ class Devices(Record):
 
 
 class Rates(Record):
-    """How fast bytes move; what is not given does not limit, or is not reported."""
+    """Bandwidths; an omitted one is unlimited, or its time is not reported."""
 
     device_bandwidth: Rate | None = None
-    """Rate at which a device sends, and at which it receives at the same time."""
+    """Full-duplex bandwidth of a device."""
     node_bandwidth: LinkRate | None = None
-    """Rate of the NICs of a node, all its devices together, each way; needs `devices.per_node`."""
+    """Total NIC bandwidth of a node, per direction; needs `devices.per_node`."""
     storage_bandwidth: Rate | None = None
-    """Rate of the file system, all its clients together, reading and writing in turn."""
+    """Total bandwidth of the file system, shared by reads and writes."""
 
 
 class Fields(Instance):
@@ -204,10 +209,10 @@ class Fields(Instance):
     problem: Literal["checkpoint_resharding"]
     schema_version: Literal[1]
     state: State
-    """What is stored."""
+    """The training state to reshard."""
     layout: Layouts
-    """How it is cut into shards, before and after."""
+    """The sharding before and after."""
     devices: Devices
-    """What holds the shards, before and after."""
+    """The devices before and after."""
     rates: Rates = Rates()
-    """How fast bytes move."""
+    """Bandwidths of devices, nodes and storage."""

@@ -13,10 +13,10 @@ from planner.models.checkpoint_resharding.view import View, compile_view
 
 
 class CheckpointResharding(Fields):
-    """Bring `state` from `layout.old` on the old devices to `layout.new` on the new ones.
+    """Reshard `state` from `layout.old` on the old devices to `layout.new` on the new ones.
 
-    Every new shard goes to a device of its own, which receives what it does not hold yet. The
-    first objective is the bytes that move, the second the time in which they can.
+    Each new shard gets its own device, which receives what it does not yet hold. The first
+    objective is the bytes moved, the second the transfer time.
     """
 
     @functools.cached_property

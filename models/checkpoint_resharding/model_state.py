@@ -96,8 +96,8 @@ def _notes(model: Transformer, pattern: _Pattern, layouts: Sequence[ParallelLayo
     notes = []
     stages = max((layout.pipeline for layout in layouts), default=1)
     if stages > pattern.repeats:
-        message = f"{stages} pipeline stages need as many equal blocks of layers"
-        fix = f"The model has {pattern.repeats}. Take fewer stages, or give `state.tensors`."
+        message = f"{stages} pipeline stages need at least as many identical blocks of layers"
+        fix = f"The model has {pattern.repeats}. Use fewer stages, or give `state.tensors`."
         raise ExpansionError("model", message, fix)
     if stages > 1 and pattern.repeats < model.layers:
         notes.append(
@@ -108,7 +108,7 @@ def _notes(model: Transformer, pattern: _Pattern, layouts: Sequence[ParallelLayo
     if stages > 1 and model.tied:
         notes.append("The copy of the tied embedding on the last pipeline stage is not counted.")
     if layouts and model.moe_layers:
-        notes.append("Tensor parallelism cuts every expert; expert parallelism is not modelled.")
+        notes.append("Tensor parallelism splits every expert; expert parallelism is not modelled.")
     if model.prediction_layers:
         notes.append("Multi-token prediction layers are left out.")
     return notes

@@ -7,21 +7,21 @@ from planner.models.base.artefacts import Plan
 
 
 class TransfersPlan(Plan):
-    """Devices send each other what is missing; what a device holds already stays there.
+    """Direct transfers of the missing data; what a device already holds stays there.
 
-    Devices are numbered through: the old ones in the order of the list, then those that are only
-    new. The columns from `sender` to `stop` have one entry per transfer.
+    Devices are numbered consecutively: the old ones in list order, then those that are only new.
+    The columns from `sender` to `stop` have one entry per transfer.
     """
 
     kind: Literal["transfers"] = "transfers"
     device: Integers
-    """Device of each new shard, copies included."""
+    """Device of each new shard, including replicas."""
     sender: Integers
     receiver: Integers
     start: Integers
     """First parameter of the transfer, counted from 0."""
     stop: Integers
-    """First parameter behind it."""
+    """End of the transfer (exclusive)."""
 
     @property
     def amount(self) -> IntArray:
@@ -38,7 +38,7 @@ class StridedPlan(Plan):
 
     kind: Literal["strided_transfers"] = "strided_transfers"
     device: Integers
-    """Device of each new shard, copies included."""
+    """Device of each new shard, including replicas."""
     sender: Integers
     receiver: Integers
     start: Integers
@@ -57,15 +57,15 @@ class StridedPlan(Plan):
 
 
 class StoragePlan(Plan):
-    """Everything goes through a universal checkpoint, whatever devices hold.
+    """Resharding through a universal checkpoint, regardless of what devices hold.
 
-    The checkpoint is read, written once more with one file per parameter, and every new shard
-    is loaded from that (arXiv 2406.18820).
+    The checkpoint is read and rewritten with one file per parameter, and every new shard is loaded
+    from that (arXiv 2406.18820).
     """
 
     kind: Literal["storage"] = "storage"
     device: Integers
-    """Device of each new shard, copies included."""
+    """Device of each new shard, including replicas."""
 
 
 DirectPlan = TransfersPlan | StridedPlan

@@ -24,9 +24,9 @@ WARNINGS = {
         "Set `devices.per_node`.",
     ),
     "transfer-rate-missing": (
-        "The resharding time leaves out a kind of port that the transfers use.",
+        "The resharding time ignores a port whose bandwidth is not given.",
         "transfers between nodes without `rates.node_bandwidth`",
-        "Set the rate that the message names.",
+        "Set the bandwidth that the message names.",
     ),
 }
 

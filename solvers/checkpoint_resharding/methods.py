@@ -10,15 +10,16 @@ RANGE = 4e-7
 """Seconds per range that a shard, a device or a transfer holds."""
 
 _STRIDED = {
-    "strided": "`true`: one transfer for the same columns of many rows; `false`: one for each row "
-    f"(unless given, up to {MOST_LISTED:,} transfers)."
+    "strided": "`true`: one transfer for the same columns of many rows; `false`: one per row (the "
+    f"default up to {MOST_LISTED:,} transfers)."
 }
 
 METHODS = (
     Method(
         name="assignment",
         proves="exact",
-        summary="Shards to devices with the largest overlap (Hungarian method), prices as proof.",
+        summary="Maximum-overlap assignment of shards to devices (Hungarian method), with a dual "
+        "certificate.",
         entry=f"{_ROOM}.assignment:solve",
         isolated=True,
         opening=f"{_ROOM}.assignment:opening",
@@ -29,14 +30,14 @@ METHODS = (
     Method(
         name="in_place",
         proves="baseline",
-        summary="New shard k on the k-th new device, whatever that device holds.",
+        summary="Keeps the rank order: new shard k goes to the k-th new device.",
         entry=f"{_ROOM}.baselines:in_place",
         options=_STRIDED,
     ),
     Method(
         name="storage",
         proves="baseline",
-        summary="Everything through a universal checkpoint: convert it, then load every shard.",
+        summary="Resharding through a universal checkpoint: convert it, then load every shard.",
         entry=f"{_ROOM}.baselines:storage",
     ),
 )

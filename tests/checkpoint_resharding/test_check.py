@@ -87,7 +87,7 @@ def test_false_shortage_is_refused(build, certificate: Any, code: str) -> None:
     ("new", "field"),
     [
         ({"kind": "parallel", "tensor": 3}, "`layout.new.tensor`"),
-        ([(0, 0, 4), (1, 4, 8), (2, 8, 12)], "the shards of `layout.new`"),
+        ([(0, 0, 4), (1, 4, 8), (2, 8, 12)], "`layout.new` with its replicas"),
     ],
 )
 def test_shortage_of_other_layouts_names_theirs(build, new: Any, field: str) -> None:
