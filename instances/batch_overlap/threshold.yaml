@@ -1,7 +1,7 @@
 problem: batch_overlap
 schema_version: 1
 name: threshold
-description: A layer with experts, where halves lose at 128 tokens and win at 256.
+description: An MoE layer where dual-batch overlap is slower at 128 tokens and faster at 256.
 source: Made up, small enough to check by hand.
 
 batch: [128, 256]

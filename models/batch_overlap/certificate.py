@@ -16,22 +16,23 @@ from planner.models.batch_overlap.layer import TICKS, Layer
 
 
 class Refutation(Record):
-    """No rhythm of a split has this period; nor a shorter one, which could be stretched to it."""
+    """Proof that no cyclic schedule of a split has this period or a shorter one."""
 
     tokens: tuple[Tokens, ...]
     period: Number
     """Seconds."""
     cases: IntegerTable
-    """Rows (a, b, h) of a binary tree, depth first: task a ends before task b of h layers later
-    starts, or that one ends before a starts. A side that closes a positive cycle is a leaf."""
+    """A branch-and-bound tree in depth-first order. Row (a, b, h) branches on whether task a runs
+    before or after task b of h layers later. A branch that closes a positive cycle is a leaf.
+    """
 
 
 class LoadCertificate(Certificate):
-    """A split takes as long as its busiest resource, its longest chain, and its refutation say."""
+    """A split takes at least as long as its busiest resource, longest chain and refuted period."""
 
     kind: Literal["load"] = "load"
     value: float
-    """Mean over the batch sizes of the least bound of a split, in seconds."""
+    """Mean over the batch sizes of the lowest bound of any split, in seconds."""
     refutations: tuple[Refutation, ...] = ()
 
 
@@ -46,7 +47,7 @@ def check_certificate(instance: Fields, certificate: LoadCertificate) -> Checked
             return refused("certificate-shape", f"refutation of {proof.tokens}")
         if proof.period > least[proof.tokens]:
             if not _refutes(instance.layer(proof.tokens), proof):
-                return refused("certificate-value", f"a case of {proof.tokens} is not refuted")
+                return refused("certificate-value", f"a branch of {proof.tokens} is not refuted")
             least[proof.tokens] = proof.period
     value = fmean(min(least[each] for each in own) for own in instance.splits.values())
     faults = tuple(compare_values("period", certificate.value, value))

@@ -14,25 +14,45 @@ from planner.models.batch_overlap.plan import Rhythm, RhythmPlan
 from planner.models.batch_overlap.warnings import warnings
 
 VIOLATIONS = {
-    "parts-not-offered": ("The parts are no allowed split of the batch.", "64 + 64 of 256"),
-    "operation-early": ("An operation starts before one ends that it follows.", "a short period"),
-    "operations-collide": ("Two operations hold one resource at once.", "both parts start at 0"),
+    "parts-not-offered": (
+        "The micro-batch sizes are not an allowed split of the batch.",
+        "64 + 64 of 256",
+    ),
+    "operation-early": (
+        "An operation starts before its predecessor ends.",
+        "a period that is too short",
+    ),
+    "operations-collide": (
+        "Two operations use the same resource at the same time.",
+        "both parts start at 0",
+    ),
 }
 
 METRICS = {
     "period": Measure(meaning="Time per layer; the mean over the batch sizes.", unit=DURATION),
-    "speedup": Measure(meaning="Unsplit period over this one.", sense="max", is_main=True),
-    "split_from": Measure(meaning="Batch size from which the plan splits all.", is_main=True),
-    "halves_from": Measure(meaning="Batch size from which halves in turns win.", is_main=True),
-    "busy": Measure(
-        meaning="Share of the time in use, by resource.", names=lambda it: it.resources
+    "speedup": Measure(
+        meaning="Period of the unsplit batch divided by the plan's.", sense="max", is_main=True
     ),
-    "throughput": Measure(meaning="Estimate: tokens/s per GPU.", sense="max", is_main=True),
-    "best_throughput": Measure(meaning="Estimate: the same at `peak`.", sense="max", is_main=True),
-    "largest_batch": Measure(meaning="Estimate: tokens that fill the memory.", sense="max"),
-    "network_to_compute": Measure(meaning="Estimate: sending over computing time.", is_main=True),
+    "split_from": Measure(
+        meaning="Smallest batch size from which the plan always splits.", is_main=True
+    ),
+    "halves_from": Measure(
+        meaning="Smallest batch size from which dual-batch overlap is faster.", is_main=True
+    ),
+    "busy": Measure(meaning="Utilisation of each resource.", names=lambda it: it.resources),
+    "throughput": Measure(meaning="Estimated tokens/s per GPU.", sense="max", is_main=True),
+    "best_throughput": Measure(
+        meaning="Estimated ceiling on tokens/s per GPU, at `peak`.", sense="max", is_main=True
+    ),
+    "largest_batch": Measure(
+        meaning="Estimated largest batch whose KV cache fits in memory.", sense="max"
+    ),
+    "network_to_compute": Measure(
+        meaning="Estimated ratio of communication time to compute time.", is_main=True
+    ),
     "memory_to_compute": Measure(
-        meaning="Estimate: time to read all memory over that to compute the largest batch.",
+        meaning="Estimated time to read all memory, relative to the compute time of the "
+        "largest batch.",
         is_main=True,
     ),
 }
@@ -60,7 +80,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
     }
     notes = []
     if not halves_win:
-        notes.append("No batch has times for half its size, so halves were not tried.")
+        notes.append("No batch has times for half its size, so dual-batch overlap was not tried.")
     if estimate := instance.estimate:
         seconds = period * estimate.model.layers * estimate.gpu.count
         metrics |= {"throughput": fmean(instance.batches) / seconds, **estimate.figures()}
@@ -79,7 +99,7 @@ def _threshold(holds: Mapping[int, bool]) -> int | None:
 
 def _misfits(instance: Fields, plan: RhythmPlan) -> Iterator[Violation]:
     if len(plan.rhythms) != len(instance.batches):
-        where = f"{len(plan.rhythms)} rhythms for {len(instance.batches)} batch sizes"
+        where = f"{len(plan.rhythms)} schedules for {len(instance.batches)} batch sizes"
         yield Violation(code="plan-shape", constraint="batch", where=where)
         return
     for batch, each in zip(instance.batches, plan.rhythms, strict=True):

@@ -22,10 +22,10 @@ from planner.models.descriptions.variants import FeatureName
 
 _EXAMPLES = {"prompt": "512", "output": "1024"}
 _APPROXIMATED: dict[FeatureName, str] = {
-    "experts": "Experts are cut by tensor parallelism, and all layers count as the mean layer.",
-    "sparse_attention": "Sparse attention is priced as if it read the whole KV cache.",
-    "linear_attention": "The state of linear attention takes neither memory nor time.",
-    "mamba": "The state of Mamba layers takes neither memory nor time.",
+    "experts": "Experts are split by tensor parallelism, and all layers are treated as identical.",
+    "sparse_attention": "Sparse attention is costed as if it read the whole KV cache.",
+    "linear_attention": "The memory and time of the linear-attention state are not counted.",
+    "mamba": "The memory and time of the Mamba state are not counted.",
     "prediction_layers": "Multi-token prediction layers are left out.",
 }
 
@@ -80,7 +80,7 @@ def _gpus(
     # Engines serve experts with data-parallel attention, which takes any number of GPUs.
     if model is not None and not model.moe_layers and model.heads % count:
         count = _largest_tensor_group(model, count)
-        group = f"the most of an NVLink domain that can split {model.heads} heads"
+        group = f"the largest part of an NVLink domain that divides {model.heads} heads"
     if pool.gpus > count and given_at(given, "estimate.gpu.count") is None:
         expansion.notes.append(
             f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {group}."
@@ -118,13 +118,13 @@ def _served(expansion: Expansion, model: Transformer, job: Job) -> dict[str, Any
         prompt = job_value(job, "prompt", _EXAMPLES["prompt"])
         tokens = prompt + job_value(job, "output", _EXAMPLES["output"]) / 2
         expansion.notes.append(
-            f"With a window, the KV cache per token is that of a request of {tokens:,.0f} tokens, "
-            "the mean while decoding."
+            "With sliding-window attention, the KV cache per token is that of a request of "
+            f"{tokens:,.0f} tokens, the mean while decoding."
         )
     if job.parameter_bytes != 2:
         expansion.notes.append(
             f"Activations and KV cache have {job.parameter_bytes:g} bytes per value, like the "
-            "weights, and `peak` stays that of 16-bit products."
+            "weights, and `peak` remains the 16-bit peak."
         )
     expansion.notes += [note for name, note in _APPROXIMATED.items() if name in model.features]
     expansion.uses |= {"model", "job.parameter_bytes"}

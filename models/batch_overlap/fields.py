@@ -28,20 +28,20 @@ class Operation(Record):
     """A kernel or a collective of one layer."""
 
     name: Name
-    """Its own name."""
+    """A unique name."""
     resource: Name
-    """What it has to itself while it runs, such as `compute`, `memory` or `network`."""
+    """The resource that it uses exclusively, such as `compute`, `memory` or `network`."""
     times: Annotated[dict[Tokens, Time], Field(min_length=1, max_length=256)]
-    """Measured time by number of tokens, the same numbers for all operations."""
+    """Measured time by number of tokens; all operations need the same token counts."""
     after: tuple[Name, ...] | None = None
-    """Operations above it that it waits for; the one just above if left out."""
+    """Earlier operations that it depends on; by default the previous one."""
 
 
 class Choices(Record):
     """How a batch may be split."""
 
     parts: Annotated[tuple[Parts, ...], Field(min_length=1), _LISTED] = (1, 2)
-    """Numbers of parts; 1 is the whole batch."""
+    """Allowed numbers of parts (micro-batches); 1 is the unsplit batch."""
 
 
 class Fields(Instance):
@@ -50,19 +50,21 @@ class Fields(Instance):
     problem: Literal["batch_overlap"]
     """Name of the problem in the catalog."""
     batch: Annotated[tuple[Tokens, ...], Field(max_length=256), _LISTED] = ()
-    """Tokens of a batch, or a list with one answer each. If left out: every measured size, or
-    the largest batch that fits the memory of `estimate`."""
+    """Batch size in tokens, or a list of sizes to plan separately. By default every measured size,
+    or with `estimate` the largest batch that fits in memory.
+    """
     operations: tuple[Operation, ...] = ()
-    """Of one layer, in the order in which they are launched."""
+    """The operations of one layer, in launch order."""
     estimate: Estimate | None = None
-    """Data sheets in place of `operations`."""
+    """A roofline estimate from data sheets, instead of `operations`."""
     choices: Choices = Choices()
     """How a batch may be split."""
     slowdown: dict[Name, Annotated[float, Field(ge=1, le=100), NUMBER]] = Field(default={})
-    """By resource, the factor on its times while the batch is split; 1 if left out."""
+    """Per resource, the slowdown factor while the batch is split; 1 by default."""
     custom_runtime: bool = False
-    """Whether your runtime can follow any split and order. If not, a plan that is faster than the
-    alternating halves of vLLM and SGLang carries a warning."""
+    """Whether your runtime supports any split and order. If not, a plan that beats the dual-batch
+    overlap of vLLM and SGLang carries a warning.
+    """
 
     @cached_property
     def batches(self) -> list[int]:

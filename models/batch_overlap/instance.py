@@ -20,7 +20,7 @@ FAULTS = {
 class BatchOverlap(Fields):
     """Split a batch so that one part computes while another communicates.
 
-    Objective `period`: the time per layer in the long run, for several batch sizes its mean.
+    Minimises `period`, the steady-state time per layer, averaged over the batch sizes.
     """
 
     def _named_figures(self) -> dict[str, Any]:
@@ -38,9 +38,9 @@ class BatchOverlap(Fields):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the faults of the times or, if they have none, of the splits."""
         if self.is_normalised:
-            yield _entry("units-physical", "times need their unit", "Remove `units`.", "units")
+            yield _entry("units-physical", "times need physical units", "Remove `units`.", "units")
         elif bool(self.operations) == bool(self.estimate):
-            message = "times come either from `operations` or from `estimate`"
+            message = "exactly one of `operations` and `estimate` is needed"
             yield _entry("one-of", message, "Give one of the two.", "operations")
         else:
             faults = list(_estimated(self.estimate) if self.estimate else _measured(self))
@@ -58,25 +58,30 @@ def _measured(given: Fields) -> Iterator[Issue]:
     spelled: dict[str, str] = {}
     for at, each in enumerate(given.operations):
         for name in sorted(set(each.after or ()) - above):
-            message, fix = f"no operation `{name}` stands above", "List it first, or mend the name."
+            message, fix = (
+                f"no operation `{name}` is listed before this one",
+                "List it first, or correct the name.",
+            )
             yield _entry("not-one-of", message, fix, "operations", at, "after")
         if missing := sorted(sizes - each.times.keys()):
             message = f"`{each.name}` has no time for {missing} tokens"
             fix = "Give all operations the same sizes."
             yield _entry("time-unmeasured", message, fix, "operations", at, "times")
         if (first := spelled.setdefault(each.resource.lower(), each.resource)) != each.resource:
-            message = f"`{each.resource}` would be a second resource beside `{first}`"
+            message = f"`{each.resource}` differs from the resource `{first}` only in case"
             yield _entry("not-one-of", message, f"Write `{first}`.", "operations", at, "resource")
         above.add(each.name)
     if missing := sorted(set(given.batch) - sizes):
-        fix = f"Measure them, or take some of {sorted(sizes)}."
+        fix = f"Measure them, or choose from {sorted(sizes)}."
         yield _entry("time-unmeasured", f"there are no times for {missing} tokens", fix, "batch")
 
 
 def _estimated(estimate: Estimate) -> Iterator[Issue]:
     model = estimate.model
     if model.active > model.parameters or min(model.weights) <= 0:
-        message = "the active parameters are more than all, or fewer than attention alone has"
+        message = (
+            "the active parameters exceed the total, or are fewer than those of attention alone"
+        )
         fix = "Count them over all layers, as in `70B`; check `hidden` and `kv_per_token`."
         yield _entry("out-of-range", message, fix, "estimate", "model")
     if missing := [key for key, each in estimate.gpu if each == 0 and key != "latency"]:
@@ -84,7 +89,7 @@ def _estimated(estimate: Estimate) -> Iterator[Issue]:
         yield _entry("missing-key", message, fix, "estimate", "gpu")
     elif estimate.largest_batch < 1:
         least = (model.value_bytes * model.parameters + estimate.cache) // estimate.gpu.memory + 1
-        message, fix = "the weights leave no memory for a batch", f"Take {least:.0f} GPUs or more."
+        message, fix = "the weights leave no memory for a batch", f"Use {least:.0f} GPUs or more."
         yield _entry("out-of-range", message, fix, "estimate", "gpu", "count")
 
 
@@ -92,10 +97,13 @@ def _splits(given: Fields) -> Iterator[Issue]:
     known = ["compute", "memory", "network"] if given.estimate else given.resources
     for name in sorted(given.slowdown.keys() - known):
         message = f"no operation runs on `{name}`"
-        yield _entry("not-one-of", message, f"Take one of {', '.join(known)}.", "slowdown", name)
+        yield _entry("not-one-of", message, f"Use one of {', '.join(known)}.", "slowdown", name)
     if (tasks := len(given.names) * max(given.choices.parts)) > MOST_TASKS:
-        message = f"operations times parts are {tasks}, more than {MOST_TASKS}"
-        fix = "Give one layer only, add up neighbours on one resource, or allow fewer parts."
+        message = f"operations x parts is {tasks}, above the limit of {MOST_TASKS}"
+        fix = (
+            "Give one layer only, merge consecutive operations on the same resource, or allow "
+            "fewer parts."
+        )
         yield _entry("out-of-range", message, fix, "operations")
     elif sum(map(len, given.splits.values())) > MOST_SPLITS:
         message = f"there are more than {MOST_SPLITS:,} ways to split the batches"
@@ -108,6 +116,9 @@ def _splits(given: Fields) -> Iterator[Issue]:
         sizes = {size for splits in given.splits.values() for split in splits for size in split}
         time = given.layer((*sizes, *given.batches)).time
         if time.max() > 1e8 * time.min():
-            message = f"times from {time.min():g} s to {time.max():g} s are over 1e8 times apart"
+            message = (
+                f"times from {time.min():g} s to {time.max():g} s differ by more than a factor of "
+                "1e8"
+            )
             field = "estimate" if given.estimate else "operations"
             yield _entry("out-of-range", message, "Check their units.", field)

@@ -15,14 +15,14 @@ from planner.models.batch_overlap.fields import Fields, Tokens
 
 
 class Rhythm(Record):
-    """How one batch runs through a layer; every further layer runs one period later."""
+    """The cyclic schedule of one batch; each further layer starts one period later."""
 
     tokens: tuple[Tokens, ...]
-    """Of each part."""
+    """Tokens of each part."""
     period: Number
     """Seconds."""
     start: tuple[tuple[Number, ...], ...]
-    """Seconds, by part and operation."""
+    """Start times in seconds, by part and operation."""
 
     def __str__(self) -> str:
         return " + ".join(map(str, self.tokens))
@@ -33,7 +33,7 @@ class RhythmPlan(Plan):
 
     kind: Literal["rhythm"] = "rhythm"
     rhythms: tuple[Rhythm, ...]
-    """One per batch size, the smallest first."""
+    """One cyclic schedule per batch size, smallest first."""
 
 
 PLANS = (RhythmPlan,)
@@ -88,12 +88,16 @@ def explain(instance: Fields, plan: RhythmPlan, certificate: Certificate | None)
         layer = instance.layer(rhythm.tokens)
         message = (
             f"`{instance.resources[layer.busy.argmax()]}` is busy for "
-            f"{layer.busy.max() / rhythm.period:.0%} of {readable(rhythm.period, DURATION)}, "
-            f"the longest chain of a part takes {layer.chain / rhythm.period:.0%}. "
+            f"{layer.busy.max() / rhythm.period:.0%} of {readable(rhythm.period, DURATION)}; the "
+            f"longest chain of a part takes {layer.chain / rhythm.period:.0%}. "
         )
         halves = instance.halves(batch)
         time = halves and readable(instance.layer(halves).in_turns()[0], DURATION)
-        message += f"Halves in turns take {time}." if halves else "Its halves have no times."
+        message += (
+            f"Dual-batch overlap takes {time}."
+            if halves
+            else "There are no times for half of this batch."
+        )
         reasons.append(
             Reason(code="busiest", constraint=field, where=f"{rhythm} tokens", message=message)
         )

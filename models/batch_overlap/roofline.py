@@ -14,22 +14,24 @@ Amount = Annotated[float, Field(ge=1, le=1e15), COUNT]
 
 
 class Gpus(Preset):
-    """The GPUs that share every layer."""
+    """The tensor-parallel group of GPUs."""
 
     count: Count
     """Degree of tensor parallelism, N."""
     preset: Name | None = None
-    """A GPU by name, such as `A100-80G`; it gives the next four figures where they are left out."""
+    """A GPU name such as `A100-80G`; supplies defaults for the next four fields."""
     peak: Compute = Field(default_factory=float)
-    """Dense compute rate of one GPU, F; give a measured one if there is one."""
+    """Dense FLOP/s of one GPU, F; prefer a measured value."""
     memory: Size = Field(default_factory=float)
-    """Of one GPU, M."""
+    """Memory of one GPU, M."""
     memory_bandwidth: Rate = Field(default_factory=float)
-    """Of one GPU, W."""
+    """Memory bandwidth of one GPU, W."""
     link_bandwidth: Rate = Field(default_factory=float)
-    """From one GPU to the others in one direction, V: half of what most data sheets say."""
+    """Bandwidth from one GPU to the others in one direction, V: half of what most data sheets
+    state.
+    """
     latency: Duration = 0.0
-    """Start-up time of every collective."""
+    """Latency of each collective."""
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
@@ -41,16 +43,16 @@ class Gpus(Preset):
 
 
 class ServedModel(Record):
-    """A decoder of equal layers."""
+    """A decoder with identical layers."""
 
     hidden: Count
     """Hidden size, D."""
     layers: Count
-    """L."""
+    """Number of layers, L."""
     parameters: Amount
     """All parameters; experts take memory whether active or not."""
     active_parameters: Amount | None = None
-    """Those that one token uses; all if left out."""
+    """Parameters active per token; by default all."""
     value_bytes: Annotated[float, Field(ge=0.125, le=8), NUMBER] = 2
     """Bytes of a parameter or an activation, S."""
     kv_per_token: Size
@@ -72,20 +74,20 @@ class Requests(Record):
     """The mean request."""
 
     prompt: Amount
-    """Tokens that go in, p."""
+    """Prompt tokens, p."""
     output: Amount
-    """Tokens that come out, d."""
+    """Output tokens, d."""
 
 
 class Estimate(Record):
     """Hardware, model and requests, from which the times of a layer are estimated."""
 
     gpu: Gpus
-    """What serves."""
+    """The GPUs."""
     model: ServedModel
-    """What is served."""
+    """The served model."""
     workload: Requests
-    """What is asked."""
+    """The mean request."""
 
     @property
     def cache(self) -> float:

@@ -12,7 +12,7 @@ from planner.models.batch_overlap.roofline import Estimate
 
 WARNINGS = {
     "batch-over-memory": (
-        "The KV cache of a planned batch does not fit beside the weights.",
+        "The KV cache of a planned batch does not fit in memory with the weights.",
         "4,096 tokens where 2,235 fit",
         "Lower `batch`, or add GPUs.",
     ),
@@ -22,18 +22,18 @@ WARNINGS = {
         "Give measured `operations`.",
     ),
     "overlap-latency-zero": (
-        "A split batch runs more collectives, whose start-up time counts as zero.",
+        "A split batch runs more collectives, and their latency is counted as zero.",
         "8 GPUs without `latency`",
         "Set `estimate.gpu.latency`.",
     ),
     "slowdown-missing": (
-        "Overlapping kernels count as running at full speed.",
+        "Overlapping kernels are assumed to run at full speed.",
         "a split batch without `slowdown`",
         "Set `slowdown`.",
     ),
     "runtime-assumed": (
-        "The plan needs a split or an order that vLLM and SGLang do not have.",
-        "1.81 ms, but 2.03 ms with alternating halves",
+        "The plan needs a split or an order that vLLM and SGLang do not support.",
+        "1.81 ms, but 2.03 ms with dual-batch overlap",
         "Solve with the method `halves`, or set `custom_runtime`.",
     ),
 }
@@ -51,8 +51,8 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
         yield PlanWarning(
             code="slowdown-missing",
             field="slowdown",
-            message="The gain is too high, because kernels that share a GPU slow each other down. "
-            "Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
+            message="The gain is overestimated, because kernels that share a GPU slow each other "
+            "down. Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
         )
     planned = fmean(each.period for each in plan.rhythms)
     served = instance.server_period(halves_from)
@@ -61,10 +61,11 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
         yield PlanWarning(
             code="runtime-assumed",
             field="custom_runtime",
-            message="vLLM and SGLang run a batch whole or as alternating halves, which with the "
-            f"given times takes {readable(served, DURATION)} per layer instead of "
+            message="vLLM and SGLang run a batch whole or as alternating halves, which with "
+            "the given "
+            f"times takes {readable(served, DURATION)} per layer instead of "
             f"{readable(planned, DURATION)}. Use the method `{method}`, or set "
-            "`custom_runtime: true` if yours can follow the plan.",
+            "`custom_runtime: true` if your runtime can follow the plan.",
         )
 
 
@@ -74,8 +75,8 @@ def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[Pl
         yield PlanWarning(
             code="batch-over-memory",
             field="batch",
-            message=f"A batch of {batch:,} tokens cannot run: only the KV cache of "
-            f"{int(estimate.largest_batch):,} fits beside the weights. Lower `batch`, or add GPUs.",
+            message=f"A batch of {batch:,} tokens cannot run: after the weights, the KV cache has "
+            f"room for only {int(estimate.largest_batch):,}. Lower `batch`, or add GPUs.",
         )
     model = estimate.model
     prompt = estimate.workload.prompt
@@ -95,6 +96,8 @@ def _estimated(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[Pl
         yield PlanWarning(
             code="overlap-latency-zero",
             field="estimate.gpu.latency",
-            message="Every part of a split batch starts its own collectives, which counts as free. "
-            "Set `estimate.gpu.latency` to the time of the smallest message in nccl-tests.",
+            message="Every part of a split batch starts its own collectives, whose latency is "
+            "counted "
+            "as zero. Set `estimate.gpu.latency` to the time of the smallest message in "
+            "nccl-tests.",
         )

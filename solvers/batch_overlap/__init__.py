@@ -11,14 +11,14 @@ SECONDS_PER_CASE = 3e-5
 def _no_halves(instance: Fields) -> str | None:
     if all((instance.halves(batch) or (batch,)) in own for batch, own in instance.splits.items()):
         return None
-    return "`choices.parts` or the measured sizes allow no halves; take `cyclic`"
+    return "`choices.parts` or the measured sizes allow no halves; use `cyclic`"
 
 
 METHODS = (
     Method(
         name="cyclic",
         proves="bounded",
-        summary="Every split and order, by a branch and bound that writes its proof.",
+        summary="Branch and bound over every split and order, with a certificate.",
         entry=f"{_ROOM}:solve",
         fits=lambda instance: "it searches every split and order",
         wins_on="nanoflow_layer",
@@ -33,7 +33,7 @@ METHODS = (
     Method(
         name="halves",
         proves="baseline",
-        summary="Two halves that take turns, as in serving systems; whole where none is measured.",
+        summary="Dual-batch overlap as in vLLM and SGLang; unsplit where the half is not measured.",
         entry=f"{_ROOM}:halves",
         refuses=_no_halves,
     ),

@@ -46,7 +46,7 @@ def solve(instance: Fields, run: Run) -> Answer:
     if not any(map(search.is_open, order)):
         is_wide = (answer.objective or 0) > fmean(search.least().values()) * (1 + 1e-6)
         return replace(answer, stopped_by="gap" if is_wide else None)
-    note = "Some splits stay undecided; fewer parts or operations make the search smaller."
+    note = "The search did not finish for some splits; fewer parts or operations make it smaller."
     return replace(answer, stopped_by=search.stopped_by, notes=(note,))
 
 

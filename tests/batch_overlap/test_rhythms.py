@@ -98,7 +98,7 @@ def test_search_that_ends_early_keeps_a_true_bound(monkeypatch):
     monkeypatch.setattr(cyclic, "EFFORTS", (5,))
     short = pl.solve(data)
     assert (wide.stopped_by, short.status) == ("gap", "feasible")
-    assert "undecided" in str(short.provenance.notes)
+    assert "did not finish" in str(short.provenance.notes)
     assert all(each.bound < best <= each.value * (1 + 1e-12) for each in (wide, short))
 
 

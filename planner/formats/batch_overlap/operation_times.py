@@ -1,9 +1,9 @@
 """Measured times of one layer: the columns `operation`, `resource`, `tokens` and `time_us`.
 
 Operations run in the order of their rows for the smallest size. The time may also be `time_ns`,
-`time_ms`, `time_s`, or `time` with a unit in each cell. Two operations need two names: a second row
-for one name and size is refused, unless `repeats=median` says that it is a repeated measurement.
-Sizes that some operation lacks are left out, with a warning.
+`time_ms`, `time_s`, or `time` with a unit in each cell. Names must be unique: a second row with the
+same name and size is an error, unless `repeats=median` marks it as a repeated measurement. Sizes
+that some operation lacks are left out, with a warning.
 """
 
 import logging
@@ -60,7 +60,7 @@ def read(source: Path, options: Options) -> InstanceData:
     notes += lookalike_notes(resources.values(), "resources")
     if not common:
         file.stop(
-            "import-syntax", "no size has a time of every operation", " ".join(notes) or _FORM
+            "import-syntax", "no size has a time for every operation", " ".join(notes) or _FORM
         )
     notes += [
         f"Left out: {sorted(missing)} tokens, for which `{name}` has no time."
@@ -75,7 +75,7 @@ def read(source: Path, options: Options) -> InstanceData:
         operations.append({"name": name, "resource": resources[name], "times": times})
     head = {"problem": "batch_overlap", "schema_version": 1, "name": source.stem}
     values = {**head, "source": source.name, "operations": operations, "slowdown": {}}
-    hint = "Factors on the times while the batch is split, as in {compute: 1.21, network: 1.07}."
+    hint = "Slowdown factors while the batch is split, as in {compute: 1.21, network: 1.07}."
     return InstanceData(values, header=notes, comments={"slowdown": hint})
 
 
@@ -86,7 +86,7 @@ def _rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Seconds]:
     columns = [name for name in table.columns if name in _TIMES]
     # Signs are ignored in headers, so that `times` would pass for `time_s`.
     if len(columns) != 1 or {"times", "durations"} & {each.lower() for each in table.header.cells}:
-        message = "one column of times is needed, with its unit"
+        message = "exactly one column of times is needed, with its unit"
         file.stop("import-syntax", message, _FORM, line=table.header.line)
     resources: dict[str, str] = {}
     found: _Seconds = {}
@@ -103,11 +103,13 @@ def _rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Seconds]:
             continue
         is_given = {"operation": name, "resource": on, "tokens": tokens, columns[0]: time > 0}
         if bad := [column for column, value in is_given.items() if not value]:
-            fix = "A row needs both names, and whole tokens and a time above zero."
+            fix = "A row needs both names, an integer number of tokens and a time above zero."
             file.fault("import-syntax", f"`{bad[0]}` is {quote(cells[bad[0]])}", fix, line=line)
         elif resource != on.lower() or (name in found.get(tokens, ()) and not may_repeat):
-            message = f"`{name}` stands above with this size, or with another resource"
-            fix = "Give two operations two names; for repeated runs add `--option repeats=median`."
+            message = f"`{name}` already appears with this size, or with another resource"
+            fix = (
+                "Give each operation its own name; for repeated runs add `--option repeats=median`."
+            )
             file.fault("import-syntax", message, fix, line=line)
         else:
             found.setdefault(tokens, {}).setdefault(name, []).append(time)

@@ -1,9 +1,10 @@
 """Flags for dual-batch overlap in vLLM and two-batch overlap in SGLang, on one line.
 
-Both run two halves in turns, so the flags follow the metric `halves_from` and not the plan.
-vLLM splits batches of at least the threshold. SGLang has only a switch, which is set if halves
-win at every planned size that has them. Where overlap is to stay off, the line is empty.
-Both refuse expert-parallel overlap with their default all-to-all backend, so the line names one.
+Both alternate between two halves, so the flags follow the metric `halves_from` and not the plan.
+vLLM splits batches of at least the threshold. SGLang has only a switch, which is set if overlap is
+faster at every planned size whose half is measured. Where overlap should stay off, the line is
+empty. Both reject expert-parallel overlap with their default all-to-all backend, so the line names
+one.
 """
 
 import logging
@@ -60,17 +61,21 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     if len(instance.resources) > 2:
         log.warning("The servers overlap communication only: put all kernels on one resource.")
     if not instance.slowdown:
-        log.warning("Without `slowdown` halves seem to win earlier than they do.")
+        log.warning("Without `slowdown` the threshold is underestimated.")
     least = cast("int | None", result.metrics["halves_from"])
     flags = []
     if least is None:
-        log.warning("No flags: halves do not win at %s tokens.", sizes[-1])
+        log.warning("No flags: dual-batch overlap is not faster at %s tokens.", sizes[-1])
     elif server == "vllm":
         flags = _vllm(least, phase, options)
     elif least == sizes[0]:
         flags = _sglang(options)
     else:
-        log.warning("No flags: halves win only from %s tokens; set `batch` to your sizes.", least)
+        log.warning(
+            "No flags: dual-batch overlap is faster only from %s tokens; set `batch` to your "
+            "sizes.",
+            least,
+        )
     served = instance.server_period(least if flags else None)
     if result.value is not None and served > result.value * (1 + 1e-3):
         message = "The server will take %s per layer, not the planned %s."
