@@ -1,7 +1,7 @@
 problem: model_placement
 schema_version: 1
 name: long_tail
-description: 100 models at rates ~ 1/rank; half of the bytes fit.
+description: 100 models with Zipf request rates; half of their total size fits in GPU memory.
 source: Made up; generators/model_placement.py
 
 models:

@@ -27,7 +27,7 @@ from planner.models.model_placement.plan import Placement
 
 REASONS = {
     "models-without-room": ("The nodes cannot hold or serve the models.", "30 GB pinned in 20 GB"),
-    "loaded-on-demand": ("A model that causes much of the waiting.", "`chat`, 560 ms"),
+    "loaded-on-demand": ("A model that causes much of the cold-start latency.", "`chat`, 560 ms"),
 }
 
 SCOPES = (STATIC,)
@@ -35,19 +35,19 @@ COLD, HOT, ABSENT = range(3)
 
 
 class PricesCertificate(Certificate):
-    """Prices that bound the waiting, or show that no placement fits."""
+    """Lagrange multipliers that bound the latency, or show that no placement fits."""
 
     kind: Literal["prices"] = "prices"
     prices: Floats
-    """Of memory, slots, host memory and time, for one kind of node after the other."""
+    """Multipliers of memory, slots, host memory and time, for each node type in turn."""
 
 
 class EnumerationCertificate(Certificate):
-    """The check tries every placement."""
+    """Verification enumerates every placement."""
 
     kind: Literal["enumeration"] = "enumeration"
     value: float | None
-    """Least waiting; `None` if there is no plan."""
+    """Minimum cold-start latency; `None` if there is no plan."""
 
 
 Proof = PricesCertificate | EnumerationCertificate
@@ -107,7 +107,9 @@ def check_certificate(instance: ModelPlacement, certificate: Proof) -> CheckedBo
     if isinstance(certificate, PricesCertificate):
         pooled, prices = relaxation(view), certificate.prices
         if not pooled.accepts(prices):
-            return refused("certificate-price", f"{len(pooled.budgets)} prices >= 0 are needed")
+            return refused(
+                "certificate-price", f"{len(pooled.budgets)} multipliers >= 0 are needed"
+            )
         bound = np.inf if pooled.without_costs().bound(prices) > 0 else pooled.bound(prices)
     else:
         if (least := optimum(instance)) is None:
@@ -128,17 +130,19 @@ def shortage(view: View) -> Reason:
     size, pinned = view.size[model], view.replicas[model] > 0
     have, field, where = view.capacity.sum(axis=0), "nodes", "all nodes"
     need = np.array([size @ pinned, pinned.sum(), size.sum() - have[MEMORY], view.work.sum()])
-    message = "No packing keeps the pinned models and hosts the others. Add a node, or memory."
+    message = "No placement fits both the pinned and the on-demand models. Add a node or memory."
     if len(stuck := model[np.isinf(relaxation(view).cost).all(axis=1)]):
         where, count = view.models[stuck[0]], max(1, view.replicas[stuck[0]])
         message = f"`{where}` needs room on {count} of the nodes. Add nodes that can hold it."
     elif len(short := np.flatnonzero(need > have * SLACK)):
         at, field = short[0], LIMITS[short[0]]
-        who = ("Pinned models", "Pinned models", "Models on demand", "The requests")[at]
+        who = ("Pinned models", "Pinned models", "On-demand models", "The requests")[at]
         a, b = (
             f"{x:.4g}" if at in (SLOTS, TIME) else readable(x, SIZE) for x in (need[at], have[at])
         )
-        message = f"{who} need {a} of `{field}`; all nodes offer {b}. Raise it, or add nodes."
+        message = (
+            f"{who} need {a} of `{field}`; all nodes together have {b}. Raise it, or add nodes."
+        )
     return Reason(code="models-without-room", constraint=field, where=where, message=message)
 
 
@@ -148,7 +152,10 @@ def explain(instance: ModelPlacement, plan: Placement, certificate: Proof | None
     waiting = np.bincount(plan.model, plan.waiting(view)) * (plan.policy == "static")
     for at in np.argsort(-waiting, kind="stable")[: min(5, np.count_nonzero(waiting))]:
         name, part = view.models[at], readable(waiting[at], DURATION)
-        said = f"Loading `{name}` makes {part} of the waiting ({waiting[at] / waiting.sum():.0%})."
+        said = (
+            f"Loading `{name}` causes {part} of the cold-start latency "
+            f"({waiting[at] / waiting.sum():.0%})."
+        )
         found.append(Reason(code="loaded-on-demand", constraint="nodes", where=name, message=said))
     return found
 

@@ -21,30 +21,52 @@ from planner.models.model_placement.replay import replay, routed
 from planner.models.model_placement.warnings import warnings
 
 VIOLATIONS = {
-    "node-memory": ("The residents of a node do not fit its memory.", "24 GB in 20 GB"),
-    "node-slots": ("A node has more residents than slots.", "5 adapters, `slots: 4`"),
-    "node-host-memory": ("Models loaded on demand do not fit the host.", "600 GB in 512 GB"),
-    "node-busy": ("A node runs requests for too much of its time.", "0.9 with `busy: 0.8`"),
-    "share-without-copy": ("The shares of a model's copies do not add up to 1.", "no copy"),
+    "node-memory": ("The resident models of a node do not fit in its memory.", "24 GB in 20 GB"),
+    "node-slots": ("A node has more resident models than slots.", "5 adapters, `slots: 4`"),
+    "node-host-memory": ("On-demand models do not fit in host memory.", "600 GB in 512 GB"),
+    "node-busy": ("A node's utilisation exceeds `limits.busy`.", "0.9 with `busy: 0.8`"),
+    "share-without-copy": ("The request shares of a model's copies do not add up to 1.", "no copy"),
     "replicas-missing": ("A model is resident on too few nodes.", "1 with `replicas: 2`"),
-    "not-loadable": ("A model on demand is pinned, or fits only other nodes.", "70 GB on 24 GB"),
+    "not-loadable": (
+        "An on-demand model is pinned, or fits only on other nodes.",
+        "70 GB on 24 GB",
+    ),
 }
 
 _time = partial(Measure, unit=DURATION, is_main=True)
 _per_node = partial(Measure, names=lambda instance: instance.view.nodes)
 METRICS = {
-    "waiting": Measure(meaning="Mean loading time per request.", unit=DURATION),
-    "nodes_used": Measure(meaning="Nodes that hold a copy."),
-    "hit_rate": Measure(meaning="Share of requests without a load.", sense="max", is_main=True),
-    "busy": _per_node(meaning="Share of its time that each node runs requests."),
-    "models_per_batch": _per_node(meaning="Distinct models expected in a batch of each node."),
-    "requests": Measure(meaning="Requests replayed: the trace, or independent draws."),
-    "plan_misses": Measure(meaning="Loads in the replay if residents are evicted last."),
-    "lru_misses": Measure(meaning="Loads if the least recently used model is evicted."),
-    "belady_misses": Measure(meaning="Loads if the one needed latest is; least for equal sizes."),
-    "plan_waiting": _time(meaning="Mean waiting in the replay.", label="replayed"),
-    "lru_waiting": _time(meaning="The same under LRU.", label="replayed with LRU"),
-    "belady_waiting": Measure(meaning="The same under Belady's rule.", unit=DURATION),
+    "waiting": Measure(
+        meaning="Cold-start latency: mean model loading time per request.",
+        label="cold-start latency",
+        unit=DURATION,
+    ),
+    "nodes_used": Measure(meaning="Nodes that hold at least one model."),
+    "hit_rate": Measure(
+        meaning="Fraction of requests that need no model load.", sense="max", is_main=True
+    ),
+    "busy": _per_node(meaning="Fraction of time that each node spends running requests."),
+    "models_per_batch": _per_node(
+        meaning="Expected number of distinct models in a batch, per node."
+    ),
+    "requests": Measure(meaning="Requests replayed: the trace, or independent samples."),
+    "plan_misses": Measure(
+        meaning="Model loads in the replay if resident models are evicted last."
+    ),
+    "lru_misses": Measure(meaning="Model loads in the replay with LRU eviction."),
+    "belady_misses": Measure(
+        meaning="Model loads with Belady's eviction rule, the minimum for equal sizes."
+    ),
+    "plan_waiting": _time(
+        meaning="Mean cold-start latency in the replay.", label="replayed latency"
+    ),
+    "lru_waiting": _time(
+        meaning="Mean cold-start latency in the replay with LRU eviction.",
+        label="replayed with LRU",
+    ),
+    "belady_waiting": Measure(
+        meaning="Mean cold-start latency in the replay with Belady's rule.", unit=DURATION
+    ),
 }
 
 

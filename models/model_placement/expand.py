@@ -74,8 +74,9 @@ def _add_nodes(
         if needs_bandwidth and "load_bandwidth" not in change:
             figures["load_bandwidth"] = quantity(LOAD_BANDWIDTH, RATE)
             expansion.notes.append(
-                f"GPUs are assumed to load {LOAD_BANDWIDTH / 1e9:g} GB/s from host memory, unless "
-                "you give the rate: `nodes: [{name: POOL, load_bandwidth: ...}]`."
+                "GPUs are assumed to load models from host memory at "
+                f"{LOAD_BANDWIDTH / 1000000000.0:g} GB/s. To change that, set `nodes: [{{name: "
+                "POOL, load_bandwidth: ...}]`."
             )
         if pool.speed != 1:
             expansion.notes.append(f"The `speed` of `{pool.name}` does not change `run_time`.")
@@ -95,7 +96,7 @@ def _changes_by_pool(cluster: Cluster, own: Any) -> dict[str, dict[str, Any]] | 
         return None
     for at, name in enumerate(names):
         if name not in pools or name in names[:at]:
-            message = "beside entries for pools, each entry of `nodes` names a pool of its own"
+            message = "if any entry of `nodes` names a pool, each entry must name a different pool"
             fix = f"Write one of {', '.join(pools)}, each once."
             raise ExpansionError(f"nodes[{at}]", message, fix, code="unknown-node")
     return {entry["name"]: {k: v for k, v in entry.items() if k != "name"} for entry in own}

@@ -40,69 +40,69 @@ class Model(Record):
     """A model or an adapter."""
 
     name: Name
-    """As requests call it."""
+    """Name used in requests."""
     size: Size | None = None
-    """GPU memory that it takes; may be left out where nodes have only `slots`."""
+    """GPU memory that it needs; optional if nodes have only `slots`."""
     rate: Annotated[float, Field(ge=0), Quantity(FREQUENCY)] | None = None
-    """Requests per second; counted in the `trace` if not given."""
+    """Requests per second; by default counted in the `trace`."""
     run_time: Duration = 0.0
-    """Time of a node that one request takes: 1 / throughput, not the latency in a batch."""
+    """Node time per request: 1 / throughput, not the latency within a batch."""
     load_time: Duration | None = None
-    """Measured time to load it; else `size` over the node's `load_bandwidth`."""
+    """Measured load time; by default `size` divided by the node's `load_bandwidth`."""
     replicas: Index = 0
-    """Least number of nodes on which it is resident; one or more pin it."""
+    """Minimum number of nodes on which it is resident; one or more also pins it."""
     pinned: bool = False
     """Whether it is resident wherever it is served, and never evicted."""
     path: Text | None = None
-    """Where servers find the adapter, if that is not its name."""
+    """Path from which servers load the adapter; by default its name."""
 
 
 class Node(Record):
-    """A GPU, or GPUs that hold their models together. What is not given does not limit."""
+    """A GPU, or a group of GPUs that hold models together. Omitted limits do not apply."""
 
     name: Name
-    """With a `count` above one, a number from 0 is appended."""
+    """Node name; with `count` above 1, an index from 0 is appended."""
     count: Count = 1
-    """How many such nodes there are."""
+    """Number of such nodes."""
     memory: Size | None = None
     """GPU memory."""
     reserved: AnySize = 0.0
     """Part of `memory` for KV cache, base model and router."""
     spare: AnySize = 0.0
-    """Further part of `memory` that is kept for the models loaded on demand."""
+    """Additional part of `memory` kept free for on-demand models."""
     slots: Count | None = None
-    """Most models at once."""
+    """Maximum number of models loaded at once."""
     spare_slots: Index = 0
-    """Those of the `slots` that are kept for the models loaded on demand."""
+    """How many of the `slots` are kept free for on-demand models."""
     host_memory: AnySize | None = None
-    """Holds every model that the node loads on demand."""
+    """Host memory, which must hold all on-demand models of the node."""
     load_bandwidth: Rate | None = None
-    """From host to GPU memory, of the whole node."""
+    """Bandwidth from host to GPU memory, for the whole node."""
 
 
 class Limits(Record):
-    """What every plan keeps."""
+    """Constraints on the plan."""
 
     busy: Annotated[float, Field(ge=0.001, le=1), SHARE] = 0.8
-    """Largest share of its time that a node runs requests."""
+    """Maximum fraction of time that a node spends running requests."""
 
 
 class ModelPlacement(Instance):
-    """Keep `models` resident on `nodes` so that requests wait least for loading."""
+    """Choose which `models` stay resident on which `nodes` to minimise cold-start latency."""
 
     problem: Literal["model_placement"]
     """Name of the problem in the catalog."""
     models: tuple[Model, ...] = Field(min_length=1, max_length=20_000)
-    """What is served."""
+    """The models or adapters to serve."""
     nodes: tuple[Node, ...] = Field(min_length=1, max_length=1_024)
-    """Where."""
+    """The GPUs that serve them."""
     limits: Limits = Limits()
-    """What every plan keeps."""
+    """Constraints on the plan."""
     trace: Annotated[Sidecar | None, OR_FILE] = None
     """Requests: the columns `model` and `time` or `timestamp`. Times are dates with the year first,
     or numbers in the unit of the header (`time_ms`), else in `unit`, else in seconds."""
     batch: Count = 8
-    """Requests in a batch, for the metric `models_per_batch`."""
+    """Requests per batch, for the metric `models_per_batch`."""
 
     def node_names(self) -> list[str]:
         """Return the name of every single node."""
@@ -124,7 +124,12 @@ class ModelPlacement(Instance):
         yield from (issues := [*_models(self), *_nodes(self)])
         try:
             if not issues and not self.view.rate.any():
-                yield _issue("out-of-range", "every rate is zero", "Give one a rate.", "models")
+                yield _issue(
+                    "out-of-range",
+                    "every rate is zero",
+                    "Give at least one model a positive rate.",
+                    "models",
+                )
         except RowError as error:
             yield error.issue
         except PydanticCustomError as error:
@@ -157,14 +162,17 @@ def _nodes(fields: ModelPlacement) -> Iterator[Issue]:
             message = f"`{node.name}` has neither `memory` nor `slots`"
             yield _issue("missing-key", message, "Give one or both.", "nodes", at)
         elif node.reserved + node.spare > memory or node.spare_slots > slots:
-            message = f"`{node.name}` sets more aside than its `memory` or `slots`"
+            message = f"`{node.name}` reserves more than its `memory` or `slots`"
             fix = "Lower `reserved`, `spare` or `spare_slots`."
             yield _issue("out-of-range", message, fix, "nodes", at)
     nodes, kinds = sum(n.count for n in fields.nodes), len({*map(figures, fields.nodes)})
     copies = sum(each.replicas or 1 for each in fields.models)
     if nodes > MOST_NODES or copies * kinds > MOST_OPTIONS:
         message = f"{copies:,} copies on {nodes:,} nodes of {counted(kinds, 'kind')} are too many"
-        fix = f"Plan parts of up to {MOST_NODES:,} nodes and {MOST_OPTIONS:,} copies times kinds."
+        fix = (
+            f"Split the instance: the limits are {MOST_NODES:,} nodes and {MOST_OPTIONS:,} copies "
+            "x node kinds."
+        )
         yield _issue("out-of-range", message, fix, "nodes")
     else:
         yield from (replace(e, loc=("nodes",)) for e in repeated(("nodes",), fields.node_names()))
@@ -241,7 +249,7 @@ def _requests(trace: Sidecar, names: list[str], rate: FloatArray) -> tuple[IntAr
         fix = "Add it to `models`, or remove its requests."
         raise rows.error("sidecar-table", row, f"there is no model `{models[row]}`", fix)
     if time[row := int(time.argmax())] > 1e11:
-        fix = "Give the `unit` of the times beside `file`, such as `ms`."
+        fix = "Give the `unit` of the times next to `file`, such as `ms`."
         raise rows.error("sidecar-table", row, "the time is after the year 5000", fix)
     if not np.ptp(time) and np.isnan(rate).any():
         raise rows.error("missing-key", None, "the trace spans no time", "Give every `rate`.")

@@ -20,9 +20,9 @@ class Placement(Plan):
     resident: Integers
     """1 where the copy stays in GPU memory, 0 where it is loaded on demand."""
     share: Floats
-    """Of the requests of the model."""
+    """Fraction of the model's requests that this copy serves."""
     policy: Literal["static", "lru"] = "static"
-    """With `lru` the residents are only the start, and the least recently used model leaves."""
+    """With `lru`, resident models are only the initial state, and eviction is by LRU."""
 
     def traffic(self, view: View) -> FloatArray:
         """Return each copy's share of all requests."""

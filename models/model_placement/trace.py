@@ -45,7 +45,7 @@ def _seconds(cell: object) -> object:
     except ValueError:
         fix = "Write seconds, or year first as in `2026-03-01 14:00:09`."
         raise fault(
-            "sidecar-table", "this is neither a number nor a clear date and time", fix
+            "sidecar-table", "this is neither a number nor an unambiguous date and time", fix
         ) from None
     return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
@@ -65,8 +65,8 @@ def read_trace(trace: Sidecar) -> tuple[Rows, FloatArray]:
     model = next((name for name in _MODEL_HEADINGS if name in arrays), "model")
     rows = Rows(trace, Request, "trace", headings={"time": heading, "model": model})
     if len(units) > 1:
-        message = f"the columns {', '.join(units)} may each be the time of arrival"
-        raise rows.error("sidecar-array", None, message, "Call the right one `time`.")
+        message = f"any of the columns {', '.join(units)} could be the arrival time"
+        raise rows.error("sidecar-array", None, message, "Rename the right one to `time`.")
     time = np.array(rows.columns["time"])
     cells = arrays[heading]
     is_bare = cells.dtype.kind in "iuf" or [_is_bare(str(cell)) for cell in cells.tolist()]

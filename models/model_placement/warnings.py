@@ -22,7 +22,7 @@ from planner.models.model_placement.replay import beside_pinned
 
 WARNINGS = {
     "model-streamed": (
-        "A model fits on no node and counts as streamed for every request.",
+        "A model fits on no node and is assumed to be streamed for every request.",
         "140 GB on nodes of 80 GB",
         "Quantise it, or describe several GPUs as one node.",
     ),
@@ -32,17 +32,17 @@ WARNINGS = {
         "Raise `spare` or `spare_slots`, or unpin a model.",
     ),
     "residents-evicted": (
-        "Loads evict resident models, so the replay waits longer than the objective.",
+        "Loads evict resident models, so the replayed latency exceeds the objective.",
         "681 ms instead of 560 ms",
         "Raise `spare` or `spare_slots`.",
     ),
     "rates-contradict-trace": (
-        "The trace requests models on demand more often than the given rates say.",
+        "The trace requests on-demand models more often than the given rates imply.",
         "1 % of the requests by `rate`, 50 % in the trace",
         "Leave out `rate`.",
     ),
     "node-saturated": (
-        "Running and loading together take more than all of a node's time.",
+        "Running requests and loading models together exceed a node's time.",
         "70 % running and 60 % loading",
         "Add nodes or memory.",
     ),
@@ -84,8 +84,10 @@ def warnings(
         yield PlanWarning(
             code="run-time-zero",
             field=f"models[{untimed[0]}].run_time",
-            message=f"Requests for {_named(view, untimed)} count as taking no time, so a node may "
-            f"get more than it can serve. Set `models[{untimed[0]}].run_time` to 1 / throughput.",
+            message=f"Requests for {_named(view, untimed)} are assumed to take no time, so a "
+            f"node may "
+            f"get more than it can serve. Set `models[{untimed[0]}].run_time` to 1 / "
+            "throughput.",
         )
 
 
@@ -123,8 +125,8 @@ def _unloadable(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarni
             code="model-streamed",
             field=f"models[{streamed[0]}].size",
             message=f"No node has room for {_named(view, streamed)} (at most "
-            f"{readable(largest_node, SIZE)}); the weights count as streamed once per request. "
-            "Quantise them, or describe several GPUs as one node.",
+            f"{readable(largest_node, SIZE)}); the weights are assumed to be streamed once "
+            "per request. Quantise them, or describe several GPUs as one node.",
         )
     room, fits = beside_pinned(view, plan)
     is_loaded = (plan.resident == 0) & (plan.traffic(view) > 0) & ~is_too_large[plan.model]
@@ -134,9 +136,8 @@ def _unloadable(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarni
         yield PlanWarning(
             code="load-blocked",
             field=field,
-            message="There is no room beside the pinned models for "
-            f"{_named(view, plan.model[blocked])}, so these requests fail. Unpin a model, or set "
-            f"`{field}` to {needed}.",
+            message=f"The pinned models leave no room for {_named(view, plan.model[blocked])}, so "
+            f"these requests fail. Unpin a model, or set `{field}` to {needed}.",
         )
 
 
@@ -157,8 +158,8 @@ def _evictions(
         code="residents-evicted",
         field=field,
         message=f"Replayed requests wait {replayed} instead of {planned}, because loads evict "
-        f"resident models. Expect that, or set `{field}` to {needed}, which stops the evictions "
-        "but keeps fewer models resident.",
+        f"resident models. Accept that, or set `{field}` to {needed}, which stops the "
+        "evictions but keeps fewer models resident.",
     )
 
 
@@ -176,9 +177,9 @@ def _contradicted_rates(instance: ModelPlacement, plan: Placement) -> Iterator[P
             code="rates-contradict-trace",
             field=f"models[{at}].rate",
             message=f"`{view.models[at]}` has {given[at]:.1%} of the requests by its rate but "
-            f"{traced[at]:.1%} in the trace, at whose rates this plan waits "
-            f"{readable(float(traced @ per_request), DURATION)}. "
-            "Leave out the rates to plan for it.",
+            f"{traced[at]:.1%} in the trace. At the trace's rates, requests wait "
+            f"{readable(float(traced @ per_request), DURATION)} under this plan. Remove the "
+            "rates to plan for the trace.",
         )
 
 
@@ -194,9 +195,10 @@ def _saturation(
         yield PlanWarning(
             code="node-saturated",
             field=field,
-            message=f"`{view.nodes[node]}` would load models for {loading[node]:.0%} of its time "
-            f"and run requests for {running[node]:.0%}; time spent in its queue is not counted. "
-            f"Raise `{field}` or the memory.",
+            message=f"`{view.nodes[node]}` would load models for {loading[node]:.0%} of its "
+            f"time and "
+            f"run requests for {running[node]:.0%}; queueing time is not counted. Raise "
+            f"`{field}` or the memory.",
         )
 
 

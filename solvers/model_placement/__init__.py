@@ -16,7 +16,7 @@ METHODS = (
     Method(
         name="ilp",
         proves="exact",
-        summary="Residents and shares as a mixed-integer programme (HiGHS), started from `fill`.",
+        summary="A MILP for resident models and request shares (HiGHS), warm-started from `fill`.",
         entry=f"{__name__}.ilp:solve",
         isolated=True,
         opening=f"{__name__}.greedy:opening",
@@ -27,7 +27,7 @@ METHODS = (
     Method(
         name="fill",
         proves="bounded",
-        summary="Packs by waiting saved per byte, then swaps copies; prices as proof.",
+        summary="Greedy packing by latency saved per byte, then swaps; with a Lagrangian bound.",
         entry=f"{__name__}.fill:solve",
         is_quick=_is_small,
         opening=f"{__name__}.greedy:opening",
@@ -37,7 +37,7 @@ METHODS = (
     Method(
         name="popular_first",
         proves="baseline",
-        summary="The most requested models stay, each on the least busy node with room.",
+        summary="Keeps the most requested models resident, each on the least busy node with room.",
         entry=f"{__name__}.greedy:popular_first",
     ),
     Method(

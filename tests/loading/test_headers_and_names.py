@@ -38,7 +38,7 @@ def test_unclear_times(view):
     for text, words in (
         ("time,model\n01/03/2026 10:00,chat\n", "line 2.*01/03/2026.*year first"),
         ("time_ms,model\n1,chat\n", "names another"),
-        ("time_s,timestamp,model\n1,2,chat\n", "may each be"),
+        ("time_s,timestamp,model\n1,2,chat\n", "could be the arrival time"),
     ):
         with pytest.raises(pl.InputError, match=words):
             view("model_placement", text, trace={"file": "a.csv", "unit": "s"}, **SERVING)

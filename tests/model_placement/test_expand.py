@@ -22,7 +22,7 @@ def test_equals_the_instance_written_by_hand():
     assert shared.node_names() == ["n1/0", "n1/1", "n2/0", "n2/1"]
     # Each GPU keeps one model, so the two rarest are loaded.
     assert pl.solve(shared).value == pytest.approx(3 / 21 * 8.030261248 / 25)
-    assert any("assumed to load 25 GB/s" in note for note in shared.origin.notes)
+    assert any("from host memory at 25 GB/s" in note for note in shared.origin.notes)
 
 
 def test_an_entry_for_a_pool_adds_figures_or_groups_its_gpus():

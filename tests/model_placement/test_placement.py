@@ -191,7 +191,7 @@ def test_times_in_milliseconds(tmp_path):
 
 def test_a_model_that_pinned_ones_shut_out_is_named():
     (warning,) = evaluate(three(chat={"pinned": True}), plan(resident=[1, 0, 0])).warnings
-    assert "beside the pinned models for `code` and 1 other" in warning.message
+    assert "pinned models leave no room for `code` and 1 other" in warning.message
 
 
 def test_fill_reports_its_proof_first_and_keeps_time_to_route():

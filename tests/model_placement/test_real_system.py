@@ -110,4 +110,4 @@ def test_rates_that_the_trace_contradicts(tmp_path):
     (tmp_path / "in.yaml").write_text(yaml.safe_dump(data))
     (warning,) = pl.solve(tmp_path / "in.yaml", "fill").warnings
     assert warning.field == "models[0].rate"
-    assert "waits 7.5 s" in warning.message
+    assert "wait 7.5 s" in warning.message

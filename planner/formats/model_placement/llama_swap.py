@@ -28,7 +28,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     server, *others = servers(result, instance, options)
     if others:
         fix = f"Add `--option node={server.name}`."
-        raise options.refuse("node", "a file is for one node", fix)
+        raise options.refuse("node", "each file describes one node", fix)
     short = {model.name: f"m{at}" for at, model in enumerate(server.models)}
     guests: dict[tuple[str, ...], list[str]] = {}
     for model in server.on_demand:

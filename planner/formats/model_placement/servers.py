@@ -58,7 +58,7 @@ class Server:
                 slots -= 1
                 yield model
             elif model.pinned or model.replicas:
-                message = f"`{guest.name}` does not fit beside the pinned `{model.name}`"
+                message = f"`{guest.name}` does not fit next to the pinned `{model.name}`"
                 raise CapabilityError(f"{message}; unpin that, or plan with `spare` room")
 
     def swap_summary(self) -> str:
@@ -98,7 +98,7 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
     view = instance.view
     plan = result.plan
     if plan is None or result.violations or plan.policy != "static":
-        raise CapabilityError("the result has no fixed residents that keep the limits")
+        raise CapabilityError("the result has no feasible plan with fixed resident models")
     nodes = [node for node in instance.nodes for _ in range(node.count)]
     order = np.lexsort((-plan.traffic(view), view.replicas[plan.model] == 0))
     models = [instance.models[at] for at in plan.model]

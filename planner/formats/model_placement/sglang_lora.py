@@ -1,4 +1,4 @@
-"""Flags of SGLang's server for adapters, with the residents pinned."""
+"""SGLang's LoRA server flags, with the resident adapters pinned."""
 
 import json
 import logging
@@ -28,7 +28,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     """Write the flags; raises `CapabilityError`."""
     found = servers(result, instance, options)
     if any(len(server.resident) == server.node.slots for server in found):
-        log.warning("SGLang cannot pin the resident in its last slot; plan with `spare_slots: 1`.")
+        log.warning("SGLang cannot pin an adapter in its last slot; plan with `spare_slots: 1`.")
     return write_flags(path, found, _flags, [_FOOTER])
 
 

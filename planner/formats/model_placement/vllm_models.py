@@ -1,4 +1,4 @@
-"""Flags of `vllm serve`: adapters in the slots of one server, or whole models that sleep."""
+"""Flags for `vllm serve`: LoRA slots on one server, or whole models with sleep mode."""
 
 import json
 import logging
@@ -41,8 +41,9 @@ _SLEEP_FOOTER = (
 )
 _SWAP_FOOTER = (
     "/sleep and /wake_up exist only with VLLM_SERVER_DEV_MODE=1; do not expose them to clients.",
-    "Start the servers in order; POST /sleep?level=1 to each one on demand before the next starts.",
-    "Your router must wake them, at most one on demand per node at a time.",
+    "Start the servers in order; POST /sleep?level=1 to each on-demand one before starting the "
+    "next.",
+    "Your router must wake them, at most one on-demand model per node at a time.",
 )
 
 log = logging.getLogger(__name__)
