@@ -13,25 +13,27 @@ from planner.models.base.refusals import refused
 from planner.models.base.rounding import COMBINATORIAL, keeps_digits, lower
 from planner.models.gradient_compression.instance import GradientCompression, of
 
-REASONS = {"budget-below-errors": ("The least errors exceed the budget.", "`budget: 11` of 12")}
+REASONS = {
+    "budget-below-errors": ("Even the smallest errors exceed the budget.", "`budget: 11` of 12")
+}
 MOST_SUMS = 10_000_000
 """Partial sums that a check may form: below a second."""
 
 
 class PricesCertificate(Certificate):
-    """A price of error, and what an enumeration that is pruned by it adds."""
+    """A Lagrangian bound, optionally tightened by an enumeration that it prunes."""
 
     kind: Literal["prices"] = "prices"
     price: float
-    """Bytes or seconds per unit of error."""
+    """Multiplier of the error budget, in bytes or seconds per unit of error."""
     weights: Floats | None = None
-    """Of each layer's time, in the order of sending: rising, from 0 to 1. `None`: all 1."""
+    """Weight of each layer's time, in sending order: non-decreasing from 0 to 1. `None`: all 1."""
     optimum: float | None = None
-    """No plan is better; the check lists all undominated sums that could lead to one."""
+    """No plan is better; verification enumerates all non-dominated partial sums that could be."""
 
 
 class BudgetCertificate(Certificate):
-    """The least errors of the layers add up to more than the budget."""
+    """The smallest errors of the layers add up to more than the budget."""
 
     kind: Literal["budget"] = "budget"
 
@@ -126,16 +128,18 @@ def check_certificate(
     if isinstance(proof, BudgetCertificate):
         least = math.fsum(instance.view.error.min(axis=1))
         if least <= instance.error_limit:
-            return refused("certificate-value", "the least errors keep the budget")
-        message = f"The least errors add up to {least:.11g}: raise `budget` to that."
+            return refused("certificate-value", "the smallest errors are within the budget")
+        message = f"The smallest errors add up to {least:.11g}: raise `budget` to at least that."
         why = Reason(code="budget-below-errors", constraint="budget", where="sum", message=message)
         return CheckedBound(bounds={}, infeasible=True, reasons=(why,))
     weights = np.ones(len(instance.view.layers)) if proof.weights is None else proof.weights
     if len(weights) != len(instance.view.layers):
-        return refused("certificate-shape", "not one weight per layer")
+        return refused("certificate-shape", "there must be one weight per layer")
     is_rising = (np.diff(weights, prepend=0, append=1) >= 0).all()
     if proof.price < 0 or not is_rising or not keeps_digits(np.append(weights, proof.price)):
-        return refused("certificate-price", "the price, or weights that do not rise from 0 to 1")
+        return refused(
+            "certificate-price", "the multiplier is invalid, or the weights do not rise from 0 to 1"
+        )
     dual = Lagrangian(instance, proof)
     if proof.optimum is None:
         return CheckedBound(bounds={instance.objective: dual.bound})

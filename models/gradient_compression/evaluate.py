@@ -22,11 +22,15 @@ VIOLATIONS = {
 }
 REASONS = {"error-price": ("What a larger error budget would save.", "128 B per unit of error")}
 METRICS = {
-    "size": Measure(meaning="Sent per step.", unit=SIZE, is_main=True),
-    "finish_time": Measure(meaning="When the last layer has arrived.", unit=DURATION, is_main=True),
+    "size": Measure(meaning="Bytes sent per step.", unit=SIZE, is_main=True),
+    "finish_time": Measure(
+        meaning="Time at which the last gradient has arrived.", unit=DURATION, is_main=True
+    ),
     "error": Measure(meaning="Sum of the errors of all layers.", is_main=True),
-    "error_budget": Measure(meaning="The most that this sum may be."),
-    "gain": Measure(meaning="Objective of `uniform` over this plan's.", sense="max", is_main=True),
+    "error_budget": Measure(meaning="The limit on the total error."),
+    "gain": Measure(
+        meaning="Objective of `uniform` divided by this plan's.", sense="max", is_main=True
+    ),
     "mean_bits": Measure(meaning="Bits sent per parameter."),
 }
 
@@ -70,7 +74,9 @@ def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
             metrics["mean_bits"] = 8 * size / instance.parameters
         if error > instance.error_limit:
             code, over = "error-over-budget", error - instance.error_budget
-            broken.append(Violation(code=code, constraint="budget", where="the sum", amount=over))
+            broken.append(
+                Violation(code=code, constraint="budget", where="total error", amount=over)
+            )
     objective = Objective(name=name, value=metrics.get(name), unit=unit_name(METRICS[name].unit))
     return Evaluation(
         objectives=(objective,),
@@ -102,8 +108,8 @@ def explain(
     """Return the price of error."""
     if not isinstance(certificate, PricesCertificate):
         return []
-    message = "More error would save nothing, if a layer could mix its choices."
+    message = "A larger error budget would save nothing, even if layers could mix their choices."
     if certificate.price:
         saved = readable(certificate.price, SIZE if instance.objective == "size" else DURATION)
-        message = f"Near this budget, more error saves about {saved} per unit."
+        message = f"Near this budget, each extra unit of error saves about {saved}."
     return [Reason(code="error-price", constraint="budget", where="all layers", message=message)]

@@ -41,7 +41,7 @@ def expand(
         return expansion
     gpus = cluster.gpus
     if gpus < 2:
-        message = "gradients are exchanged among two GPUs or more"
+        message = "gradient exchange needs at least two GPUs"
         raise ExpansionError("cluster", message, "Give the job more GPUs, or write `link`.")
     hops = _hops(expansion, cluster, working_pools(cluster))
     seconds_per_byte = 2 * ring_seconds(1.0, gpus, min(hop.rate for hop in hops))
@@ -53,8 +53,8 @@ def expand(
         "latency": quantity(start_up, DURATION),
     }
     expansion.notes.append(
-        f"`link` is a ring all-reduce over {gpus:,} GPUs, without the time to launch it. A "
-        "compressor that needs an all-gather, such as top-k, takes longer."
+        f"`link` is a ring all-reduce over {gpus:,} GPUs, without launch overhead. A compressor "
+        "that needs an all-gather, such as top-k, takes longer."
     )
     expansion.sources["link"] = "cluster"
     expansion.uses.add("cluster")

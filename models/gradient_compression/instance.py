@@ -24,7 +24,11 @@ from planner.models.base.sidecar import Sidecar
 
 FAULTS = {
     "ready-differs": ("Rows of one layer differ in `ready`.", "2 ms and 3 ms", "Give one time."),
-    "uniform-unknown": ("No layer has this choice.", "`uniform: rank3`", "Name one that is there."),
+    "uniform-unknown": (
+        "No layer has this choice.",
+        "`uniform: rank3`",
+        "Name an existing choice.",
+    ),
 }
 MOST_CELLS = 1_000_000
 
@@ -34,29 +38,29 @@ Error = Annotated[float, Field(ge=0, le=LARGEST), NUMBER]
 
 
 class Choice(Record):
-    """One way to send the gradient of one layer."""
+    """One way to compress the gradient of one layer."""
 
     layer: Name
     """Name of the parameter."""
     choice: Name
     """Any name; the exports understand `rank4`, `bits8`, `top1%` and `dense`."""
     size: AnySize
-    """What is sent per step."""
+    """Bytes sent per step."""
     error: Error
-    """What is lost, in any measure that adds up over layers."""
+    """Compression error, in any measure that is additive over layers."""
     encode_time: Duration = 0.0
     """Time to compress, during which nothing is sent."""
     ready: Duration = 0.0
-    """When back-propagation ends the layer; one of its rows is enough."""
+    """When the backward pass finishes the layer; needed in only one of its rows."""
 
 
 class Link(Record):
-    """The link over which the layers are sent, one after the other."""
+    """The link over which the layers are sent, one at a time."""
 
     bandwidth: LinkRate
-    """Size over time of the collective (`algbw` of nccl-tests)."""
+    """Algorithm bandwidth of the collective (`algbw` in nccl-tests)."""
     latency: Duration = 0.0
-    """Paid once per layer."""
+    """Latency per layer."""
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -102,7 +106,7 @@ def ends(ready: FloatArray, time: FloatArray) -> FloatArray:
 
 
 class GradientCompression(Instance):
-    """Choose a compression for every layer, with a sum of errors within the budget."""
+    """Choose a compression setting for every layer, keeping the total error within the budget."""
 
     problem: Literal["gradient_compression"]
     """Name of the problem in the catalog."""
@@ -111,15 +115,15 @@ class GradientCompression(Instance):
     choices: Annotated[tuple[Choice, ...] | Sidecar, OR_FILE]
     """A row per allowed choice, or the name of a CSV file with these columns."""
     budget: Error | None = None
-    """Largest sum of errors; by default that of `uniform`."""
+    """Maximum total error; by default that of `uniform`."""
     uniform: Name | None = None
-    """The choice that all layers have today; a layer without it counts with its least error."""
+    """The baseline choice for all layers; a layer that lacks it counts with its smallest error."""
     objective: Literal["size", "finish_time"] = "size"
-    """Bytes per step, or when the last gradient has arrived."""
+    """Minimise the bytes per step, or the time at which the last gradient has arrived."""
     link: Link | None = None
     """Needed for the finish time."""
     parameters: Annotated[float, Field(ge=1), COUNT] | None = None
-    """Of the whole model, for the metric `mean_bits`."""
+    """Parameters of the whole model, for the metric `mean_bits`."""
 
     @functools.cached_property
     def view(self) -> View:
@@ -129,8 +133,10 @@ class GradientCompression(Instance):
         found, ready = _by_layer(rows)
         layers, width = sorted(found, key=ready.__getitem__), max(map(len, found.values()))
         if len(layers) * width > MOST_CELLS:
-            message = f"{len(layers):,} layers times {width:,} choices are above {MOST_CELLS:,}"
-            raise rows.error("out-of-range", None, message, "Offer fewer choices.")
+            message = (
+                f"{len(layers):,} layers x {width:,} choices exceed the limit of {MOST_CELLS:,}"
+            )
+            raise rows.error("out-of-range", None, message, "List fewer choices.")
         at = np.array([[*found[name].values(), *[-1] * width][:width] for name in layers])
         size, error, encode_time = (
             np.append(rows.columns[name], np.inf)[at] for name in ("size", "error", "encode_time")
@@ -163,7 +169,7 @@ class GradientCompression(Instance):
     def cross_check(self) -> Iterator[Issue]:
         """Yield what is missing, and the first fault of the rows."""
         if self.budget is None and self.uniform is None:
-            fix = "Give `budget`, or today's choice as `uniform`."
+            fix = "Give `budget`, or a baseline choice as `uniform`."
             yield Issue(code="missing-key", loc=(), message="there is no error budget", fix=fix)
         if self.objective == "finish_time" and self.link is None:
             message, fix = "the finish time needs a link", "Add `link: {bandwidth: 10 Gbit/s}`."
@@ -176,7 +182,7 @@ class GradientCompression(Instance):
         for note in self.view.lookalikes():
             log.warning("%s", note)
         if self.uniform not in (None, *known):
-            message, fix = f"no layer has `{self.uniform}`", f"Take one of {', '.join(known[:9])}."
+            message, fix = f"no layer has `{self.uniform}`", f"Use one of {', '.join(known[:9])}."
             yield Issue(code="uniform-unknown", loc=("uniform",), message=message, fix=fix)
 
 

@@ -12,17 +12,17 @@ from planner.models.gradient_compression.instance import GradientCompression, en
 
 WARNINGS = {
     "encode-time-zero": (
-        "The finish time counts compression as free.",
+        "The finish time assumes that compression takes no time.",
         "`rank4` without `encode_time`",
         "Measure `encode_time`.",
     ),
     "ready-time-zero": (
-        "The finish time counts several gradients as ready at the start.",
+        "The finish time assumes that several gradients are ready at time 0.",
         "no `ready` column",
         "Measure `ready`.",
     ),
     "layer-latency-zero": (
-        "The finish time counts the start of each layer's collective as free.",
+        "The finish time assumes that collectives have no latency.",
         "`link: {bandwidth: 10 Gbit/s}`",
         "Set `link.latency`.",
     ),
@@ -47,7 +47,8 @@ def warnings(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWa
         yield PlanWarning(
             code="encode-time-zero",
             field="choices",
-            message=f"Compression counts as free for {counted(untimed, 'layer')}, such as "
+            message=f"Compression is assumed to take no time for {counted(untimed, 'layer')}, "
+            f"such as "
             f"`{view.layers[is_untimed.argmax()]}`. Give `encode_time` in `choices`.",
         )
     # The clock may start with the first gradient, so one layer at time 0 is expected.
@@ -55,15 +56,16 @@ def warnings(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWa
         yield PlanWarning(
             code="ready-time-zero",
             field="choices",
-            message=f"{early:,} gradients count as ready at time 0, as if the backward pass had "
-            "produced them already. Give `ready` in `choices`.",
+            message=f"{early:,} gradients are assumed to be ready at time 0, as if the "
+            f"backward pass "
+            "had produced them already. Give `ready` in `choices`.",
         )
     if not instance.link.latency:
         yield PlanWarning(
             code="layer-latency-zero",
             field="link.latency",
-            message=f"Starting {counted(len(chosen), 'collective')} per step counts as free. Set "
-            "`link.latency` to the time of the smallest message in nccl-tests.",
+            message=f"The latency of {counted(len(chosen), 'collective')} per step is counted as "
+            "zero. Set `link.latency` to the time of the smallest message in nccl-tests.",
         )
 
 

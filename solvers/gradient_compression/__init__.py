@@ -6,28 +6,30 @@ METHODS = (
     Method(
         name="pareto",
         proves="exact",
-        summary="Undominated sums of error and cost, layer by layer, pruned by prices.",
+        summary="Exact dynamic programming over Pareto sets of error and cost, with Lagrangian "
+        "pruning.",
         entry=f"{__name__}.pareto:solve",
-        fits=lambda instance: "it starts from prices and closes the gap that they leave",
+        fits=lambda instance: "it starts from the Lagrangian bound and closes the remaining gap",
         wins_on="transformer",
     ),
     Method(
         name="prices",
         proves="bounded",
-        summary="Bisection for the price of error, then changes of single layers.",
+        summary="Lagrangian relaxation of the error budget by bisection, then single-layer "
+        "changes.",
         entry=f"{__name__}.prices:solve",
     ),
     Method(
         name="uniform",
         proves="baseline",
-        summary="One choice for all layers: `uniform`, else the best that keeps the budget.",
+        summary="One choice for all layers: `uniform`, or else the best one within the budget.",
         entry=f"{__name__}.baselines:uniform",
     ),
     Method(
         name="l_greco",
         proves="baseline",
-        summary="L-GreCo's dynamic programme for the size, errors rounded up to cells.",
+        summary="L-GreCo's dynamic program for the size, with errors rounded up to a grid.",
         entry=f"{__name__}.baselines:l_greco",
-        options={"cells": "Cells of the budget; 10,000 by default."},
+        options={"cells": "Grid cells in the error budget; 10,000 by default."},
     ),
 )

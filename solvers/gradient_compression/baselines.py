@@ -28,7 +28,7 @@ def l_greco(instance: GradientCompression, run: Run) -> Answer:
     view, cells = instance.view, run.options.get("cells", 10_000)
     most = min(10**6, 10**8 // len(view.layers))
     if type(cells) is not int or not 1 <= cells <= most:
-        fix = f"Give a whole number from 1 to {most}."
+        fix = f"Give an integer from 1 to {most}."
         raise refuse("option-value", f"`cells` is {cells!r}", fix, "cells")
     needs = np.ceil(view.error * cells / max(instance.error_budget, 1e-200))
     least, taken = np.zeros(cells + 1), np.zeros((len(needs), cells + 1), np.int32)

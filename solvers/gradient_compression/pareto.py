@@ -43,7 +43,12 @@ def solve(instance: GradientCompression, run: Run) -> Answer:
         return replace(found, stopped_by="time")
     if can_beat(dual, value) is False:
         return replace(found, certificate=proof.model_copy(update={"optimum": value}))
-    return replace(found, notes=("The lists are too long for a proof; the bound is by prices.",))
+    return replace(
+        found,
+        notes=(
+            "The Pareto sets are too large to prove optimality; the bound is the Lagrangian one.",
+        ),
+    )
 
 
 def _beam(

@@ -38,5 +38,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     for layer, setting in settings(result, "bits").items():
         bits[layer] = 32 if setting["method"] == "dense" else setting.get("bits")
         if bits[layer] not in (*range(1, 9), 32):
-            raise CapabilityError(f"`{layer}` has {setting}; for CGX offer 1 to 8 bits and `dense`")
+            raise CapabilityError(
+                f"`{layer}` has {setting}; for CGX list only 1 to 8 bits and `dense`"
+            )
     return write_file(path, _MODULE.format(bits=pformat(bits, sort_dicts=False)))

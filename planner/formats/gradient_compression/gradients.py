@@ -1,4 +1,4 @@
-"""Measures size and error (Euclidean norm of what is lost) of each choice on saved gradients."""
+"""Measure the size and error (Euclidean norm) of each compression choice on saved gradients."""
 
 import math
 import re
@@ -67,7 +67,7 @@ def _arrays(source: Path) -> Iterator[tuple[str, FloatArray]]:
                 raise ValueError(f"an array has more than {ARRAY_BYTES >> 20} MiB")
             for name, array in archive.items():
                 if getattr(array, "dtype", None) not in ("f2", "f4", "f8"):
-                    raise ValueError(f"`{name}` is no numpy array of floats")
+                    raise ValueError(f"`{name}` is not a numpy array of floats")
                 if not np.isfinite(array).all():
                     raise ValueError(f"`{name}` holds NaN or an infinity")
                 yield name, array.astype(float)

@@ -47,7 +47,7 @@ def settings(result: Any, numbers: str) -> dict[str, dict[str, Any]]:
         if (meant := setting(choice, numbers)) is None:
             raise CapabilityError(
                 f"the choice `{choice}` of `{layer}` names no method; write `rank4`, `bits8`, "
-                "`top1%` or `dense`, or say with the option `numbers` what bare numbers are"
+                "`top1%` or `dense`, or set the option `numbers` to say what plain numbers mean"
             )
         found[layer] = meant
     return found
