@@ -5,6 +5,7 @@ from typing import cast
 import numpy as np
 
 from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted
 from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.plan import Rhythm, RhythmPlan, timeline
 from planner.pictures import charts
@@ -25,11 +26,13 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 def _rhythm(instance: Fields, rhythm: Rhythm) -> Picture:
     figure, (axes,) = canvas(rows=2 * len(instance.resources))
     gantt(axes, timeline(instance, RhythmPlan(rhythms=(rhythm,))))
-    charts.limit(axes, rhythm.period, "period", "x")
+    charts.limit(axes, rhythm.period, "time per layer", "x")
     busy = zip(instance.resources, instance.layer(rhythm.tokens).busy, strict=True)
     table = [{"resource": name, "busy per layer": text(time, DURATION)} for name, time in busy]
-    caption = f"As {rhythm} tokens the batch passes a layer every {text(rhythm.period, DURATION)}."
-    return Picture("rhythm", "Three layers", caption, figure, table)
+    caption = (
+        f"With micro-batches of {rhythm} tokens a layer takes {text(rhythm.period, DURATION)}."
+    )
+    return Picture("rhythm", "Cyclic schedule over three layers", caption, figure, table)
 
 
 @guarded
@@ -37,20 +40,26 @@ def _periods(instance: Fields, plan: RhythmPlan) -> Picture:
     sizes, halves = instance.batches, map(instance.halves, instance.batches)
     series = {
         "plan": [each.period for each in plan.rhythms],
-        "halves": [instance.layer(each).in_turns()[0] if each else np.nan for each in halves],
-        "whole": [instance.layer((size,)).in_turns()[0] for size in sizes],
+        "dual-batch overlap": [
+            instance.layer(each).in_turns()[0] if each else np.nan for each in halves
+        ],
+        "no split": [instance.layer((size,)).in_turns()[0] for size in sizes],
     }
     figure, (axes,) = canvas(rows=3 * min(len(sizes), 6))
     if len(sizes) <= 6:
-        charts.bars(axes, [f"{size} tokens" for size in sizes], series, ("period", DURATION))
+        charts.bars(
+            axes, [f"{size} tokens" for size in sizes], series, ("time per layer", DURATION)
+        )
     else:
         known = {name: np.array([sizes, own])[:, np.isfinite(own)] for name, own in series.items()}
         curves = {name: (x, y) for name, (x, y) in known.items() if len(x)}
-        charts.lines(axes, curves, ("tokens", "1"), ("period", DURATION), log="xy")
+        charts.lines(
+            axes, curves, ("batch size (tokens)", "1"), ("time per layer", DURATION), log="xy"
+        )
     table = [
         {"tokens": str(size), **{name: text(own[at], DURATION) for name, own in series.items()}}
         for at, size in enumerate(sizes)
     ]
     split = sum(len(each.tokens) > 1 for each in plan.rhythms)
-    caption = f"Batch sizes that the plan splits: {split} of {len(sizes)}."
-    return Picture("periods", "Time per layer", caption, figure, table)
+    caption = f"The plan splits the batch at {split} of {counted(len(sizes), 'batch size')}."
+    return Picture("periods", "Time per layer by batch size", caption, figure, table)

@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from matplotlib.cm import ScalarMappable
 from numpy.typing import ArrayLike
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.measures import Unit
 from planner.pictures.style import (
     AMOUNTS,
@@ -20,6 +20,7 @@ from planner.pictures.style import (
     GREY,
     INK,
     RED,
+    SHARE,
     colour,
     measure_axis,
     name_axis,
@@ -101,6 +102,34 @@ def limit(axes: Axes, value: float, label: str, axis: Literal["x", "y"] = "y") -
     line(value, color=INK, linestyle=(0, (4, 3)), linewidth=1, label=label)
     low, high = axes.get_xlim() if axis == "x" else axes.get_ylim()
     span(min(low, value), max(high, value + 0.04 * (value - low)))
+
+
+def capacity(axes: Axes, axis: Literal["x", "y"] = "y") -> None:
+    """Draw the 100 % line of a utilisation."""
+    limit(axes, 1.0, "capacity (100 %)", axis)
+
+
+def assignment(
+    axes: Axes,
+    rows: tuple[str, Sequence[str]],
+    columns: tuple[str, Sequence[str]],
+    series: Mapping[str, tuple[IntArray, IntArray]],
+) -> None:
+    """Mark the chosen cells of a grid, as label -> (row of each cell, column of each cell).
+
+    `rows` and `columns` are (label, names).
+    """
+    height, width = len(rows[1]), len(columns[1])
+    cell_inches = np.divide(axes.bbox.size, axes.figure.dpi) / (width, height)
+    points = np.clip(50 * cell_inches.min(), 2.5, 10)
+    for place, (label, (row, column)) in enumerate(series.items()):
+        if len(row):
+            marker = "soD"[place % 3]
+            axes.plot(column, row, marker, color=colour(place), markersize=points, label=label)
+    axes.set(xlim=(-0.5 - width / 100, width - 0.5), ylim=(height - 0.4, -0.6 - height / 100))
+    axes.grid(visible=True)
+    name_axis(axes.yaxis, rows[1], rows[0])
+    name_axis(axes.xaxis, columns[1], columns[0])
 
 
 def ring(axes: Axes, point: Point, label: str) -> None:
@@ -230,7 +259,7 @@ def heat_map(
     texts = {(row, column): text(matrix[row, column], amount[1]) for row, column in filled}
     if all(0.085 * len(words) < room[0] for words in texts.values()):
         for (row, column), words in texts.items():
-            ink = "black" if matrix[row, column] > low + 0.46 * (high - low) else "white"
+            ink = "white" if matrix[row, column] > low + 0.65 * (high - low) else "black"
             axes.text(column, row, words, color=ink, ha="center", va="center", size=9)
     if key:
         label = amount[0] if down * across == 1 else f"{amount[0]},\nmax. of {down} x {across}"
@@ -241,4 +270,7 @@ def colour_key(panels: Sequence[Axes], colours: ScalarMappable, amount: Scale) -
     """Draw what the colours of amounts mean, beside panels."""
     bar = panels[0].figure.colorbar(colours, ax=list(panels), pad=0.02, aspect=24)
     bar.ax.spines[:].set_visible(False)
+    low, high = colours.get_clim()
+    if amount[1] == SHARE and low < 1 < high:
+        bar.ax.axhline(1.0, color=INK, linewidth=1.5)
     measure_axis(bar.ax.yaxis, *amount, np.array(colours.get_clim(), float))

@@ -59,9 +59,9 @@ def _transfers(view: View, plan: DirectPlan) -> Picture:
     ]
     caption = (
         f"{text(matrix.sum(), 'B')} move in {counted(len(plan.sender), 'transfer')}, "
-        f"{text(matrix.sum() / (view.total * view.weight), SHARE)} of what the new layout holds."
+        f"{text(matrix.sum() / (view.total * view.weight), SHARE)} of the data in the new layout."
     )
-    return Picture("transfers", "Who sends to whom", caption, figure, table)
+    return Picture("transfers", "Transfers between devices", caption, figure, table)
 
 
 @guarded
@@ -76,9 +76,9 @@ def _devices(view: View, plan: ReshardingPlan) -> Picture:
     series = {name: each * view.weight for name, each in parameters.items()}
     figure, (axes,) = canvas(rows=3 * count if count <= MOST_BARS else None)
     if count <= MOST_BARS:
-        charts.bars(axes, view.names, series, ("state", "B"))
+        charts.bars(axes, view.names, series, ("checkpoint data", "B"))
     else:
-        charts.sorted_curves(axes, series, "devices, each curve sorted", ("state", "B"))
+        charts.sorted_curves(axes, series, "devices, each curve sorted", ("checkpoint data", "B"))
     most = {name: text(each.max(), "B") for name, each in series.items()}
     caption = f"No device sends more than {most['sent']} or receives more than {most['received']}."
     if not isinstance(plan, DirectPlan):
@@ -87,4 +87,4 @@ def _devices(view: View, plan: ReshardingPlan) -> Picture:
         {"device": view.names[at]} | {name: text(each[at], "B") for name, each in series.items()}
         for at in np.argsort(-np.maximum(sent, received), kind="stable")[:10]
     ]
-    return Picture("devices", "Sent and received by each device", caption, figure, table)
+    return Picture("devices", "Data sent, received and kept per device", caption, figure, table)

@@ -76,23 +76,23 @@ def _schedule(instance: EntanglementScheduling, plan: EntanglementPlan, rows: Ro
         overview.stairs(most, np.arange(len(most) + 1) * step, fill=True, color=GREY)
         overview.axvspan(begin, begin + width, fill=False, edgecolor=INK, clip_on=False)
         overview.set_xlim(0, slots)
-        measure_axis(overview.xaxis, "whole schedule, its busiest part framed", "slots", [slots])
+        measure_axis(overview.xaxis, "whole schedule, with the part above framed", "slots", [slots])
         measure_axis(overview.yaxis, "qubits", "1", total)
     order = np.argsort(-mean, kind="stable")
     caption = (
         f"The schedule repeats after {text(slots, 'slots')} of {text(view.slot, 's')}; the busiest "
-        f"qubits, {short(view.pools[order[0]])}, are held {text(mean.max(), SHARE)} of the time."
+        f"qubits, {short(view.pools[order[0]])}, are in use {text(mean.max(), SHARE)} of the time."
     )
     table = [
         {
             "qubits": view.pools[pool],
-            "there are": text(view.capacity[pool]),
+            "count": text(view.capacity[pool]),
             "peak": text(held[pool].max()),
-            "held": text(mean[pool], SHARE),
+            "occupancy": text(mean[pool], SHARE),
         }
         for pool in order[:12]
     ]
-    return Picture("schedule", "When qubits are held", caption, figure, table)
+    return Picture("schedule", "Qubit schedule", caption, figure, table)
 
 
 def _wrapped(bars: Timeline, slots: int) -> Timeline:
@@ -113,7 +113,7 @@ def _nodes(axes: Axes, view: View, share: FloatArray, window: range, lanes: int)
     rows = (f"{lanes} busiest of {len(names):,} nodes", [names[node] for node in busiest])
     columns = ("time (slots)", [str(slot) for slot in window])
     cells = np.where(matrix > 0, matrix, np.nan)[busiest]
-    charts.heat_map(axes, cells, rows, columns, ("fullest pool", SHARE), span=(0, 1))
+    charts.heat_map(axes, cells, rows, columns, ("peak qubit occupancy", SHARE), span=(0, 1))
 
 
 @guarded
@@ -129,7 +129,7 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     count, at = len(records), np.arange(len(records))
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
     size = 1 if count <= MOST_LANES else 0.5
-    marks = (("asked", "|", INK, 13), ("promised", "o", BLUE, 8), ("achieved", "D", ORANGE, 4))
+    marks = (("requested", "|", INK, 13), ("scheduled", "o", BLUE, 8), ("expected", "D", ORANGE, 4))
     for axes, columns in zip(panels, ((asked, promised, achieved), fidelities), strict=False):
         for values, (label, marker, paint, points) in zip(columns, marks, strict=True):
             if np.isfinite(values).any():
@@ -151,24 +151,24 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     else:
         measure_axis(rates.yaxis, "demands", "1", at)
     caption = (
-        f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')} and promises "
+        f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')} and schedules "
         f"{text(np.nansum(promised))} pairs/s, with {text(asked.sum())} requested in all"
     )
     table = [
         {
             "demand": r["demand"],
             "admitted": "yes" if r["admitted"] else "no",
-            "pairs/s": text(r["rate"]),
+            "requested pairs/s": text(r["rate"]),
         }
         for r in records[:MOST_ROWS]
     ]
     if is_known:
         measure_axis(panels[1].xaxis, "fidelity", "1", fidelities)
-        caption += f"; as attempts fail, {text(np.nansum(achieved))} are achieved"
+        caption += f"; after failed attempts, {text(np.nansum(achieved))} are expected"
         if below := int((fidelities[2] < fidelities[0] - 1e-9).sum()):
             caption += (
-                f", and decoherence takes {counted(below, 'demand')} below the fidelity asked"
+                f", and decoherence takes {counted(below, 'demand')} below the requested fidelity"
             )
         for row, rate, fidelity in zip(table, achieved, fidelities[2], strict=False):
-            row |= {"achieved": text(rate), "at fidelity": text(fidelity)}
-    return Picture("demands", "What the demands get", f"{caption}.", figure, table)
+            row |= {"expected pairs/s": text(rate), "fidelity": text(fidelity)}
+    return Picture("demands", "Rate and fidelity of each demand", f"{caption}.", figure, table)

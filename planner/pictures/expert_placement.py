@@ -6,35 +6,75 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.readable import counted
+from planner.models.base.timeline import Timeline
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.pictures import charts
+from planner.pictures.gantt import gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
-from planner.pictures.style import SHARE, canvas, text
+from planner.pictures.style import ORANGE, SHARE, SKY, canvas, name_axis, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
+MOST_GPUS = 32
+"""Rows of the placement."""
+
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `load`, `copies` where there are any, and first `traffic` where that is minimised."""
+    """Return `placement`, `traffic` if that is minimised, `load`, and `copies` if any."""
     view, plan = cast("ExpertPlacement", instance_of(result)).view, cast("Placement", result.plan)
     if any(malformations(view, plan)):
         return ()
     placed = plan.by_gpu(view)
     copies = costs.by_expert(placed, view.experts)
     return (
+        _placement(view, placed, copies),
         *(() if view.fields.balances else (_traffic(view, placed),)),
         _load(view, plan),
         *((_copies(view, copies),) if copies.max() > 1 else ()),
     )
 
 
+@guarded
+def _placement(view: View, placed: IntArray, copies: IntArray) -> Picture:
+    """Draw the layer with the most skewed load; `placed` is [L, G, c] and `copies` [L, E]."""
+    loads = view.profile.loads
+    layer = int((loads.max(axis=1) / np.maximum(loads.sum(axis=1), 1e-300)).argmax())
+    slots = placed[layer, :MOST_GPUS]
+    gpu, slot = np.nonzero(slots >= 0)
+    expert = slots[gpu, slot]
+    names = [str(each) for each in view.working[:MOST_GPUS]]
+    boxes = Timeline(
+        lanes=names,
+        groups=("single expert", "replicated expert"),
+        lane=gpu,
+        group=(copies[layer, expert] > 1).astype(np.int64),
+        start=slot - 0.5,
+        end=slot + 0.5,
+        lane_kind="GPU",
+        unit="1",
+        labels=[str(each) for each in expert],
+    )
+    figure, (axes,) = canvas(rows=len(names) + 1)
+    gantt(axes, boxes, window=(-0.5, view.slots - 0.5), colours=(SKY, ORANGE))
+    name_axis(axes.xaxis, [str(each) for each in range(view.slots)], "expert slot")
+    axes.set_ylabel("GPU" if view.gpus <= MOST_GPUS else f"first {MOST_GPUS} of {view.gpus} GPUs")
+    axes.grid(visible=False)
+    which = f", the one of {view.layers} with the most skewed load" if view.layers > 1 else ""
+    caption = f"The expert in each slot of MoE layer {layer}{which}."
+    table = [
+        {"GPU": name, "experts": ", ".join(map(str, row[row >= 0]))}
+        for name, row in zip(names, slots, strict=True)
+    ]
+    return Picture("placement", "Expert placement", caption, figure, table)
+
+
 def _before(view: View) -> tuple[str, IntArray]:
     if view.current is not None and view.held.any(axis=1).all():
-        return "in force", view.current
+        return "current", view.current
     return "contiguous", contiguous(view)
 
 
@@ -62,14 +102,14 @@ def _load(view: View, plan: Placement) -> Picture:
         axes.set_title(title)
     old, new = loads.max(axis=2)
     caption = (
-        f"On the {'held back' if view.evaluation else 'profile'} tokens the busiest GPU of a layer "
-        f"takes on average {new.mean():.3f} times the mean ({name}: {old.mean():.3f})."
+        f"On the {'held-out' if view.evaluation else 'profiled'} tokens the busiest GPU of a layer "
+        f"has on average {new.mean():.3f} times the mean load ({name}: {old.mean():.3f})."
     )
     table = [
         {"MoE layer": str(layer), "peak / mean": f"{new[layer]:.3f}", name: f"{old[layer]:.3f}"}
         for layer in np.argsort(-new, kind="stable")[:MOST_ROWS]
     ]
-    return Picture("load", "Load of the GPUs", caption, figure, table)
+    return Picture("load", "GPU load by layer", caption, figure, table)
 
 
 @guarded
@@ -78,23 +118,23 @@ def _copies(view: View, copies: IntArray) -> Picture:
     ranked = np.take_along_axis(copies, np.argsort(-loads, axis=1, kind="stable"), axis=1)
     ranked = ranked[:, : np.flatnonzero(ranked.max(axis=0) > 1)[-1] + 5]
     figure, (axes,) = canvas()
-    columns, most = ("experts, the busiest first", None), int(copies.max())
-    charts.heat_map(axes, ranked, ("MoE layer", None), columns, ("copies", "1"), span=(1, most))
+    columns, most = ("experts, busiest first", None), int(copies.max())
+    charts.heat_map(axes, ranked, ("MoE layer", None), columns, ("replicas", "1"), span=(1, most))
     caption = (
         f"Of {counted(copies.size, 'expert')} in all layers {text((copies > 1).mean(), SHARE)} "
-        f"have more than one copy, and none has more than {most}."
+        f"have more than one replica, and none has more than {most}."
     )
     order = np.lexsort((-loads.ravel(), -copies.ravel()))[: min(MOST_ROWS, (copies > 1).sum())]
     table = [
         {
             "MoE layer": str(at // view.experts),
             "expert": str(at % view.experts),
-            "copies": str(copies.flat[at]),
+            "replicas": str(copies.flat[at]),
             "tokens": text(loads.flat[at]),
         }
         for at in order
     ]
-    return Picture("copies", "Copies of the experts", caption, figure, table)
+    return Picture("copies", "Expert replicas", caption, figure, table)
 
 
 @guarded
@@ -116,7 +156,7 @@ def _traffic(view: View, placed: IntArray) -> Picture:
         axes.set_title(title)
     old, new = links
     caption = (
-        f"In all layers {text(new.sum())} profile tokens go from one GPU to another "
+        f"In all layers {text(new.sum())} profiled tokens go from one GPU to another "
         f"({name}: {text(old.sum())})."
     )
     table = [
@@ -128,4 +168,4 @@ def _traffic(view: View, placed: IntArray) -> Picture:
         }
         for at in np.argsort(-new, axis=None, kind="stable")[: min(MOST_ROWS, (new > 0).sum())]
     ]
-    return Picture("traffic", "Traffic between the GPUs", caption, figure, table)
+    return Picture("traffic", "Token traffic between GPUs", caption, figure, table)

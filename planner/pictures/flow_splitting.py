@@ -21,7 +21,7 @@ from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
 from planner.pictures import charts, network
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import INK, RED, SHARE, canvas, name_axis, short, text
+from planner.pictures.style import BLUE, INK, SHARE, SKY, canvas, name_axis, short, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.flow_splitting.baselines import ecmp
@@ -61,12 +61,12 @@ class _Links:
         else:
             self.share = self.time / (1 if is_steady else max(self.most, self.nic or 0))
             self.scale = ("utilisation", SHARE)
-        self.when = f" in the step {self.step.label}" if len(setting.steps) > 1 else ""
+        self.when = f" in step {self.step.label}" if len(setting.steps) > 1 else ""
 
     def caption(self) -> str:
         top, count = np.nanmax(self.share), int(np.isfinite(self.rate).sum())
         hosts = "links within servers" if self.is_within else "NICs"
-        limits = f"the {hosts} set the time" if self.most < FULL * (self.nic or 0) else ""
+        limits = f"the {hosts} are the bottleneck" if self.most < FULL * (self.nic or 0) else ""
         return (
             f"The highest utilisation{self.when} is {text(top, self.scale[1])}, on "
             f"{(self.share >= FULL * top).sum():,} of {counted(count, 'directed link')}; "
@@ -78,9 +78,9 @@ class _Links:
         rates: Unit = "1" if unit == "1" else LINK_RATE
         return [
             {
-                "fullest links": self._name(link),
+                "busiest links": self._name(link),
                 "load": text(self.load.flat[link], rates if unit == "B/s" else unit),
-                "rate": text(self.rate.flat[link], rates),
+                "capacity": text(self.rate.flat[link], rates),
                 "utilisation": text(self.share.flat[link], self.scale[1]),
             }
             for link in np.argsort(-self.share.round(9), axis=None, kind="stable")[:10].tolist()
@@ -97,7 +97,7 @@ class _Links:
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `loads`, and `fabric` or, for a graph that is small enough, `map`."""
+    """Return `fabric` or, for a graph that is small enough, `map`; then `loads`."""
     instance = cast("FlowSplitting", instance_of(result))
     step, busiest = heaviest_step(instance, cast("FlowPlan", result.plan))
     if busiest.every is None:
@@ -107,11 +107,11 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     loads = _loads(links, None if result.method == "ecmp" or result.violations else _hashed(links))
     if graph is not None:
         return (
-            (loads, _map(links)) if network.has_map(graph.nodes, len(graph.rate) // 2) else (loads,)
+            (_map(links), loads) if network.has_map(graph.nodes, len(graph.rate) // 2) else (loads,)
         )
     if links.routes is not None:
-        return loads, _tiers(links, links.routes)
-    return loads, (_wiring if links.load[0, ..., 0].size <= MOST_DRAWN else _matrices)(links)
+        return _tiers(links, links.routes), loads
+    return (_wiring if links.load[0, ..., 0].size <= MOST_DRAWN else _matrices)(links), loads
 
 
 def _hashed(links: _Links) -> FloatArray | None:
@@ -138,27 +138,32 @@ def _hashed(links: _Links) -> FloatArray | None:
 @guarded
 def _loads(links: _Links, hashed: FloatArray | None) -> Picture:
     series, unit = {"plan": links.time}, links.unit
-    label = {"s": "time to carry its load", SHARE: "utilisation"}.get(unit, "load over rate")
+    label = {"s": "transfer time", SHARE: "utilisation"}.get(unit, "load / capacity")
     verb = "needs" if unit == "s" else "is at"
     caption = f"The busiest link{links.when} {verb} {text(links.most, unit)}"
     if hashed is not None:
-        name = "ECMP" if links.view.fabric is None else "ECMP (one draw)"
+        name = "ECMP" if links.view.fabric is None else "ECMP (one sample)"
         series[name] = hashed / links.rate
         most = np.nanmax(series[name])
-        caption += f"; under {name} {most / links.most:.3g} times that"
+        caption += f"; under {name} {text(most, unit)}"
     figure, (axes,) = canvas()
-    charts.sorted_curves(axes, series, "directed links, the busiest first", (label, unit))
+    charts.sorted_curves(axes, series, "directed links, busiest first", (label, unit))
     if unit == SHARE:
-        charts.limit(axes, 1.0, "capacity (100 %)")
+        charts.capacity(axes)
     if links.nic:
         what = "busiest link within a server" if links.is_within else "busiest NIC"
         charts.limit(axes, links.nic, what)
     table = [
         {"link": which}
         | {name: text(np.nanpercentile(each, at), unit) for name, each in series.items()}
-        for which, at in (("busiest", 100), ("95th percentile", 95), ("median", 50), ("idlest", 0))
+        for which, at in (
+            ("busiest", 100),
+            ("95th percentile", 95),
+            ("median", 50),
+            ("least loaded", 0),
+        )
     ]
-    return Picture("loads", "Load of the links, sorted", f"{caption}.", figure, table)
+    return Picture("loads", "Link loads, sorted", f"{caption}.", figure, table)
 
 
 @guarded
@@ -171,9 +176,9 @@ def _wiring(links: _Links) -> Picture:
     up, load = np.isfinite(share).ravel(), links.load.sum(axis=3).max(axis=0).ravel()
     figure, (axes,) = canvas()
     network.links(
-        axes, segments[up], share.ravel()[up], load[up], ("utilisation, fuller direction", SHARE)
+        axes, segments[up], share.ravel()[up], load[up], ("utilisation, busier direction", SHARE)
     )
-    network.mark(axes, segments[~up], color=RED, linestyle="--", linewidth=1.5, label="down")
+    network.mark(axes, segments[~up], color=BLUE, linestyle="--", linewidth=1.5, label="failed")
     axes.plot(*np.unique(segments.reshape(-1, 2), axis=0).T, "s", color=INK, clip_on=False)
     axes.set(xlim=(-0.5, leaves - 0.5), ylim=(0, 1), yticks=[])
     axes.spines[:].set_visible(False)
@@ -182,7 +187,9 @@ def _wiring(links: _Links) -> Picture:
     for each in range(0, spines, -(-spines // 8)):
         name = short(links.labels.spines[each], 56 // min(spines, 8))
         axes.text(across[each], 1.05, name, ha="center", size=9)
-    return Picture("fabric", "The fabric", links.caption(), figure, links.table())
+    return Picture(
+        "fabric", "Link utilisation of the fabric", links.caption(), figure, links.table()
+    )
 
 
 @guarded
@@ -197,8 +204,12 @@ def _matrices(links: _Links) -> Picture:
         axes.set_title("spine to leaf" if down else "leaf to spine")
         leaf, spine = np.nonzero(np.isnan(share))
         if 0 < len(leaf) <= 200:
-            axes.plot(spine, leaf, "x", color=RED, markeredgewidth=2, label="down", clip_on=False)
-    return Picture("fabric", "The fabric", links.caption(), figure, links.table())
+            axes.plot(
+                spine, leaf, "x", color=BLUE, markeredgewidth=2, label="failed", clip_on=False
+            )
+    return Picture(
+        "fabric", "Link utilisation of the fabric", links.caption(), figure, links.table()
+    )
 
 
 @guarded
@@ -209,8 +220,9 @@ def _tiers(links: _Links, routes: Routes) -> Picture:
         share = links.share[routes.first[at] : routes.first[at + 2]]
         series |= {name: share} if tier.any() else {}
     figure, (axes,) = canvas()
-    charts.sorted_curves(axes, series, "directed links, the busiest first", links.scale)
-    return Picture("fabric", "The fabric, tier by tier", links.caption(), figure, links.table())
+    charts.sorted_curves(axes, series, "directed links, busiest first", links.scale)
+    charts.capacity(axes)
+    return Picture("fabric", "Link utilisation by tier", links.caption(), figure, links.table())
 
 
 @guarded
@@ -223,9 +235,9 @@ def _map(links: _Links) -> Picture:
     np.maximum.at(weight, ends, share[:, None])
     place = network.layout(graph.nodes, ends)
     figure, (axes,) = canvas(3.8)
-    network.links(axes, place[ends], share, load, ("utilisation, fuller direction", links.scale[1]))
+    network.links(axes, place[ends], share, load, ("utilisation, busier direction", links.scale[1]))
     if links.unit == SHARE:
         overloaded = place[ends[share > caveats.FULL]]
-        network.mark(axes, overloaded, color=RED, linestyle=":", linewidth=2, label="above 100 %")
+        network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
     network.nodes(axes, place, links.labels.ends, weight)
-    return Picture("map", "The network", links.caption(), figure, links.table())
+    return Picture("map", "Link utilisation of the network", links.caption(), figure, links.table())

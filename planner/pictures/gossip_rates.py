@@ -50,7 +50,7 @@ def _map(instance: GossipRates, rate: FloatArray, dropped: Any, scale: charts.Sc
     place, kept = network.layout(view.nodes, view.ends[seen]), seen & ~dropped
     figure, (axes,) = canvas(3.8 if view.nodes > 10 else 2.7)
     network.links(axes, place[view.ends[kept]], rate[kept], abs(rate[kept]), scale)
-    network.mark(axes, place[view.ends[seen & dropped]], color=RED, ls="--", lw=1, label="dropped")
+    network.mark(axes, place[view.ends[seen & dropped]], color=BLUE, ls="--", lw=1, label="dropped")
     weight = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes).astype(float)
     network.nodes(axes, place, names, weight)
     table = [
@@ -60,8 +60,8 @@ def _map(instance: GossipRates, rate: FloatArray, dropped: Any, scale: charts.Sc
         }
         for edge in np.argsort(-rate, kind="stable")[:12]
     ]
-    caption = f"No link has a higher {scale[0]} than {table[0]['link']}, with {table[0][scale[0]]}."
-    return Picture("map", "The network", caption, figure, table)
+    caption = f"The highest {scale[0]} is {table[0][scale[0]]}, on the link {table[0]['link']}."
+    return Picture("map", f"Gossip {scale[0]} of each link", caption, figure, table)
 
 
 @guarded
@@ -89,10 +89,10 @@ def _rates(rate: FloatArray, dropped: Any, scale: charts.Scale) -> Picture:
     share = np.sort(abs(rate))[-tenth:].sum() / abs(rate).sum()
     caption = (
         f"The plan uses {used.sum():,} of {counted(len(rate), 'link')}, with "
-        f"{text(share, SHARE)} of the total {scale[0]} on the top {tenth:,}."
+        f"{text(share, SHARE)} of the total {scale[0]} on the top {counted(tenth, 'link')}."
     )
     table = [{"links": name, "number": text(count)} for name, count in counts.items()]
-    return Picture("rates", f"{scale[0].capitalize()}s of the links", caption, figure, table)
+    return Picture("rates", f"Link {scale[0]}s, sorted", caption, figure, table)
 
 
 def _needed(objective: str, value: float | None, metrics: Mapping[str, Any]) -> float | None:
@@ -123,20 +123,20 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
         equal = evaluate(instance, equal_plan(view))
         other = _needed(view.objective, equal.objective.value, equal.metrics)
         if other is not None and not equal.violations:
-            needed["all links alike"] = other
+            needed["uniform"] = other
     x = ("time", "s" if view.unit == "1/s" else "time units")
     if view.objective in SYNCHRONOUS:
         x = ("time", "rounds")
     elif view.objective == "fewest_messages":
-        x = ("effort", "messages" if (view.cost == 1).all() else "cost units")
+        x = ("communication", "messages" if (view.cost == 1).all() else "cost units")
     figure, (axes,) = canvas(2.3)
     series = {name: ([0, each], [1, GOAL]) for name, each in needed.items()}
     charts.lines(axes, series, x, ("relative squared error", "1"), log="y")
     axes.yaxis.set_major_formatter(lambda value, _: f"1e{math.log10(value):.0f}".removesuffix("e0"))
     kind = "accelerated" if view.objective in ACCELERATED else "plain"
     caption = (
-        f"At the rate that {kind} gossip guarantees, the squared error falls to a millionth in "
-        f"{', with all links alike in '.join(text(each, x[1]) for each in needed.values())}."
+        f"At the guaranteed convergence rate of {kind} gossip, the squared error falls to 1e-6 in "
+        f"{'; with uniform links in '.join(text(each, x[1]) for each in needed.values())}."
     )
-    table = [{"rates": name, "to a millionth": text(each, x[1])} for name, each in needed.items()]
-    return Picture("error", "How fast the workers agree", caption, figure, table)
+    table = [{"rates": name, "to reach 1e-6": text(each, x[1])} for name, each in needed.items()]
+    return Picture("error", "Convergence of the consensus error", caption, figure, table)

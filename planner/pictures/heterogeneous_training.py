@@ -21,14 +21,25 @@ from planner.models.heterogeneous_training.timeline import timeline
 from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import BLUE, GREEN, GREY, ORANGE, PURPLE, SHARE, SKY, canvas, text
+from planner.pictures.style import (
+    BLUE,
+    GREEN,
+    GREY,
+    ORANGE,
+    PURPLE,
+    SHARE,
+    SKY,
+    canvas,
+    measure_axis,
+    text,
+)
 from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `schedule`, `stages` and `memory`, as far as they are known; or `grid`."""
+    """Return `layers`, `schedule`, `stages` and `memory`, as far as known; or `grid`."""
     instance = cast("HeterogeneousTraining", instance_of(result))
     if instance.scattered is not None:
         return (_grid(instance.scattered, cast("GridPlan", result.plan)),)
@@ -38,10 +49,40 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     names = [f"{at}: {named(played.view, place)}" for at, place in enumerate(played.places)]
     error = shown.error_words(result.metrics)
     return (
+        _layers(played),
         *_schedule(instance, played, names, error),
         _stages(played, names),
         *_memory(played, names),
     )
+
+
+@guarded
+def _layers(played: Iteration) -> Picture:
+    plan = played.plan
+    clusters = [named(played.view, place) for place in played.places]
+    layers = np.array([stage.layers for stage in plan.stages])
+    parts = {name: layers * (np.array(clusters) == name) for name in dict.fromkeys(clusters)}
+    names = [f"stage {at}, TP {stage.tensor}" for at, stage in enumerate(plan.stages)]
+    figure, (axes,) = canvas(rows=min(len(names), 32) + 1)
+    charts.stacked_bars(axes, names, parts, ("layers", "1"))
+    measure_axis(axes.xaxis, "layers", "1", layers)
+    optional = {"CP": plan.context, "EP": plan.expert, "interleaving": plan.interleave}
+    degrees = {"PP": len(names), "DP": plan.data} | {k: v for k, v in optional.items() if v > 1}
+    caption = (
+        f"{', '.join(f'{name} {degree}' for name, degree in degrees.items())}, micro-batch size "
+        f"{plan.micro_batch}; the colour of a stage is its cluster."
+    )
+    table = [
+        {
+            "stage": str(at),
+            "cluster": clusters[at],
+            "layers": str(stage.layers),
+            "TP": str(stage.tensor),
+            "recomputation": stage.recompute,
+        }
+        for at, stage in enumerate(plan.stages)
+    ]
+    return Picture("layers", "Layers and cluster of each pipeline stage", caption, figure, table)
 
 
 def _schedule(
@@ -55,17 +96,17 @@ def _schedule(
     windows = {"": (0.0, time)}
     if 3 * width < drained:
         windows = {
-            "filling": (0.0, width),
-            "steady": ((drained - width) / 2, (drained + width) / 2),
-            "draining": (drained - width, time),
+            "warm-up": (0.0, width),
+            "steady state": ((drained - width) / 2, (drained + width) / 2),
+            "cool-down": (drained - width, time),
         }
     figure, panels = canvas(*[min(0.19 * len(bars.lanes), 3.0) + 0.7] * len(windows))
     for axes, (title, window) in zip(panels, windows.items(), strict=True):
         gantt(axes, bars, window=window, colours=(SKY, BLUE, ORANGE, GREEN, PURPLE))
         axes.set_title(title)
     caption = (
-        f"The last backward pass ends after {text(drained, 's')}, the iteration after "
-        f"{text(time, 's')}{error}; a gap in the row of a stage is time in which it waits."
+        f"The last backward pass ends after {text(drained, 's')}, the step after "
+        f"{text(time, 's')}{error}; gaps in the row of a stage are pipeline bubbles."
     )
     table = [
         {
@@ -75,7 +116,7 @@ def _schedule(
         }
         for name, x in zip(names, played.stages, strict=True)
     ]
-    yield Picture("schedule", "One iteration of one pipeline", caption, figure, table)
+    yield Picture("schedule", "Pipeline schedule of one step", caption, figure, table)
 
 
 @guarded
@@ -90,23 +131,23 @@ def _stages(played: Iteration, names: list[str]) -> Picture:
     parts = {
         "compute": work - tensor,
         # Those of context, expert and FSDP groups too, where a plan can have them.
-        "collectives" if played.view.has_layouts else "tensor collectives": tensor,
-        "gradients": sync,
-        "update": update,
-        "waiting": waiting,
+        "collectives" if played.view.has_layouts else "TP collectives": tensor,
+        "gradient sync": sync,
+        "optimizer update": update,
+        "idle": waiting,
     }
     figure, (axes,) = canvas(rows=len(names) + 2)
     charts.stacked_bars(
         axes, names, parts, ("time", "s"), colours=(BLUE, ORANGE, GREEN, PURPLE, GREY)
     )
     low, high = (text(x / played.time, SHARE) for x in (work.min(), work.max()))
-    caption = f"The busiest stage works for {high} of the iteration, the idlest for {low}."
+    caption = f"The busiest stage computes for {high} of the step, the least busy for {low}."
     table = [
         {"stage": names[at], "layers": str(played.plan.stages[at].layers)}
         | {name: text(x[at], "s") for name, x in parts.items()}
         for at in np.argsort(-work, kind="stable")
     ]
-    return Picture("stages", "Where each stage spends the iteration", caption, figure, table)
+    return Picture("stages", "Step time by stage", caption, figure, table)
 
 
 def _memory(played: Iteration, names: list[str]) -> Iterator[Picture]:
@@ -123,15 +164,21 @@ def _memory(played: Iteration, names: list[str]) -> Iterator[Picture]:
     }
     figure, (axes,) = canvas(rows=len(names) + 2)
     charts.stacked_bars(
-        axes, names, parts, ("memory of a GPU", SIZE), colours=(BLUE, ORANGE, GREEN, GREY)
+        axes, names, parts, ("memory per GPU", SIZE), colours=(BLUE, ORANGE, GREEN, GREY)
     )
+    # The length of a bar is the GPU's capacity; what matters is how much of it is used.
+    for label, used in zip(axes.texts, held, strict=False):
+        label.set_text(f"{text(used, SIZE)} used")
+    axes.set_xlim(0, 1.4 * np.maximum(held, room)[np.isfinite(room)].max(initial=held.max()))
     order = np.argsort(room - held, kind="stable")
     table = [
-        {"stage": names[at], "held": text(held[at], SIZE), "limit": text(room[at], SIZE)}
+        {"stage": names[at], "used": text(held[at], SIZE), "limit": text(room[at], SIZE)}
         for at in order
     ]
-    caption = f"Stage {order[0]} is the fullest, with {table[0]['held']} of {table[0]['limit']}."
-    yield Picture("memory", "Memory of each stage", caption, figure, table)
+    caption = (
+        f"Stage {order[0]} has the least headroom, using {table[0]['used']} of {table[0]['limit']}."
+    )
+    yield Picture("memory", "GPU memory by stage", caption, figure, table)
 
 
 @guarded
@@ -153,15 +200,15 @@ def _grid(given: Scattered, plan: GridPlan) -> Picture:
         }
         for at, x in enumerate(sync)
     ]
-    return Picture("grid", "Devices of each stage", caption, figure, table)
+    return Picture("grid", "Devices by stage and region", caption, figure, table)
 
 
 @guarded
 def _graph(given: LayerGraph, plan: GraphPlan) -> Picture:
     seconds, _ = stage_loads(given, plan)
-    names = [f"{at}: data {x.data}, tensor {x.tensor}" for at, x in enumerate(plan.stages)]
+    names = [f"{at}: DP {x.data}, TP {x.tensor}" for at, x in enumerate(plan.stages)]
     figure, (axes,) = canvas(rows=len(names))
     charts.bars(axes, names, seconds, ("time per micro-batch", "s"))
-    caption = f"Stage {np.argmax(seconds)} sets the pace, at {text(max(seconds), 's')}."
+    caption = f"Stage {np.argmax(seconds)} is the bottleneck, at {text(max(seconds), 's')}."
     table = [{"stage": x, "time": text(y, "s")} for x, y in zip(names, seconds, strict=True)]
     return Picture("stages", "Time per stage", caption, figure, table)

@@ -17,11 +17,11 @@ from planner.results.result import Result
 from planner.solvers.hierarchical_sharding.report.runners_up import Candidate, landscape
 
 TIMES = {
-    "forward": "gather, forward",
-    "backward": "gather, backward",
-    "gradients": "reduce gradients",
-    "sync": "sync replicas",
-    "update": "gather update",
+    "forward": "all-gather, forward",
+    "backward": "all-gather, backward",
+    "gradients": "gradient reduction",
+    "sync": "replica all-reduce",
+    "update": "all-gather after update",
 }
 MEMORY = {
     "parameters": ("parameters",),
@@ -35,14 +35,13 @@ MEMORY = {
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `pareto` where the front is known, `levels`, `step` and `memory`."""
+    """Return `levels`, `pareto` if the front is known, `step` and `memory`."""
     view = cast("HierarchicalSharding", instance_of(result)).view
     metrics = cast("dict[str, float]", result.metrics)
-    found = (_levels(result, view), _step(metrics), _memory(metrics, view))
     seen = landscape(view)
-    if seen is None or not seen.front:
-        return found
-    return pareto(view, seen.front, (metrics["memory"], metrics[view.objective_name])), *found
+    chosen = (metrics["memory"], metrics[view.objective_name])
+    front = (pareto(view, seen.front, chosen),) if seen is not None and seen.front else ()
+    return _levels(result, view), *front, _step(metrics), _memory(metrics, view)
 
 
 @guarded
@@ -59,12 +58,12 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
         if view.memory <= 4 * most:
             charts.limit(axes, view.memory, label, "x")
         else:
-            axes.set_title(f"{label}, right of the picture", loc="right")
+            axes.set_title(f"{label}, beyond the axis", loc="right")
     caption = f"The fastest uniform plan takes {text(least, 's')} with {text(most, 'B')} per device"
     if chosen is not None and least < chosen[1] * (1 - TIE):
         caption += f", {text(1 - least / chosen[1], SHARE)} less time than the chosen one."
     else:
-        caption += "; more memory makes none faster."
+        caption += "; more memory does not help."
     first = max(sum(chosen is not None and memory < chosen[0] for memory, _ in points) - 3, 0)
     table = [
         {
@@ -74,7 +73,7 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
         }
         for memory, time in points[first : first + 12]
     ]
-    return Picture("pareto", "What memory buys", caption, figure, table)
+    return Picture("pareto", f"{name.capitalize()} against memory", caption, figure, table)
 
 
 @guarded
@@ -88,20 +87,22 @@ def _levels(result: Result, view: View) -> Picture:
     charts.bars(right, states, columns["per device"], ("per device", "B"))
     right.set_xlim(0, 1.7 * columns["per device"].max() or 1)
     cut = np.where(pieces > 1, pieces, np.nan)
-    charts.heat_map(left, cut, ("", states), ("pieces at each level", levels), ("", "1"), key=False)
+    charts.heat_map(
+        left, cut, ("", states), ("sharding degree at each level", levels), ("", "1"), key=False
+    )
     cuts = np.flatnonzero((pieces > 1).any(axis=0))
-    caption = "Nothing is cut: every device holds every state whole."
+    caption = "Nothing is sharded: every device holds all states in full."
     if len(cuts):
         caption = (
-            f"States are cut up to the level {short(levels[cuts[-1]])}, into at most "
-            f"{text(columns['pieces'].max())} pieces; where a cell is empty they are replicated."
+            f"States are sharded up to the {short(levels[cuts[-1]])} level, into at most "
+            f"{text(columns['pieces'].max())} shards; an empty cell means replicated."
         )
     received = cast("list[float]", result.metrics["device_bytes"])
     table = [
-        {"level": level, "children": text(fanout), "a device receives per step": text(size, "B")}
+        {"level": level, "fan-out": text(fanout), "received per device and step": text(size, "B")}
         for level, fanout, size in zip(levels, view.machine.fanout, received, strict=True)
     ]
-    return Picture("levels", "What lives where", caption, figure, table)
+    return Picture("levels", "Sharding of each state", caption, figure, table)
 
 
 @guarded
@@ -109,7 +110,7 @@ def _step(metrics: dict[str, float]) -> Picture:
     step, compute = metrics["step_time"], metrics["compute_time"]
     times = {label: metrics[f"{name}_time"] for name, label in TIMES.items()}
     parts = {label: [time, 0] for label, time in times.items()}
-    parts |= {"compute": [0, compute], "waiting for collectives": [0, step - compute]}
+    parts |= {"compute": [0, compute], "exposed communication": [0, step - compute]}
     names = ["collectives", "step"] if compute else ["collectives"]
     figure, (axes,) = canvas(rows=len(names) + 1)
     shown = {label: values[: len(names)] for label, values in parts.items()}
@@ -117,12 +118,12 @@ def _step(metrics: dict[str, float]) -> Picture:
     charts.stacked_bars(axes, names, shown, ("time per optimizer step", "s"), colours=colours)
     caption = f"Collectives take {text(metrics['communication_time'], 's')} per step"
     if compute:
-        caption += f", and devices wait for them {text(1 - compute / step, SHARE)} of the time."
+        caption += f"; exposed communication is {text(1 - compute / step, SHARE)} of the step."
     else:
-        caption += "; the instance gives no time for compute."
+        caption += "; the instance gives no compute time."
     times["compute"] = compute
     table = [{"part": label, "time": text(time, "s")} for label, time in times.items() if time]
-    return Picture("step", "Time of a step", caption, figure, table)
+    return Picture("step", "Step time breakdown", caption, figure, table)
 
 
 @guarded
@@ -130,11 +131,11 @@ def _memory(metrics: dict[str, float], view: View) -> Picture:
     sizes = {label: sum(metrics[f"memory_{each}"] for each in of) for label, of in MEMORY.items()}
     figure, (axes,) = canvas(rows=2)
     charts.stacked_bars(axes, [""], {a: [b] for a, b in sizes.items()}, ("memory per device", "B"))
-    caption = f"A device holds {text(metrics['memory'], 'B')}"
+    caption = f"A device uses {text(metrics['memory'], 'B')}"
     if view.memory:
         charts.limit(axes, view.memory, f"limit {text(view.memory, 'B')}", "x")
         caption += f", {text(metrics['memory'] / view.memory, SHARE)} of its memory"
         # The sum would stand on the line of the limit.
         axes.texts[0].remove()
     table = [{"part": label, "memory": text(size, "B")} for label, size in sizes.items() if size]
-    return Picture("memory", "Memory of a device", f"{caption}.", figure, table)
+    return Picture("memory", "Memory per device", f"{caption}.", figure, table)

@@ -14,7 +14,7 @@ from planner.pictures.style import canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
-MEAN = ("mean completion", "s")
+MEAN = ("mean job completion time", "s")
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -33,7 +33,7 @@ def _schedule(instance: JobScheduling, plan: DispatchPlan) -> Picture:
     figure, (axes,) = canvas(rows=min(len(bars.lanes), 20))
     gantt(axes, bars, window=(bars.start.min(), bars.end.max()))
     axes.set_ylabel("executor")
-    caption = f"{counted(len(bars), 'task')} in the colours of their jobs; gaps are idle cores."
+    caption = f"{counted(len(bars), 'task')}, coloured by job; gaps are idle cores."
     table = [
         {
             "job": name,
@@ -42,7 +42,7 @@ def _schedule(instance: JobScheduling, plan: DispatchPlan) -> Picture:
         }
         for job, name in enumerate(bars.groups[:MOST_ROWS])
     ]
-    return Picture("schedule", "Tasks on the executors", caption, figure, table)
+    return Picture("schedule", "Task schedule", caption, figure, table)
 
 
 @guarded
@@ -54,13 +54,13 @@ def _rules(instance: JobScheduling, plan: DispatchPlan) -> Picture:
     bound = certify(instance, plan.executors).joint
     figure, (axes,) = canvas(rows=len(means))
     charts.bars(axes, list(means), list(means.values()), MEAN)
-    charts.limit(axes, bound, f"bound {text(bound, 's')}", "x")
+    charts.limit(axes, bound, f"lower bound {text(bound, 's')}", "x")
     caption = (
         f"On {counted(plan.executors, 'executor')} a job takes {text(means[plan.rule], 's')} on "
-        f"average with this plan, and {text(means['fifo'], 's')} in order of arrival."
+        f"average with this plan, and {text(means['fifo'], 's')} with FIFO."
     )
-    table = [{"rule": rule, MEAN[0]: text(mean, "s")} for rule, mean in means.items()]
-    return Picture("rules", "The same jobs under each rule", caption, figure, table)
+    table = [{"policy": rule, MEAN[0]: text(mean, "s")} for rule, mean in means.items()]
+    return Picture("rules", "Job completion time by scheduling policy", caption, figure, table)
 
 
 @guarded
@@ -70,16 +70,23 @@ def _executors(instance: JobScheduling, plan: DispatchPlan) -> Picture:
     bounds = [certify(instance, count).joint for count in counts]
     figure, (axes,) = canvas()
     charts.lines(
-        axes, {plan.rule: (counts, means), "bound": (counts, bounds)}, ("executors", "1"), MEAN
+        axes,
+        {plan.rule: (counts, means), "lower bound": (counts, bounds)},
+        ("executors", "1"),
+        MEAN,
     )
     charts.from_zero(axes)
     here = means[counts.index(plan.executors)]
     charts.ring(axes, (plan.executors, here), "this plan")
     if instance.limits.mean_completion is not None:
         charts.limit(axes, instance.limits.mean_completion, "limit")
-    caption = f"Twice the executors take the mean from {text(here, 's')} to {text(means[-1], 's')}."
+    caption = (
+        f"Doubling the executors takes the mean from {text(here, 's')} to {text(means[-1], 's')}."
+    )
     table = [
-        {"executors": text(count), MEAN[0]: text(mean, "s"), "bound": text(bound, "s")}
+        {"executors": text(count), MEAN[0]: text(mean, "s"), "lower bound": text(bound, "s")}
         for count, mean, bound in zip(counts, means, bounds, strict=True)
     ]
-    return Picture("executors", "Fewer or more executors", caption, figure, table)
+    return Picture(
+        "executors", "Job completion time by number of executors", caption, figure, table
+    )

@@ -1,6 +1,8 @@
 """Pictures of a sharded model: the graph of a layer with its moves, and time and memory by term."""
 
+import re
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import cast
 
 from matplotlib.axes import Axes
@@ -22,6 +24,11 @@ from planner.results.instance import instance_of
 from planner.results.result import Result
 
 MOST_OPERATORS = 16
+MEMORY_TERMS = {
+    "states": "gradients, optimizer",
+    "saved": "saved activations",
+    "working": "working memory",
+}
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -48,7 +55,7 @@ def _typical(sharding: Sharding) -> tuple[list[Node], str]:
         alike[tuple(chosen)].append(layer)
     group = max(alike.values(), key=len)
     layer = group[len(group) // 2]
-    return layers[layer], f"Layer {layer}, whose layout {len(group)} of {len(layers)} layers have"
+    return layers[layer], f"Layer {layer}, sharded like {len(group)} of {len(layers)} layers"
 
 
 @guarded
@@ -67,19 +74,21 @@ def _layer(sharding: Sharding) -> Picture:
         for tensor in (each for each in node.operands if each.role != "parameter"):
             start = rows.get(tensor, 0.0)
             if start == before:
-                _arrow(axes, (0.22, start + 1.1 * bool(start)), (0.22, y - 1.1), 0.0)
+                _arrow(axes, (0.24, start + 1.1 * bool(start)), (0.24, y - 1.1), 0.0)
             else:
                 _arrow(axes, (0.07, start), (0.07, y), 4 / (y - start + 2))
         _operator(axes, sharding, node, y, own)
     every = [move for own in moves for move in own]
     caption = (
-        f"{which}: signatures and placements along {', '.join(short(x.name) for x in view.mesh)}, "
-        f"with {counted(len(every), 'move')} of {text(sum(x.seconds for x in every), DURATION)}."
+        f"{which}, with {counted(len(every), 'resharding')} taking "
+        f"{text(sum(x.seconds for x in every), DURATION)}. A box names the einsum index that each "
+        f"mesh axis ({', '.join(short(x.name) for x in view.mesh)}) shards."
     )
     table = [
         {
             "tensor": move.tensor.name,
-            "move": _words(move),
+            "resharding": f"{move.phase} {layouts.text(move.source)} → {layouts.text(move.target)}",
+            "time": text(move.seconds, DURATION),
             "collectives": ", ".join(
                 f"{step.collective} along {view.mesh[step.dimension].name}"
                 for step in move.path or ()
@@ -87,7 +96,7 @@ def _layer(sharding: Sharding) -> Picture:
         }
         for move in every[:MOST_ROWS]
     ]
-    return Picture("layer", "Placements and moves", caption, figure, table)
+    return Picture("layer", "Sharding of each operator", caption, figure, table)
 
 
 def _arrow(axes: Axes, start: charts.Point, end: charts.Point, bend: float) -> None:
@@ -96,26 +105,40 @@ def _arrow(axes: Axes, start: charts.Point, end: charts.Point, bend: float) -> N
 
 
 def _words(move: Move) -> str:
-    ends = f"{layouts.text(move.source)} → {layouts.text(move.target)}"
-    return f"{move.phase} {ends}: {text(move.seconds, DURATION)}"
+    collectives = dict.fromkeys(step.collective.replace("_", "-") for step in move.path or ())
+    return f"{move.phase}: {', '.join(collectives)}, {text(move.seconds, DURATION)}"
+
+
+def _layout_words(layout: layouts.Layout, mesh: Sequence[str]) -> str:
+    """Return a placement or a signature in words, such as `b over node, gpu` or `replicated`."""
+    axes = defaultdict(list)
+    for name, (word, _) in zip(mesh, layout, strict=True):
+        if word != "B":
+            what = re.sub(r"S(?=\d)", "dim ", word) if layouts.is_split(word) else "partial"
+            axes[what].append(short(name, 10))
+    return "; ".join(f"{what} over {', '.join(own)}" for what, own in axes.items()) or "replicated"
 
 
 def _operator(axes: Axes, sharding: Sharding, node: Node, y: float, moves: list[Move]) -> None:
-    axes.barh(y, 0.3, 2.2, left=0.07, color=GROUND, edgecolor=BLUE)
-    label = f"{short(node.name, 20)}\n{layouts.text(sharding.chosen[node])}"
-    axes.text(0.22, y, label, ha="center", va="center", size=9)
-    axes.text(0.235, y + 1.9, layouts.text(sharding.at(node, -1)), va="center", size=8)
-    weights = [layouts.text(sharding.home(x)) for x in node.operands if x.role == "parameter"]
-    head = short(node.form.equation) + "".join(f", weight in {each}" for each in weights[:1])
-    axes.text(0.39, y - 0.5, head, va="center", size=8)
+    mesh = [each.name for each in sharding.view.mesh]
+    axes.barh(y, 0.34, 2.2, left=0.07, color=GROUND, edgecolor=BLUE)
+    signature = _layout_words(sharding.chosen[node], mesh)
+    axes.text(0.24, y - 0.45, short(node.name, 22), ha="center", va="center", size=9)
+    size = min(8.0, 250 / len(signature))
+    axes.text(0.24, y + 0.55, signature, ha="center", va="center", size=size)
+    weights = [
+        _layout_words(sharding.home(x), mesh) for x in node.operands if x.role == "parameter"
+    ]
+    head = short(node.form.equation) + "".join(f", weight {each}" for each in weights[:1])
+    axes.text(0.43, y - 0.5, head, va="center", size=min(8.0, 420 / len(head)))
     for line, move in enumerate(moves[:6]):
         paint = GREEN if move.tensor.role == "parameter" else RED
-        axes.text(0.39, y + 0.5 + line, _words(move), va="center", size=8, color=paint)
+        axes.text(0.43, y + 0.5 + line, _words(move), va="center", size=8, color=paint)
 
 
 @guarded
 def _time(sharding: Sharding) -> Picture:
-    terms = ("compute", "activations", "parameters")
+    terms = ("compute", "activation traffic", "parameter traffic")
     sums: dict[str, list[float]] = defaultdict(lambda: [0.0] * len(terms))
     for node in sharding.view.nodes:
         row, work = sums[role_of(node.name)], sharding.work(node)
@@ -126,39 +149,46 @@ def _time(sharding: Sharding) -> Picture:
     names = sorted(sums, key=lambda name: -sum(sums[name]))[:MOST_OPERATORS]
     figure, (axes,) = canvas(rows=len(names))
     parts = {term: [sums[name][at] for name in names] for at, term in enumerate(terms)}
-    charts.stacked_bars(axes, names, parts, ("time of all layers", DURATION))
+    charts.stacked_bars(axes, names, parts, ("time per step, all layers", DURATION))
     totals = [text(sum(each), DURATION) for each in zip(*sums.values(), strict=True)]
-    caption = "A step computes for {}, moves activations for {} and parameters for {}."
+    caption = "Per step: compute {}, exposed communication of activations {}, of parameters {}."
     table = [
         {"operator": name} | {term: text(sums[name][at], DURATION) for at, term in enumerate(terms)}
         for name in names[:MOST_ROWS]
     ]
-    return Picture("time", "Time by operator", caption.format(*totals), figure, table)
+    return Picture("time", "Step time by operator", caption.format(*totals), figure, table)
 
 
 @guarded
 def _memory(sharding: Sharding) -> Picture:
-    memory, limit = sharding.memory(), sharding.view.limit
+    memory = {MEMORY_TERMS.get(term, term): size for term, size in sharding.memory().items()}
+    limit = sharding.view.limit
     figure, (axes,) = canvas(rows=len(memory) + 1)
     total = sum(memory.values())
     paints = [*[BLUE] * len(memory), GREY]
-    charts.bars(axes, [*memory, "all"], [*memory.values(), total], ("memory", SIZE), colours=paints)
+    charts.bars(
+        axes,
+        [*memory, "total"],
+        [*memory.values(), total],
+        ("memory per device", SIZE),
+        colours=paints,
+    )
     if limit is not None:
         charts.limit(axes, limit, f"limit {text(limit, SIZE)}", "x")
     term = max(memory, key=memory.__getitem__)
-    caption = f"A device holds {text(total, SIZE)} at its peak; the largest term is '{term}'."
+    caption = f"Peak memory is {text(total, SIZE)} per device; the largest part is {term}."
     table = [{"term": name, "memory": text(size, SIZE)} for name, size in memory.items()]
-    return Picture("memory", "Memory by term", caption, figure, table)
+    return Picture("memory", "Memory per device", caption, figure, table)
 
 
 @guarded
 def _stages(instance: OperatorSharding, chosen: int) -> Picture:
     epochs = offers(instance)
-    names = [f"{counted(n, 'stage')}, {counted(x.parts, 'part')}" for n, x in epochs.items()]
+    names = [f"{counted(n, 'stage')}, {counted(x.parts, 'partition')}" for n, x in epochs.items()]
     figure, (axes,) = canvas(rows=len(names))
     seconds = [each.seconds for each in epochs.values()]
     paints = [BLUE if stages == chosen else GREY for stages in epochs]
-    charts.bars(axes, names, seconds, ("epoch", DURATION), colours=paints)
+    charts.bars(axes, names, seconds, ("epoch time", DURATION), colours=paints)
     caption = (
         f"With {counted(chosen, 'stage')} an epoch sends {text(epochs[chosen].volume, SIZE)}; "
         f"graph parallelism alone sends {text(epochs[1].volume, SIZE)}."
@@ -167,4 +197,4 @@ def _stages(instance: OperatorSharding, chosen: int) -> Picture:
         {"layout": name, "epoch": text(each.seconds, DURATION), "sent": text(each.volume, SIZE)}
         for name, each in zip(names[:MOST_ROWS], epochs.values(), strict=False)
     ]
-    return Picture("stages", "Stages against graph parts", caption, figure, table)
+    return Picture("stages", "Pipeline stages against graph partitions", caption, figure, table)

@@ -28,8 +28,8 @@ def _schedule(instance: PassingOrder, plan: OrdersPlan) -> Picture:
     lost = np.bincount(bars.lane, (bars.end - bars.start) * bars.group)
     caption = (
         f"The last robot arrives after {text(bars.end.max(), 's')}; "
-        f"{np.count_nonzero(lost)} of {len(lost)} must wait, for {text(lost.max(), 's')} at most."
+        f"{np.count_nonzero(lost)} of {len(lost)} must wait, for at most {text(lost.max(), 's')}."
     )
     worst = np.argsort(-lost, kind="stable")[:MOST_ROWS].tolist()
     table = [{"robot": bars.lanes[at], "waits": text(lost[at], "s")} for at in worst]
-    return Picture("schedule", "Moving and waiting", caption, figure, table)
+    return Picture("schedule", "Robot schedule", caption, figure, table)

@@ -67,7 +67,9 @@ class Picture:
         """Return a file of one of the `KINDS`: title, figure and caption on white."""
         width, height = self.figure.get_size_inches()
         title = textwrap.wrap(short(self.title, 200), int(width * 9.5))
-        caption = textwrap.wrap(self.caption, int(width * 13.5))
+        caption = textwrap.wrap(
+            self.caption.replace(" %", "\N{NO-BREAK SPACE}%"), int(width * 13.5)
+        )
         above, below = _LINE * len(title) + 0.15, 0.16 * len(caption) + 0.12
         with styled():
             write = self.figure.text
@@ -126,7 +128,7 @@ class Undrawn(Picture):
     def __init__(self, name: str, error: Exception) -> None:
         cause = str(error) if isinstance(error, PlannerError) else repr(error)
         caption = f"`{name}` could not be drawn: {cause.rstrip('.')}."
-        super().__init__(name, "A picture is missing", caption, Figure((WIDTH, 0.01)))
+        super().__init__(name, "A plot is missing", caption, Figure((WIDTH, 0.01)))
         log.warning("%s", caption)
         log.debug("where it failed", exc_info=error)
 

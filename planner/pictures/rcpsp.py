@@ -46,15 +46,15 @@ def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
     figure, (axes,) = canvas(rows=min(len(bars.lanes), MOST_LANES))
     gantt(axes, bars)
     if bound is not None:
-        charts.limit(axes, bound, f"bound {text(bound)}", "x")
+        charts.limit(axes, bound, f"lower bound {text(bound)}", "x")
     start, end = (list(map(text, rows[key])) for key in ("start", "end"))
     when = f"after {text(bars.end.max(), 'periods')}"
     if instance.calendar is not None:
         start, end = rows["start_date"].tolist(), rows["end_date"].tolist()
         when = f"on {end[rows['end'].argmax()]}, {when}"
     caption = (
-        f"The project ends {when}; on its critical path of "
-        f"{counted(int(critical.sum()), 'activity', 'activities')} each holds up the next."
+        f"The project ends {when}; its critical path has "
+        f"{counted(int(critical.sum()), 'activity', 'activities')}."
     )
     chain = [
         {"critical": names[each], "start": start[each], "end": end[each]}
@@ -83,7 +83,7 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
         axes.set_title(f"{short(view.resource_names[each])}: {text(used[each], SHARE)}")
         axes.set(xlim=(0, times[-1] or 1), ylim=(0, None))
         charts.limit(axes, view.capacity[each], "capacity")
-        measure_axis(axes.yaxis, "units", "1", held[:, each])
+        measure_axis(axes.yaxis, "units in use", "1", held[:, each])
     measure_axis(panels[-1].xaxis, "time", "periods", times)
     if instance.calendar is not None:
         date_axis(panels[-1], timeline(instance, plan))
@@ -96,8 +96,8 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
             "resource": view.resource_names[each],
             "capacity": text(view.capacity[each]),
             "peak": text(held[:, each].max()),
-            "in use": text(used[each], SHARE),
+            "utilisation": text(used[each], SHARE),
         }
         for each in order[:MOST_ROWS]
     ]
-    return Picture("resources", "Load of the resources", caption, figure, rows)
+    return Picture("resources", "Resource usage", caption, figure, rows)

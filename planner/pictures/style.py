@@ -31,8 +31,8 @@ GREY = "#8c929a"
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#e69f00", "#56b4e9", "#cc79a7", "#f0e442")
 """Classes, after Okabe and Ito (2008): apart with every kind of colour vision."""
 BLUE, RED, GREEN, ORANGE, SKY, PURPLE, YELLOW = COLOURS
-AMOUNTS = ListedColormap(mpl.colormaps["cividis"](np.linspace(0.15, 0.92, 256)))
-"""Cividis without its ends, which vanish on a dark and on a white ground."""
+AMOUNTS = ListedColormap(mpl.colormaps["YlOrRd"](np.linspace(0.2, 0.95, 256)))
+"""Yellow to dark red, the largest darkest; the ends would vanish on a white or a dark page."""
 SHARE = "%"
 """The unit of values from 0 to 1 that are shown in per cent."""
 

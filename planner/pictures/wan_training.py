@@ -5,6 +5,7 @@ from typing import cast
 import numpy as np
 
 from planner.models.base.quantities import LINK_RATE
+from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan, family, plan_of
@@ -14,7 +15,7 @@ from planner.models.wan_training.utilisation import curve_of
 from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import SHARE, canvas, text
+from planner.pictures.style import GREY, SHARE, canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
@@ -22,11 +23,11 @@ PEERS = {"diloco": "DiLoCo", "dp": "data parallel"}
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `utilisation` and `period`, at the bandwidth that is given or else required."""
+    """Return `period` and `utilisation`, at the bandwidth that is given or else required."""
     instance, plan = cast("WanTraining", instance_of(result)), cast("SchedulePlan", result.plan)
     instance = on_ring(instance, plan)
     bandwidth = cast("float", instance.link.bandwidth or result.value)
-    return _utilisation(instance, plan, bandwidth), _period(instance, plan, bandwidth)
+    return _period(instance, plan, bandwidth), _utilisation(instance, plan, bandwidth)
 
 
 @guarded
@@ -41,27 +42,28 @@ def _utilisation(instance: WanTraining, plan: SchedulePlan, bandwidth: float) ->
     points = np.union1d(np.geomspace(*ends, 120), near)
     figure, (axes,) = canvas()
     series = {name: (points, curve(points)) for name, curve in curves.items()}
-    charts.lines(axes, series, ("bandwidth", LINK_RATE), ("utilisation", SHARE), log="x")
+    charts.lines(axes, series, ("bandwidth", LINK_RATE), ("compute utilisation", SHARE), log="x")
     axes.set_ylim(0, 1.05)
+    axes.axhline(1.0, color=GREY, linewidth=1, zorder=1)
     shares = {name: curve(near) for name, curve in curves.items()}
     half, here, twice = shares["plan"][1:4]
     rate = text(bandwidth, LINK_RATE)
     # The published rule names the last point of the grid that misses the target.
     required = "required, rounded down" if search.rule == "published" else "required"
-    label = "today" if instance.link.bandwidth else required
+    label = "given" if instance.link.bandwidth else required
     charts.ring(axes, (bandwidth, here), f"{label}: {rate}")
     if instance.target_utilisation is not None:
         charts.limit(axes, instance.target_utilisation, "target")
     caption = (
-        f"At {rate} this plan computes {text(here, SHARE)} of the time; with half the bandwidth "
-        f"{text(half, SHARE)}, with twice as much {text(twice, SHARE)}."
+        f"At {rate} compute utilisation is {text(here, SHARE)}; at half the bandwidth "
+        f"{text(half, SHARE)}, at twice the bandwidth {text(twice, SHARE)}."
     )
     table = [
         {"bandwidth": text(each, LINK_RATE)}
         | {name: text(shares[name][at], SHARE) for name in shares}
         for at, each in enumerate(near)
     ]
-    return Picture("utilisation", "What bandwidth buys", caption, figure, table)
+    return Picture("utilisation", "Compute utilisation by bandwidth", caption, figure, table)
 
 
 @guarded
@@ -94,12 +96,13 @@ def _period(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Pict
     gantt(axes, bars, window=(0, length))
     seconds = np.bincount(kind, end.clip(0, length) - start.clip(0, length), 3)
     caption = (
-        f"At {text(bandwidth, LINK_RATE)} a period of {text(plan.inner_steps, 'steps')} takes "
-        f"{text(length, 's')} once under way; each site waits {text(seconds[1], 's')} of it, and "
-        f"the link is busy {text(seconds[2] / length, SHARE)} of the time."
+        f"Sites synchronise every {counted(plan.inner_steps, 'step')}, in "
+        f"{counted(len(plan.send_step), 'fragment')} at {plan.bits:g} bits per parameter. At "
+        f"{text(bandwidth, LINK_RATE)} a period takes {text(length, 's')}; each site waits "
+        f"{text(seconds[1], 's')}, and the link is busy {text(seconds[2] / length, SHARE)} of it."
     )
     table = [
         {"what": lane, "time": text(each, "s"), "of the period": text(each / length, SHARE)}
         for lane, each in zip(lanes, seconds, strict=True)
     ]
-    return Picture("period", "One period", caption, figure, table)
+    return Picture("period", "One synchronisation period", caption, figure, table)

@@ -15,6 +15,7 @@ from planner.models.base.measures import Measure, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE
 from planner.reference.clusters import clusters_and_jobs
 from planner.reference.codes import Code, declared, tables
+from planner.reference.command_line import option_lines
 from planner.reference.fields import sections
 from planner.reference.models import model_lines
 from planner.reference.python_api import api_lines
@@ -41,6 +42,7 @@ def pages(root: Path) -> Iterator[tuple[Path, str]]:
         yield _page(root / "docs" / "instances" / f"{problem.name}.md", lines)
     shared = [code for code in codes if not any(_is_of(code, problem) for problem in own)]
     yield _page(root / "docs" / "errors.md", tables(shared))
+    yield _page(root / "docs" / "cli.md", option_lines())
     yield _page(root / "docs" / "formats.md", _formats(kinds))
     yield _page(root / "docs" / "clusters.md", clusters_and_jobs())
     yield _page(root / "docs" / "models.md", model_lines())

@@ -166,7 +166,13 @@ def _lines(cases: Cases, along: str, others: Sequence[str]) -> Picture | None:
     for place, (xs, mean, low, high) in enumerate(curves.values()):
         if (low < high).any():
             axes.fill_between(
-                xs, low, high, color=colour(place), alpha=0.2, lw=0, label="5 to 95 % of seeds"
+                xs,
+                low,
+                high,
+                color=colour(place),
+                alpha=0.2,
+                lw=0,
+                label="5th to 95th percentile of seeds",
             )
         if len(missing := xs[np.isnan(mean)]):
             (crosses,) = axes.plot(missing, 0 * missing, "x", transform=axes.get_xaxis_transform())
@@ -194,7 +200,7 @@ def _knees(
             table.append({", ".join(others): name} | row if others else row)
     knees = [row[near] + (f" ({row[', '.join(others)]})" if others else "") for row in table]
     caption = (
-        f"The least {x.name} that brings {cases.series.label} within {text(NEAR, SHARE)} of the "
+        f"The smallest {x.name} that brings {cases.series.label} within {text(NEAR, SHARE)} of the "
         f"best on its line is {', '.join(knees)}{_caveats(cases.run)}."
     )
     # Where the first value is the best, more of it is a burden and not a purchase.
@@ -224,7 +230,7 @@ def _heat_map(cases: Cases, down: Sequence[str], top: str) -> Picture | None:
                 crosses.append((columns[label], row))
     if crosses:
         size = np.clip(160 / max(matrix.shape), 2, 6)
-        axes.plot(*np.transpose(crosses), "x", color=RED, markersize=size, label="no plan")
+        axes.plot(*np.transpose(crosses), "x", color=BLUE, markersize=size, label="no plan")
     rows = (short(", ".join(down), 32), [", ".join(key) for key in lines])
     span = (np.nanmin(matrix), np.nanmax(matrix))
     charts.heat_map(axes, matrix, rows, (short(top, 50), list(columns)), cases.scale, span=span)
@@ -263,11 +269,11 @@ def _pareto(run: StudyRun, first: str, second: str, by: str | None) -> Picture |
     beaten = np.isfinite(x.values + y.values)
     beaten[[entry.number for entry in front]] = False
     if beaten.any():
-        axes.plot(x.values[beaten], y.values[beaten], ".", color=GREY, label="beaten", zorder=1)
+        axes.plot(x.values[beaten], y.values[beaten], ".", color=GREY, label="dominated", zorder=1)
     if "y" not in log:
         charts.from_zero(axes)
     caption = (
-        f"No case{f' with the same {by}' if by else ''} beats those on a front in both "
+        f"No case{f' with the same {by}' if by else ''} is better than those on a front in both "
         f"{x.series.label} and {y.series.label}{_caveats(run)}."
     )
     table = [
@@ -301,7 +307,7 @@ def _tie_table(
             scale[0]: text(values[first.number], scale[1])
             if first.holds
             else first.status.replace("_", " "),
-            "cases alike": text(1 + len(others)),
+            "equal cases": text(1 + len(others)),
         }
         for first, *others in ties
     ]
@@ -333,7 +339,7 @@ def _bars(
         low, high = axes.get_xlim()
         axes.set_xlim(low, high + 0.5 * (high - low))
     if left_out := len(cases.run.rows) - sum(map(len, ties)):
-        axes.set_title(f"{counted(left_out, 'case')} between these left out")
+        axes.set_title(f"{counted(left_out, 'case')} in between not shown")
     return Picture(name, title, caption, figure, table)
 
 
@@ -349,11 +355,11 @@ def _difference(cases: Cases) -> Picture | None:
         change, unit = change / abs(base), SHARE
     harm = cases.sign * change
     caption = (
-        f"Cases against {name}: {(harm > 0).sum():,} worse, {(harm == 0).sum():,} the same, "
+        f"Compared with {name}: {(harm > 0).sum():,} worse, {(harm == 0).sum():,} the same, "
         f"{(harm < 0).sum():,} better{_caveats(cases.run)}."
     )
     scale = (f"change of {label}", unit)
-    return _bars("difference", "Difference to the baseline", caption, cases, change, scale)
+    return _bars("difference", "Difference from the baseline", caption, cases, change, scale)
 
 
 @guarded

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 FAULTS = {
     "picture-unknown": (
-        "The result or study has no picture of that name.",
+        "The result or study has no plot of that name.",
         "`planner plot fabric.result.json gantt`",
         "Take a name from the message.",
     ),
@@ -130,9 +130,9 @@ def drawn(source: Result | StudyRun, name: str | None = None) -> "list[Picture]"
 
     found = pictures_of(source) if isinstance(source, Result) else pictures(source)
     if not found:
-        raise CapabilityError(f"there is no picture of this ({source.summary}); ask for a report.")
+        raise CapabilityError(f"there is nothing to plot ({source.summary}); use `report` instead.")
     named = [each for each in found if name in (None, each.name)]
     if not named:
-        fix = f"Pictures here: {', '.join(each.name for each in found)}."
-        raise refuse("picture-unknown", f"there is no picture `{name}`", fix)
+        fix = f"Available plots: {', '.join(each.name for each in found)}."
+        raise refuse("picture-unknown", f"there is no plot `{name}`", fix)
     return named

@@ -162,7 +162,7 @@ def test_scenarios(shipped):
 def test_pictures(shipped):
     from planner.pictures.expert_placement import pictures
 
-    load, copies = pictures(pl.solve(shipped("duplicate_copy"), "quick"))
+    _, load, copies = pictures(pl.solve(shipped("duplicate_copy"), "quick"))
     assert "1.000 times" in load.caption
     assert [row["expert"] for row in copies.table] == ["0", "1"]
-    assert " 3 profile tokens" in pictures(pl.solve(shipped("tiny_chain")))[0].caption
+    assert " 3 profiled tokens" in pictures(pl.solve(shipped("tiny_chain")))[1].caption

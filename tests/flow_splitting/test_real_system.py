@@ -254,7 +254,7 @@ def test_full_links_and_long_transfers_are_no_overload(demand):
 def test_the_plots_show_the_capacity():
     from planner.pictures.flow_splitting import pictures
 
-    loads, network = pictures(pl.solve(triangle({"rate": "180 Gbit/s"}), "ecmp"))
+    network, loads = pictures(pl.solve(triangle({"rate": "180 Gbit/s"}), "ecmp"))
     lines = {line.get_label(): list(line.get_ydata()) for line in loads.figure.axes[0].lines}
     assert lines["capacity (100 %)"] == [1, 1]
     assert "above 100 %" in network.figure.axes[0].get_legend_handles_labels()[1]

@@ -18,6 +18,7 @@ from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture
 from planner.pictures.style import AMOUNTS, canvas
+from planner.results.plan_table import plan_table
 
 INSTANCES = Path(__file__).parents[2] / "instances"
 
@@ -82,7 +83,9 @@ def test_same_bytes_whatever_the_settings_of_the_user(kind, tmp_path):
 def test_curves_of_loads_begin_at_the_values_of_plan_and_ecmp():
     path = INSTANCES / "flow_splitting/sndlib_polska.yaml"
     result = pl.solve(path)
-    tops = {line.get_label(): line.get_ydata()[0] for line in pl.plot(result).axes[0].lines}
+    tops = {
+        line.get_label(): line.get_ydata()[0] for line in pl.plot(result, "loads").axes[0].lines
+    }
     assert [tops["plan"], tops["ECMP"]] == pytest.approx(
         [result.value, pl.solve(path, "ecmp").value]
     )
@@ -96,3 +99,45 @@ def test_period_waits_as_the_closed_form_of_diloco_says(transfer):
     compute, wait = (sum(b - a for a, b in spans[name]) for name in ("compute", "wait"))
     expected = diloco_utilisation(plan.inner_steps, model.layers, model.step_time, transfer)
     assert compute / (compute + wait) == pytest.approx(expected, rel=1e-9)
+
+
+def test_the_largest_amount_is_darkest():
+    luminance = AMOUNTS(np.linspace(0, 1, 16))[:, :3] @ [0.2126, 0.7152, 0.0722]
+    assert (np.diff(luminance) < 0).all()
+
+
+def marks(figure):
+    """Return (row name, column name) of the marks of an assignment, one set per series."""
+    axes = figure.axes[0]
+    rows = [label.get_text() for label in axes.get_yticklabels()]
+    columns = [label.get_text() for label in axes.get_xticklabels()]
+    return [{(rows[int(y)], columns[int(x)]) for x, y in line.get_xydata()} for line in axes.lines]
+
+
+@pytest.mark.parametrize(
+    ("instance", "row", "column"),
+    [
+        ("model_placement/three_models", "model", "node"),
+        ("gradient_compression/three_layers", "choice", "layer"),
+        ("network_split/chain", "side", "layer"),
+    ],
+)
+def test_the_first_plot_marks_the_rows_of_the_plan(instance, row, column):
+    result = pl.solve(INSTANCES / f"{instance}.yaml")
+    table = {each.name: each.values for each in plan_table(result).columns}
+    drawn = set().union(*marks(pl.plot(result))) - {("device", "input")}
+    assert drawn == set(zip(table[row], table[column], strict=True))
+
+
+def test_expert_placement_names_the_expert_in_each_slot():
+    result = pl.solve(INSTANCES / "expert_placement/duplicate_copy.yaml", "quick")
+    labels = [int(each.get_text()) for each in pl.plot(result).axes[0].texts]
+    assert labels == result.plan.experts[0].tolist()
+
+
+def test_model_placement_compares_replays_and_draws_the_capacity():
+    result = pl.solve(INSTANCES / "model_placement/three_models.yaml")
+    bars = [each.get_width() for each in pl.plot(result, "waiting").axes[0].patches]
+    assert bars == [result.metrics[f"{rule}_waiting"] for rule in ("plan", "lru", "belady")]
+    (line,) = pl.plot(result, "nodes").axes[0].lines
+    assert (line.get_label(), line.get_xdata()[0]) == ("capacity (100 %)", 1.0)

@@ -197,7 +197,7 @@ def test_source_routes_loads_and_pictures_show_the_planned_time(tree, tmp_path):
     assert "leaf3>pod1/spine2>spine2/core1>pod0/spine2>leaf0" in [row["segments"] for row in rows]
     times = [float(row["load_over_rate"]) for row in exported(tree, "link-loads", tmp_path)]
     assert (len(times), 7 * max(times)) == (46, pytest.approx(tree.value))
-    assert "of 46 directed links" in pictures(tree)[1].caption
+    assert "of 46 directed links" in pictures(tree)[0].caption
 
 
 def test_connection_matrix_is_imported_again(tree, tmp_path):

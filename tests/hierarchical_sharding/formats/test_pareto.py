@@ -102,6 +102,6 @@ def test_plan_off_the_front_is_ringed_where_it_is(export, w1, uniform):
 def test_far_limit_does_not_squeeze_the_front(export, machine):
     """A limit beyond four times the largest point is told in words."""
     text = export("pareto-svg", machine(limits={"memory": "80 GB"}), None)
-    assert "80 GB, right of the picture" in text
+    assert "80 GB, beyond the axis" in text
     assert "stroke-dasharray" not in text
     assert "memory limit" not in export("pareto-svg", machine(), None)
