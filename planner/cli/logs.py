@@ -5,12 +5,33 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from planner.cli import show
+
 
 class _Stderr(logging.Handler):
     """Writes to what is stderr at that moment: the live line takes it over while it is shown."""
 
     def emit(self, record: logging.LogRecord) -> None:
         sys.stderr.write(self.format(record) + "\n")
+
+
+class _Notes(logging.Handler):
+    """Writes warnings as notes, wrapped to the terminal."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        for line in self.format(record).splitlines():
+            sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
+
+
+@contextmanager
+def as_notes() -> Iterator[None]:
+    """Wrap the warnings that reach stderr because no logging was asked for."""
+    before = logging.lastResort
+    logging.lastResort = _Notes(logging.WARNING)
+    try:
+        yield
+    finally:
+        logging.lastResort = before
 
 
 @contextmanager

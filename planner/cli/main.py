@@ -156,6 +156,9 @@ def main(ctx: click.Context) -> None:
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), err=True)
         ctx.exit(failures.Exit.INPUT)
+    from planner.cli.logs import as_notes
+
+    ctx.with_resource(as_notes())
 
 
 main.params += say_more()

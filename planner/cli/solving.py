@@ -126,7 +126,8 @@ def _go_on(solved: Solved, file: Path) -> None:
     """Say on stderr what to do next, where there is something."""
     found = solved.result
     if found.has_plan:
-        show.note(f"next: {solved.following(file)}")
+        # Not wrapped, so that the command can be copied.
+        click.echo(f"next: {solved.following(file)}", err=True)
     elif found.status == "unknown":
         methods = show.command("methods", found.problem)
         longer = "" if found.stopped_by is None else "a longer --time-limit, or "

@@ -13,7 +13,7 @@ COMMON = {"as_json", "verbose", "debug"}
 def option_lines() -> Iterator[str]:
     """Yield a section with the usage and the options of each subcommand."""
     yield "## Options\n"
-    yield from _sections(click.Context(main, info_name="planner"))
+    yield from _sections(click.Context(main, None, "planner", **main.context_settings))
 
 
 def _sections(context: click.Context) -> Iterator[str]:
@@ -22,9 +22,9 @@ def _sections(context: click.Context) -> Iterator[str]:
         for name in command.list_commands(context):
             inner = command.get_command(context, name)
             assert inner is not None
-            yield from _sections(click.Context(inner, context, info_name=name))
+            yield from _sections(click.Context(inner, context, name, **inner.context_settings))
         return
-    name = context.command_path.replace(" [OPTIONS]", "")
+    name = context.command_path
     yield f"### {name}\n"
     usage = " ".join([name, *command.collect_usage_pieces(context)])
     yield f"`{usage}`: {command.get_short_help_str(limit=200)}\n"

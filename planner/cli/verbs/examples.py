@@ -87,5 +87,5 @@ def _copy(name: str, folder: Path, *, force: bool, as_json: bool) -> None:
         show.document({"name": found.name, "files": [str(path) for path in wanted]})
         return
     following = ("study", "run") if found.group == STUDIES else ("solve",)
-    written = ", ".join(map(str, wanted))
-    show.wrapped(f"wrote {written}; next: {show.command(*following, main)}", indent=2)
+    show.wrapped(", ".join(map(str, wanted)), "wrote ")
+    show.line(f"next: {show.command(*following, main)}")
