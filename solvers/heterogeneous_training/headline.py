@@ -5,7 +5,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.solvers.headline import Baseline, Headline, Outcome
 
-MOST_GPUS = 64
+MOST_GPUS = 32
 MOST_CLUSTERS = 2
 MOST_SAMPLES = 1_024
 """GPUs, clusters and global batch up to which an even split is given its best degrees."""

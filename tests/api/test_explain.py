@@ -12,8 +12,8 @@ from planner.models.base.evaluation import Reason
 def test_optimal_plan(data: dict[str, Any]) -> None:
     """Headline, proof, and the entity the metrics call busiest."""
     found = pl.explain(pl.solve(data))
-    assert found.headline == "five numbers has an optimal plan with total 8."
-    assert found.proof.startswith("No plan can be better than 8: proved by a certificate")
+    assert found.headline == "The plan of `sort` has total 8."
+    assert found.proof.startswith("The plan is optimal: the bound is 8 (certificate, verified")
     assert [(reason.constraint, reason.where) for reason in found.reasons] == [
         ("metrics.busiest_number", "number 0")
     ]
@@ -22,8 +22,8 @@ def test_optimal_plan(data: dict[str, Any]) -> None:
 def test_infeasible_instance(file: Path) -> None:
     """An instance is solved first; why there is no plan comes from its proof."""
     found = pl.explain(pl.replace(pl.load(file), "choose", 5))
-    assert found.headline == "five numbers has no plan."
-    assert "re-checked" in found.proof
+    assert found.headline.startswith("Infeasible: no plan satisfies the constraints. First cause")
+    assert "verified without a solver" in found.proof
     assert found.reasons[0].constraint == "forbidden"
 
 
@@ -38,26 +38,29 @@ def test_files_of_both_kinds(file: Path, tmp_path: Path) -> None:
 
 def test_how_far_a_proof_reaches(data: dict[str, Any]) -> None:
     """A solver's word, an open gap and no bound at all are told apart."""
-    assert "the word of oracle, not re-checked" in pl.explain(pl.solve(data, "oracle")).proof
-    assert pl.explain(pl.solve(data, "first")).proof == "How good a plan could be is not known."
+    assert "solver-reported by oracle, not verified" in pl.explain(pl.solve(data, "oracle")).proof
+    assert (
+        pl.explain(pl.solve(data, "first")).proof
+        == "No bound is known, so a better plan may exist."
+    )
     word = pl.explain(pl.solve({**data, "choose": 5}, "oracle"))
-    assert "cannot be re-checked" in word.proof
+    assert "solver-reported by oracle, not verified" in word.proof
     sorted_out = pl.solve(data)
     worse = sorted_out.model_copy(update={"gap": 0.25, "status": "feasible"})
-    assert pl.explain(worse).proof.endswith("The plan is within 25 % of it.")
+    assert pl.explain(worse).proof.endswith("The gap is 25 %.")
 
 
 def test_broken_plan(data: dict[str, Any]) -> None:
     """What a plan breaks is what there is to explain."""
     found = pl.explain(pl.solve({**data, "forbidden": [0]}, "blind"))
-    assert found.headline == "The plan of `blind` for five numbers breaks limits."
+    assert found.headline == "The plan is not feasible: it violates `forbidden` (number 0)."
     assert [reason.code for reason in found.reasons] == ["forbidden-number"]
 
 
 def test_run_without_a_plan(data: dict[str, Any]) -> None:
     """A run that was ended says by what."""
     result = pl.solve(data, "stroll", progress=_interrupt)
-    assert "ended by an interruption" in pl.explain(result).headline
+    assert "stopped by an interrupt" in pl.explain(result).headline
 
 
 def _interrupt(*heard: object) -> None:

@@ -68,7 +68,7 @@ def test_proof_alone_may_be_left(data: dict[str, Any], monkeypatch: pytest.Monke
     monkeypatch.undo()
     assert (result.status, result.value, result.stopped_by) == ("feasible", 8.0, "memory")
     assert (result.bound, result.verified) == (None, False)
-    assert result.provenance.notes[-1].startswith("The proof could not be re-checked")
+    assert result.provenance.notes[-1].startswith("The proof could not be verified")
     assert pl.verify(result).status == "optimal"
 
 

@@ -18,7 +18,8 @@ SAVED = "saved numbers.result.json\nnext: planner explain numbers.result.json\n"
 def test_stdout_has_the_result_alone(planner, instance: Path) -> None:
     """Where the file went is a note on stderr."""
     done = planner("solve", instance)
-    assert done.stdout.startswith("five numbers: optimal\n")
+    assert done.stdout.startswith("The plan of `sort` has total 8.\n")
+    assert "\nfive numbers: optimal\n" in done.stdout
     assert done.stderr == SAVED
 
 
@@ -27,7 +28,7 @@ def test_result_says_what_was_chosen_and_who_vouches(planner, instance: Path) ->
     done = planner("solve", instance)
     facts = dict(re.findall(r"^(\w+)  +(.+)$", done.stdout, re.MULTILINE))
     assert facts["total"] == "8"
-    assert facts["bound"] == "8 (certificate, re-checked without a solver)"
+    assert facts["bound"] == "8 (certificate, verified without a solver)"
     assert facts["gap"] == "0 %"
     assert facts["verified"] == "yes"
     assert facts["method"] == "sort"
@@ -37,7 +38,7 @@ def test_result_says_what_was_chosen_and_who_vouches(planner, instance: Path) ->
 def test_word_of_a_solver_is_called_that(planner, instance: Path) -> None:
     """A bound nobody can re-check is not dressed up."""
     done = planner("solve", instance, "--method", "oracle")
-    assert "the word of oracle, not re-checked" in done.stdout
+    assert "solver-reported by oracle, not verified" in done.stdout
 
 
 def test_progress_as_json_lines(planner, instance: Path) -> None:
@@ -112,5 +113,5 @@ def test_names_cannot_steer_the_terminal(planner, instance: Path) -> None:
     """Control characters in a file do not reach the terminal."""
     name = json.dumps("five \x1b[2J numbers")
     done = planner("solve", instance, "--set", f"name={name}")
-    assert done.stdout.startswith("five ?[2J numbers: optimal")
+    assert "five ?[2J numbers: optimal" in done.stdout
     assert "\x1b" not in done.stdout

@@ -78,7 +78,7 @@ def test_verify_names_what_was_rechecked(planner, result: Path) -> None:
     assert done.exit_code == 0
     assert "five numbers: verified" in done.stdout
     assert "8, recomputed from the plan" in done.stdout
-    assert "certificate, re-checked" in done.stdout
+    assert "certificate, verified" in done.stdout
 
 
 def test_verify_names_what_is_taken_on_trust(planner, instance: Path) -> None:
@@ -86,8 +86,8 @@ def test_verify_names_what_is_taken_on_trust(planner, instance: Path) -> None:
     planner("solve", instance, "--method", "oracle", "-o", "told.json")
     done = planner("verify", "told.json")
     assert done.exit_code == 0
-    assert "plan verified, bound NOT re-checked: word of oracle" in done.stdout
-    assert "the bound, which is the word of oracle" in done.stdout
+    assert "plan verified, bound NOT verified: reported by oracle" in done.stdout
+    assert "the bound, reported by oracle" in done.stdout
 
 
 def test_strict_verify_takes_nothing_on_trust(planner, instance: Path, result: Path) -> None:

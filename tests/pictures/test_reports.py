@@ -80,7 +80,7 @@ def test_word_of_a_solver_stands_beside_the_number(result):
     report = pl.report(
         result.model_copy(update={"bound_source": "solver", "bound_verified": False})
     )
-    assert '3 periods</dd><dd class="note">the word of a solver, not re-checked' in report
+    assert '3 periods</dd><dd class="note">solver-reported, not verified' in report
     assert "without a solver" not in report
 
 
@@ -88,7 +88,7 @@ def test_failing_picture_does_not_hide_the_plan(result, monkeypatch):
     monkeypatch.setattr(rcpsp, "pictures", lambda result: 1 / 0)
     report = pl.report(result)
     assert "could not be drawn: ZeroDivisionError" in report
-    assert "<summary>Plan</summary>" in report
+    assert "<h2>Plan</h2>" in report
     assert html.escape(report) in report._repr_html_()
 
 

@@ -155,7 +155,7 @@ def test_tighter_word_stands_beside_the_proof(instance: pl.Instance) -> None:
     assert (result.solver_bound, result.solver_bound_by) == (8.0, "oracle 1.0")
     found = pl.verify(result)
     assert (found.ok, found.verdict) == (True, "verified")
-    assert any("8.0, the word of oracle 1.0" in claim for claim in found.taken_on_trust)
+    assert any("8.0, reported by oracle 1.0" in claim for claim in found.taken_on_trust)
     for looser in (6.0, 7.0):
         assert verdict(instance, replace(answer, solver_bound=looser)).solver_bound is None
     # Nor may a file name a bound that its own plan beats, or that is nobody's.

@@ -73,7 +73,7 @@ def test_one_figure_reads_alike_everywhere(
     told = [capsys.readouterr().out]
     comparison_view.comparison(compared)
     told += [capsys.readouterr().out, compared._repr_html_(), result._repr_html_(), str(result)]
-    told.append(pl.explain(result).headline)
+    told.append(pl.explain(result).proof)
     assert all(text in each for each in told)
 
 
@@ -87,7 +87,7 @@ def test_tighter_bound_of_a_solver_is_shown_with_its_name(
     )
     result_view.result(result)
     lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
-    place = lines.index("bound 10 periods (certificate, re-checked without a solver)")
-    assert lines[place + 1] == "11 periods (the word of CP-SAT, not re-checked)"
-    assert "CP-SAT says 11 periods, which was not re-checked" in pl.explain(result).proof
-    assert "CP-SAT, not re-checked" in result._repr_html_()
+    place = lines.index("bound 10 periods (certificate, verified without a solver)")
+    assert lines[place + 1] == "11 periods (solver-reported by CP-SAT, not verified)"
+    assert "11 periods (solver-reported by CP-SAT, not verified)" in pl.explain(result).proof
+    assert "CP-SAT, not verified" in result._repr_html_()

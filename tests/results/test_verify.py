@@ -182,9 +182,9 @@ def test_edited_object_is_found(solved: Solved) -> None:
 
 def test_solver_word_is_listed_as_trusted(solved: Solved) -> None:
     """`verify` says what it could not recompute."""
-    assert pl.verify(solved("oracle")).taken_on_trust == ("the bound, which is the word of oracle",)
+    assert pl.verify(solved("oracle")).taken_on_trust == ("the bound, reported by oracle",)
     told = pl.verify(solved("oracle", choose=5))
-    assert told.taken_on_trust == ("that there is no plan, which is the word of oracle",)
+    assert told.taken_on_trust == ("infeasibility, reported by oracle",)
     assert pl.verify(solved("sort")).taken_on_trust == ()
 
 
@@ -192,10 +192,10 @@ def test_verdict_says_whose_word_was_not_rechecked(solved: Solved) -> None:
     """Only what is proved is `verified`; elsewhere the solver is named."""
     assert pl.verify(solved("sort")).verdict == "verified"
     assert pl.verify(solved("sort", choose=5)).verdict == "verified"
-    word = "NOT re-checked: word of oracle"
+    word = "NOT verified: reported by oracle"
     assert pl.verify(solved("oracle")).verdict == f"plan verified, bound {word}"
     told = pl.verify(solved("oracle", choose=5))
-    assert (told.verdict, told.word_of) == (f"that there is no plan {word}", "oracle")
+    assert (told.verdict, told.word_of) == (f"infeasibility {word}", "oracle")
 
 
 @pytest.mark.parametrize(
@@ -249,7 +249,7 @@ def test_added_reason_is_found(solved: Solved, tmp_path: Path) -> None:
     values["sha256"] = seal(values)
     assert refuted(values, tmp_path) == {"why-mismatch"}
     told = solved("oracle", choose=5).model_copy(update={"why": result.why}).sealed()
-    assert "the reasons, which no proof gives" in pl.verify(told).taken_on_trust
+    assert "the reasons, which have no proof" in pl.verify(told).taken_on_trust
 
 
 @pytest.mark.parametrize(

@@ -46,19 +46,19 @@ def optimal(two_hops: EntanglementScheduling) -> Result:
 def test_optimum_names_its_class(optimal: Result) -> None:
     """The status word stays; the line, the table and the sentence name the class."""
     assert (optimal.status, optimal.bound_scope) == ("optimal", "offered protocols")
-    assert "optimal among plans with offered protocols, latency 9 slots" in optimal.summary
-    assert "(certificate; for plans with offered protocols)" in optimal.summary
-    assert "certificate; for plans with offered protocols" in optimal._repr_html_()
+    assert "optimal among plans with candidate protocols, latency 9 slots" in optimal.summary
+    assert "(certificate; for plans with candidate protocols)" in optimal.summary
+    assert "optimal among plans with candidate protocols" in optimal._repr_html_()
     told = pl.explain(optimal)
-    assert told.headline.startswith("demands has a plan, optimal among those with offered")
-    assert told.proof.startswith("No plan with offered protocols can be better than 9 slots: ")
+    assert told.headline.startswith("Admit 1 of 1 demand in a cycle of 32 slots: ")
+    assert told.proof.startswith("The plan is optimal among plans with candidate protocols: ")
 
 
 def test_verify_recomputes_the_class(optimal: Result) -> None:
     """A claim about every plan is refuted where the proof speaks of some."""
     found = pl.verify(optimal)
     assert (found.ok, found.bound_scope) == (True, "offered protocols")
-    assert "optimal among plans with offered protocols" in found.summary
+    assert "optimal among plans with candidate protocols" in found.summary
     wider = optimal.model_copy(update={"bound_scope": None}).sealed()
     assert [fault.constraint for fault in pl.verify(wider).violations] == ["bound_scope"]
 
@@ -67,8 +67,8 @@ def test_text_names_the_class(optimal: Result, capsys: pytest.CaptureFixture[str
     """`planner solve` says of which plans it speaks, at the status and at the bound."""
     result_view.result(optimal)
     told = capsys.readouterr().out
-    assert "demands: optimal among plans with offered protocols" in told
-    assert "re-checked without a solver; for plans with offered protocols)" in told
+    assert "demands: optimal among plans with candidate protocols" in told
+    assert told.count("with candidate protocols") == 1
 
 
 def test_baseline_may_beat_the_bound_on_some_plans(optimal: Result) -> None:
@@ -87,7 +87,7 @@ def test_comparison_keeps_classes_apart(
     assert [row.best_bound for row in found.rows] == [9.0, 5.0]
     assert [row.gap for row in found.rows] == [0.0, pytest.approx(0.8)]
     comparison_view.comparison(found)
-    told = "operations: its plan is not among the plans with offered protocols; the best bound on"
+    told = "operations: its plan is not among the plans with candidate protocols; the best bound on"
     assert told in capsys.readouterr().out
 
 
@@ -102,8 +102,8 @@ def test_infeasibility_names_its_class() -> None:
     """No offered protocol is fast enough; where no links lead there is no plan whatsoever."""
     fast = demands(("0", "2", 0.9, 25.0), mandatory=True)
     found = result_of(fast, exact.windows(fast, run_for()))
-    assert "infeasible, no plan with offered protocols" in found.summary
-    assert pl.explain(found).headline == "demands has no plan with offered protocols."
+    assert "infeasible, no plan with candidate protocols" in found.summary
+    assert pl.explain(found).headline.startswith("Infeasible: no plan with candidate protocols ")
     values = fast.data()
     values["topology"] = {
         "kind": "graph",
