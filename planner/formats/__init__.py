@@ -1,6 +1,6 @@
 """File formats of other programs: importers create instances, exporters write plans."""
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.formats.recognition import recognise
 from planner.formats.registry import export_file, formats, get_format, import_file
@@ -13,6 +13,7 @@ __all__ = [
     "Match",
     "Options",
     "Sample",
+    "Target",
     "export_file",
     "formats",
     "get_format",

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="certificate-json",
-    summary="Bound, gap and the certificate that proves the bound, for a checker of your own.",
+    summary=(
+        "The bound, the gap and the certificate that proves the bound, for independent "
+        "verification."
+    ),
     suffixes=(".json",),
     write="planner.formats.certificate_json:write",
 )
@@ -26,7 +29,7 @@ VERSION = "planner-certificate/1"
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write the certificate with the claims it backs; `docs/` explains how to check each kind."""
     if result.certificate is None:
-        message = f"the result of `{result.method}` holds no certificate"
+        message = f"the result of `{result.method}` has no certificate"
         raise CapabilityError(f"{message}; a bound from `{result.bound_source}` cannot be exported")
     objective = result.objective.model_dump(mode="json") if result.objective is not None else None
     values = {

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.formats.timelines import PROBLEMS, timeline_of
 from planner.loading.output import write_file
@@ -17,10 +17,11 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="chrome-trace",
-    summary="A schedule as trace events, to zoom through in Perfetto; a period counts as 1 s.",
+    summary="The schedule as a trace for Perfetto or chrome://tracing; one period is shown as 1 s.",
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.chrome_trace:write",
+    target=Target(program="Perfetto"),
 )
 
 

@@ -5,6 +5,20 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Target:
+    """The program that an export is written for, and whether that program has loaded it."""
+
+    program: str
+    loaded_in: tuple[str, ...] = ()
+    """Versions whose own code has loaded the export, such as `DeepSpeed 0.20.3`. Empty if only
+    this project's tests have read it."""
+    test: str | None = None
+    """The test that shows it, as `file::function` in `tests/peers`."""
+    note: str = ""
+    """What was checked, and what was not."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Format:
     """A file format that instances are imported from, results are exported to, or both.
 
@@ -31,6 +45,8 @@ class Format:
     check: str | None = None
     """For a slow exporter, the checks with which it refuses a result: `(result, instance)`,
     raising `CapabilityError`. Without it, `applicable_exports` does a trial run of the exporter."""
+    target: Target | None = None
+    """The program that loads the export; `None` for a table, plot or report for general use."""
 
     @property
     def reads(self) -> bool:

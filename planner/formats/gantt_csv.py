@@ -7,6 +7,7 @@ from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.timelines import PROBLEMS, timeline_of
+from planner.models.base.measures import unit_name
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -14,7 +15,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gantt-csv",
-    summary="Start and end of every bar of a schedule, such as an activity or a held qubit.",
+    summary=(
+        "The start and end of every interval of a schedule, such as an activity or a qubit "
+        "reservation."
+    ),
     problems=PROBLEMS,
     suffixes=(".csv",),
     write="planner.formats.gantt_csv:write",
@@ -35,4 +39,5 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         columns["name"] = list(bars.labels)
     columns |= {name: values.tolist() for name, values in bars.details.items()}
     rows = sorted(zip(*columns.values(), strict=True), key=lambda row: row[1])
-    return write_csv(path, columns, rows)
+    unit = unit_name(bars.unit)
+    return write_csv(path, columns, rows, None if unit == "1" else {"start": unit, "end": unit})

@@ -17,12 +17,12 @@ NAMED_LANES = 300
 
 FORMAT = Format(
     name="gantt-svg",
-    summary="Gantt chart of a whole schedule: a row per activity, qubit or device.",
+    summary="A Gantt chart of the whole schedule, with one row per activity, qubit or device.",
     problems=PROBLEMS,
     suffixes=(".svg",),
     write="planner.formats.gantt_svg:write",
     check="planner.formats.timelines:timeline_of",
-    options={"title": "text above the picture (default: the name of the instance)"},
+    options={"title": "title of the chart (default: the instance name and the method)"},
 )
 
 

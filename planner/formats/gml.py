@@ -1,14 +1,13 @@
-"""GML, the form of the Internet Topology Zoo and of networkx.
+"""GML, the graph format of the Internet Topology Zoo and of networkx.
 
-`graph [ node [ id 0 label "A" ] edge [ source 0 target 1 distance 250.0 capacity 1e9 ] ]`, lengths
-in km and capacities in bits per second. What links measure is known by its name as in `edge-csv`;
-without a unit in the value or the name, rates are bit/s and latencies ms, which the instance then
-says. A zero or a word stands for what is not known; a negative or infinite number is a fault. Where
-edges have a direction, the slower one of a link counts.
+`graph [ node [ id 0 label "A" ] edge [ source 0 target 1 distance 250.0 capacity 1e9 ] ]`, with
+lengths in km and capacities in bit/s. Edge attributes are identified by name, as in `edge-csv`.
+Without a unit in the value or the name, rates are read as bit/s and latencies as ms, and a comment
+in the instance says so. Zero or a word means unknown; a negative or infinite number is an error. In
+a directed graph, the slower direction of a link is used.
 
 Nodes of quantum networks list `comm_qs` and `storage_qs`. Nodes whose label is missing, repeated or
-has blanks get a new name, and links from a node to itself are left out; the first lines of the
-instance list both.
+contains spaces are renamed, and self-loops are dropped; comments in the instance list both.
 """
 
 from pathlib import Path
@@ -27,14 +26,16 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gml",
-    summary="A network in GML: workers with lengths and capacities, or quantum nodes with qubits.",
+    summary=(
+        "A GML graph, as a gossip network, a quantum network or a network for traffic engineering."
+    ),
     problems=PROBLEMS,
     suffixes=(".gml",),
     read="planner.formats.gml:read",
     signature="planner.formats.gml:signature",
     options=OPTIONS,
 )
-_FORM = "Every `node` needs an `id` of its own, every `edge` the `source` and `target` of nodes."
+_FORM = "Give every `node` a unique `id`, and every `edge` a `source` and a `target` node."
 
 
 def signature(sample: Sample) -> Match:
@@ -55,7 +56,7 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     graphs = [entry for entry in parse(file) if entry.key == "graph"]
     if len(graphs) != 1 or isinstance(graphs[0].value, str):
-        file.stop("import-syntax", "there is not exactly one `graph [ ... ]`", _FORM)
+        file.stop("import-syntax", "the file must have exactly one `graph [ ... ]`", _FORM)
     _check_edges(file, graphs[0].value)
     graph = _graph(file, graphs[0].value)
     file.stop_if_faulty()
@@ -85,7 +86,7 @@ def _graph(file: Source, entries: "list[Entry]") -> "GraphFile":
         first = first_values(row)
         own = first.get("id", "")
         if not own or own in index:
-            file.fault("import-syntax", "this node has no `id` of its own", _FORM, line=line)
+            file.fault("import-syntax", "this node has no unique `id`", _FORM, line=line)
         index[own] = place
         labels.append(first.get("label", first.get("id")))
     if not nodes:

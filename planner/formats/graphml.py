@@ -1,9 +1,9 @@
-"""GraphML, the XML form of graphs: `node` with `id`, `edge` with `source` and `target`.
+"""GraphML, an XML graph format: `node` with `id`, `edge` with `source` and `target`.
 
-Attributes are `data` elements whose `key` elements name them and may hold a default; places are
-`Latitude` and `Longitude` in degrees. A label that yEd draws on an edge may hold a rate, a length
-or a latency with its unit. Nodes are called by their labels, those of yEd included,
-where each has one of its own, else by their ids.
+Attributes are `data` elements; their `key` elements give their names and defaults. Positions are
+`Latitude` and `Longitude` in degrees. An edge label from yEd may hold a rate, a length or a latency
+with its unit. Nodes are named by their labels, including those of yEd, if all labels are unique,
+and otherwise by their IDs.
 """
 
 import logging
@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="graphml",
-    summary="A network in GraphML: workers with lengths and capacities, or quantum nodes.",
+    summary=(
+        "A GraphML graph, as a gossip network, a quantum network or a network for traffic "
+        "engineering."
+    ),
     problems=PROBLEMS,
     suffixes=(".graphml", ".xml"),
     read="planner.formats.graphml:read",
@@ -55,12 +58,12 @@ def read(source: Path, options: Options) -> InstanceData:
     keys = descendants(root, "key")
     graphs = children(root, "graph")
     if len(graphs) != 1:
-        file.stop("import-syntax", "there is not exactly one `graph`", _FORM)
+        file.stop("import-syntax", "the file must have exactly one `graph`", _FORM)
     # Groups of yEd are nodes with a graph of their own.
     nodes = [node for node in descendants(root, "node") if not children(node, "graph")]
     index = {node.get("id"): place for place, node in enumerate(nodes)}
     if len(index) < len(nodes) or not nodes or None in index:
-        file.fault("import-syntax", "every node needs an `id` of its own", _FORM)
+        file.fault("import-syntax", "every node needs a unique `id`", _FORM)
     of_edge = _Attributes(keys, "edge")
     edges: list[tuple[int, int, Row]] = []
     unread: list[str] = []
@@ -77,12 +80,12 @@ def read(source: Path, options: Options) -> InstanceData:
     of_node = _Attributes(keys, "node")
     rows = [of_node.row(node) for node in nodes]
     labels = [_label(node, row) for node, row in zip(nodes, rows, strict=True)]
-    notes = [f"Not used: labels of edges, such as {quote(unread[0])}."] if unread else []
+    notes = [f"Edge labels are ignored, such as {quote(unread[0])}."] if unread else []
     for note in notes:
         log.warning(note)
     if len(set(labels)) < len(labels):
         labels = [str(node.get("id")) for node in nodes]
-        notes.append("Some nodes share a label: all are called by their ids.")
+        notes.append("Some nodes share a label, so all nodes are named by their IDs.")
     origin = f"{source.name} (GraphML)"
     is_directed = graphs[0].get("edgedefault") == "directed"
     graph = GraphFile(source.stem, origin, labels, rows, edges, notes, is_directed)

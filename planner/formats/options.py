@@ -15,7 +15,7 @@ FAULTS = {
     "option-value": (
         "The value of an option is not allowed.",
         "`--option hosts=-1`",
-        "Give a value of the kind that is named.",
+        "Give a value of the type that the message names.",
     ),
 }
 
@@ -52,7 +52,9 @@ class Options:
         value = self.text(name, default)
         if value not in choices:
             words = ", ".join(f"`{choice}`" for choice in choices)
-            raise self.refuse(name, f"`{value}` is none of the choices", f"Write one of {words}.")
+            raise self.refuse(
+                name, f"`{value}` is not one of the choices", f"Write one of {words}."
+            )
         return value
 
     def flag(self, name: str) -> bool:
@@ -70,7 +72,7 @@ class Options:
             return default
         number = self._number(name, value, whole=True)
         if number is None or not (number.is_integer() and least <= number <= most):
-            fix = f"Write a whole number from {least} to {most}."
+            fix = f"Write an integer from {least} to {most}."
             raise self.refuse(name, f"`{value}` is not usable here", fix)
         return int(number)
 

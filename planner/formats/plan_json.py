@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="plan-json",
-    summary="The plan, with groups and tables for some problems; `planner evaluate` reads it back.",
+    summary="The plan as JSON, which `planner evaluate` reads back; some problems add a report.",
     suffixes=(".json",),
     write="planner.formats.plan_json:write",
     check="planner.formats.plan_json:plan_of",
@@ -51,7 +51,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         return write_file(path, text)
     npz = path.with_suffix(".npz")
     if npz == path:
-        raise CapabilityError(f"`{path}` is the name for the plan's arrays; end it in `.json`")
+        raise CapabilityError(f"`{path}` is needed for the plan's arrays; use a `.json` name")
     return write_files({path: text, npz: lambda file: columns.write(arrays, file)})
 
 

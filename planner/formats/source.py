@@ -14,39 +14,39 @@ from planner.models.base.errors import Finding, InputError
 
 FAULTS = {
     "import-missing": (
-        "The source, or a package that reads it, is not there.",
+        "The source, or a package needed to read it, is missing.",
         "topohub not installed",
         "Check the name, or install the package.",
     ),
     "import-size": (
-        "The source is far larger than files of this kind.",
+        "The source exceeds the size limit of the format.",
         "a video",
         "Check the file.",
     ),
     "import-encoding": (
-        "The source is no text, or of a code page that it does not name.",
+        "The source is not text, or uses a code page that it does not declare.",
         "a binary file",
         "Check the file, or save it as UTF-8.",
     ),
     "import-syntax": (
-        "A line of the source is not in the format.",
+        "A line of the source does not follow the format.",
         "a link without a rate",
-        "Mend the line.",
+        "Correct the line.",
     ),
     "import-count": (
-        "The source holds more or fewer entries than it announces.",
+        "The source has more or fewer entries than it declares.",
         "`16 links`, 15 lines",
-        "Mend the number or the lines.",
+        "Correct the count or the entries.",
     ),
     "import-reference": (
-        "The source refers to a node it does not have.",
+        "The source refers to a node that it does not define.",
         "a link to node 300 of 256",
-        "Mend the line.",
+        "Correct the line.",
     ),
     "import-unsupported": (
         "The source describes something that cannot be planned.",
         "a three-dimensional torus",
-        "Import a part of it.",
+        "Import a supported part of it.",
     ),
 }
 
@@ -144,7 +144,7 @@ class Source:
         if len(self.findings) > SHOWN:
             more = len(self.findings) - SHOWN
             del self.findings[SHOWN:]
-            message = f"{more} more faults in this file"
+            message = f"{more} more errors in this file"
             self.fault("import-syntax", message, "Check that this is the right kind of file.")
         if self.findings:
             raise InputError(self.findings)

@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="table",
-    summary="The plan as `planner solve` shows it, every row, in base units.",
+    summary="The full plan table of `planner solve` as CSV, in base units.",
     suffixes=(".csv",),
     write="planner.formats.table:write",
-    options={"rows": "only so many rows, the first ones (default: all)"},
+    options={"rows": "export only the first N rows (default: all)"},
 )
 
 CHUNK = 100_000

@@ -1,8 +1,8 @@
-"""Networks as node-link JSON, the form in which the package `topohub` ships SNDlib and others.
+"""Networks as node-link JSON, the format in which the package `topohub` ships SNDlib and others.
 
 `{"directed": false, "graph": {"demands": {"0": {"1": 3.5}}}, "nodes": [{"id": 0, "name": "A"}],
-"edges": [{"source": 0, "target": 1, "capacity": 40}]}`; `links` stands for `edges`. An undirected
-edge is two arcs.
+"edges": [{"source": 0, "target": 1, "capacity": 40}]}`; `links` is accepted for `edges`. An
+undirected edge becomes two arcs.
 """
 
 import importlib.util
@@ -25,13 +25,13 @@ from planner.models.base.errors import refuse
 PROBLEMS = ("flow_splitting", "gossip_rates")
 FORMAT = Format(
     name="topohub",
-    summary="Node-link JSON with demands, or a name such as sndlib/polska in the package topohub.",
+    summary="A network in node-link JSON with demands, or a topohub name such as sndlib/polska.",
     problems=PROBLEMS,
     suffixes=(".json",),
     read="planner.formats.topohub:read",
     signature="planner.formats.topohub:signature",
     options={
-        "problem": "flow_splitting, or gossip_rates for a network of workers (default the first)",
+        "problem": "`flow_splitting` (default), or `gossip_rates` for a network of workers",
         **DEMAND_OPTIONS,
         **{name: f"gossip_rates: {meaning}" for name, meaning in NETWORK_OPTIONS.items()},
     },
@@ -86,7 +86,7 @@ def _packaged(source: Path) -> tuple[dict[str, Any], str] | None:
         return None
     key = source.as_posix()
     if importlib.util.find_spec("topohub") is None:
-        message = f"`{key}` is no file, and the package `topohub` is not installed"
+        message = f"`{key}` is not a file, and the package `topohub` is not installed"
         raise refuse("import-missing", message, "Name a JSON file, or `pip install topohub`.")
     import topohub
 
@@ -109,7 +109,7 @@ def _parse(file: Source) -> dict[str, Any]:
         message = f"this is not JSON: {error.msg}"
         file.stop("import-syntax", message, _FORM, line=error.lineno)
     except (RecursionError, ValueError):
-        file.stop("import-syntax", "this is not JSON of a sensible depth", _FORM)
+        file.stop("import-syntax", "the JSON is nested too deeply", _FORM)
     if not isinstance(network, dict):
         file.stop("import-syntax", "this is not a JSON object", _FORM)
     return network
@@ -131,7 +131,7 @@ class _Reader:
         nodes = self._rows("nodes")
         self._index = {_key(node.get("id", place)): place for place, node in enumerate(nodes)}
         if len(self._index) < len(nodes) or not nodes:
-            self._fault("import-syntax", "nodes", "every node needs an `id` of its own")
+            self._fault("import-syntax", "nodes", "every node needs a unique `id`")
         self.labels = [node.get("name", node.get("label", node.get("id"))) for node in nodes]
 
     def capacities(self, *, is_ignored: bool) -> list[tuple[int, int, float | None]]:
@@ -152,7 +152,7 @@ class _Reader:
             found.append((a, b, rate))
             kinds.update(known.kind for name in edge if (known := meaning(name)) is not None)
         if others := sorted(kinds - {"rate"}):
-            note = f"Left out, as loads do not depend on it: {' and '.join(others)} of the edges."
+            note = f"Ignored, as loads do not depend on it: {' and '.join(others)} of the edges."
             self.notes.append(note)
         return found
 
@@ -188,7 +188,9 @@ class _Reader:
         graph = self._network.get("graph")
         table = graph.get("demands") if isinstance(graph, Mapping) else None
         if not isinstance(table, Mapping) or not table:
-            self._fault("import-syntax", "graph.demands", "there are no demands; give `uniform`")
+            self._fault(
+                "import-syntax", "graph.demands", "there are no demands; give the option `uniform`"
+            )
             return []
         rows: list[tuple[int, int, float]] = []
         for source, row in table.items():

@@ -87,12 +87,35 @@ def _formats(kinds: Sequence[Format]) -> Iterator[str]:
         yield "| format | contents | problems |"
         yield "|---|---|---|"
         for kind in chosen:
-            page = f"instances/{kind.problems[0]}.md" if _is_own(kind) else ""
             served = ", ".join(f"`{name}`" for name in kind.problems) or "all"
-            yield f"| [`{kind.name}`]({page}#{kind.name}) | {kind.summary} | {served} |"
+            yield f"| {_format_link(kind)} | {kind.summary} | {served} |"
         yield ""
+    yield from _targets([kind for kind in kinds if kind.writes])
     yield "## Shared formats\n"
     yield from _kinds([kind for kind in kinds if not _is_own(kind)])
+
+
+def _targets(exports: Sequence[Format]) -> Iterator[str]:
+    """Yield the table that says which exports their target programs have loaded."""
+    yield "## Export status\n"
+    yield (
+        "**Yes** means that the program's own code has loaded the export on a CPU, in a test under "
+        '`tests/peers`. "No" means that only our own tests have read it. No export has run on a '
+        "GPU cluster or a quantum network.\n"
+    )
+    yield "| export | target program | loaded by the program | notes |"
+    yield "|---|---|---|---|"
+    targeted = [(kind, kind.target) for kind in exports if kind.target is not None]
+    for kind, target in sorted(targeted, key=lambda pair: not pair[1].loaded_in):
+        loaded = f"**Yes**: {', '.join(target.loaded_in)}" if target.loaded_in else "No"
+        yield f"| {_format_link(kind)} | {target.program} | {loaded} | {target.note} |"
+    general = ", ".join(_format_link(kind) for kind in exports if kind.target is None)
+    yield f"\nThese exports are tables, plots or reports without a target program: {general}.\n"
+
+
+def _format_link(kind: Format) -> str:
+    page = f"instances/{kind.problems[0]}.md" if _is_own(kind) else ""
+    return f"[`{kind.name}`]({page}#{kind.name})"
 
 
 def _is_of(code: Code, problem: Problem) -> bool:

@@ -22,12 +22,18 @@ from planner.models.base.quantities import DURATION, parse
 
 FORMAT = Format(
     name="operation-times",
-    summary="Times of one layer as a table with the columns operation, resource, tokens, time_us.",
+    summary=(
+        "Measured operation times of one layer: a table with operation, resource, tokens, time_us."
+    ),
     problems=("batch_overlap",),
     suffixes=(".csv", ".tsv"),
     read="planner.formats.batch_overlap.operation_times:read",
     signature="planner.formats.batch_overlap.operation_times:signature",
-    options={"repeats": "`median` of the rows of one operation and size; by default `refuse`."},
+    options={
+        "repeats": (
+            "repeated rows for one operation and size: `refuse` (default) or take their `median`"
+        )
+    },
 )
 _KEYS = {
     "operation": ("op", "name", "kernel"),

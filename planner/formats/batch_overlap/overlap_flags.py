@@ -12,7 +12,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
@@ -25,16 +25,28 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="overlap-flags",
-    summary="Flags that let vLLM or SGLang split the batches for which that pays.",
+    summary=(
+        "vLLM or SGLang flags that enable dual-batch overlap at the batch sizes where it is faster."
+    ),
     problems=("batch_overlap",),
     suffixes=(".txt",),
     write="planner.formats.batch_overlap.overlap_flags:write",
     options={
-        "server": "`vllm` (default) or `sglang`.",
-        "phase": "What was measured, for vLLM's thresholds: `decode`, `prefill`, `both` (default).",
-        "backend": "The all-to-all backend that was measured; default: DeepEP. `none` writes no "
-        "flag: for vLLM with tensor parallelism alone, or SGLang with `--attn-dp-size`.",
+        "server": "`vllm` (default) or `sglang`",
+        "phase": (
+            "the measured phase, for vLLM's thresholds: `decode`, `prefill` or `both` (default)"
+        ),
+        "backend": (
+            "the measured all-to-all backend (default: DeepEP); `none` omits the flag, for vLLM "
+            "with tensor parallelism only or SGLang with `--attn-dp-size`"
+        ),
     },
+    target=Target(
+        program="vLLM, SGLang",
+        loaded_in=("vLLM 0.35.0", "SGLang 1.0.1"),
+        test="test_server_flags.py::test_vllm_overlaps_from_the_threshold",
+        note="Both accept the flags; no server was started.",
+    ),
 )
 
 _VLLM_BACKENDS = (

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="node-timetable",
-    summary="What each node does in each slot of the repeating schedule, in CSV or JSON.",
+    summary="The operation of each node in each slot of the cyclic schedule, as CSV or JSON.",
     problems=("entanglement_scheduling",),
     suffixes=(".csv", ".json"),
     write="planner.formats.entanglement_scheduling.node_timetable:write",
-    options={"node": "only this node (default: all)"},
+    options={"node": "export only this node (default: all)"},
 )
 
 

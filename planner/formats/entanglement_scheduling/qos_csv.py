@@ -13,11 +13,15 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="qos-csv",
-    summary="Fidelity, success, jitter, response time and rate of every demand, admitted or not.",
+    summary="Fidelity, success probability, jitter, response time and rate of every demand.",
     problems=("entanglement_scheduling",),
     suffixes=(".csv",),
     write="planner.formats.entanglement_scheduling.qos_csv:write",
 )
+_UNITS = {
+    **dict.fromkeys(("rate", "delivered_rate", "scheduled_rate"), "1/s"),
+    **dict.fromkeys(("start_jitter", "delivery_jitter", "response_time"), "s"),
+}
 
 
 def write(
@@ -30,4 +34,4 @@ def write(
     table = quality_table(instance.view, planned(result, instance).plan)
     # Readers of this table know `admitted` as `True` and `False`.
     rows = ({**row, "admitted": str(row["admitted"])}.values() for row in table)
-    return write_csv(path, table[0], rows)
+    return write_csv(path, table[0], rows, _UNITS)

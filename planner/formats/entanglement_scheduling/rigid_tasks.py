@@ -29,7 +29,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="rigid-tasks",
-    summary="Tasks of rigid shape on named qubits of a quantum network, with its nodes, in JSON.",
+    summary="A quantum network and periodic tasks with fixed qubit reservations, as JSON.",
     problems=("entanglement_scheduling",),
     suffixes=(".json",),
     read="planner.formats.entanglement_scheduling.rigid_tasks:read",

@@ -18,7 +18,7 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.loading.output import write_file
@@ -36,7 +36,7 @@ SIGNAL_DELAY = 10**8
 """Picoseconds of a classical message between any two nodes."""
 FORMAT = Format(
     name="sequence",
-    summary="Topology of the simulator SeQUeNCe, in JSON; an export adds reservations.",
+    summary="A topology file of the SeQUeNCe simulator; the export adds the reservations.",
     problems=("entanglement_scheduling",),
     suffixes=(".json",),
     read="planner.formats.entanglement_scheduling.quantum.sequence_import:read",
@@ -44,18 +44,27 @@ FORMAT = Format(
     write="planner.formats.entanglement_scheduling.sequence:write",
     options={
         "reserve": (
-            "links: one reservation per generated pair, while both halves are held, on as many "
-            "memories as the node has qubits; protocols: one from end to end, on as many as whole "
-            "windows need (default links, protocols for rigid tasks)"
+            "export: `links` makes one reservation per generated pair, for as long as both "
+            "qubits are held, with one memory per qubit of the node; `protocols` makes one "
+            "end-to-end reservation, with as many memories as entire windows need (default: "
+            "links; protocols for rigid tasks)"
         ),
-        "hyperperiods": "how often the schedule is repeated (default 1)",
-        "load": "import: pairs per second of all random demands (default one per 20 slots)",
-        "min_fidelity": "import: fidelity that every demand requests (default 0.6)",
-        "seed": "import: seed of the random demands (default 0)",
-        "link_fidelity": "import: fidelity of a fresh pair on every link (default: from the file)",
-        "link_rate": "import: mean pairs per second of every link (default: estimated)",
-        "memories": "import: memories of routers without `memo_size` (default 2)",
+        "hyperperiods": "export: number of repetitions of the schedule (default: 1)",
+        "load": "import: total rate of the random demands (default: one pair per 20 slots)",
+        "min_fidelity": "import: minimum fidelity of every demand (default: 0.6)",
+        "seed": "import: random seed for the demands (default: 0)",
+        "link_fidelity": (
+            "import: initial fidelity of a pair on every link (default: from the file)"
+        ),
+        "link_rate": "import: mean pair generation rate of every link (default: estimated)",
+        "memories": "import: number of memories of routers without `memo_size` (default: 2)",
     },
+    target=Target(
+        program="SeQUeNCe",
+        loaded_in=("SeQUeNCe 0.8.5",),
+        test="test_sequence.py::test_replay_rejects_nothing",
+        note="Every reservation is granted; the physics is not simulated.",
+    ),
 )
 
 

@@ -15,7 +15,7 @@ from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
     name="eplb",
-    summary="`phy2log`, `log2phy` and `logcnt` of EPLB, as JSON.",
+    summary="The placement as the EPLB arrays `phy2log`, `log2phy` and `logcnt`, in JSON.",
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",

@@ -5,7 +5,7 @@ from typing import Any
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.loading.data_files.csv_table import read_csv
 from planner.models.base.arrays import IntArray
@@ -16,10 +16,11 @@ from planner.models.expert_placement.plan import into_slots
 
 FORMAT = Format(
     name="exflow",
-    summary="The GPU of each expert, as ExFlow's solver writes it.",
+    summary="The GPU of each expert, in the output format of ExFlow's solver.",
     problems=maps.PROBLEMS,
     suffixes=(".csv",),
     write=f"{__name__}:write",
+    target=Target(program="ExFlow"),
 )
 
 

@@ -42,16 +42,19 @@ from planner.models.expert_placement.numbers import from_archive, from_table
 
 FORMAT = Format(
     name="expert-routing",
-    summary="A routing trace, expert loads or transition counts as an array or a table.",
+    summary="An MoE routing trace, expert loads or transition counts, as an array or a table.",
     problems=maps.PROBLEMS,
     suffixes=(".npy", ".npz", ".csv", ".json", ".pt"),
     read=f"{__name__}:read",
     signature="planner.formats.expert_placement.expert_routing:signature",
     options={
         **OPTIONS,
-        "kind": "`trace`, `loads` or `transitions`, unless the names in the file tell it.",
-        "array": "Name of the array in a file with several; several names are stacked.",
-        "header": "Whether a table has a header; by default where its first line has names.",
+        "kind": (
+            "`trace`, `loads` or `transitions`; required unless the file's array or column "
+            "names say so"
+        ),
+        "array": "name of the array to read from a file with several; several names are stacked",
+        "header": "whether the table has a header (default: true if its first line contains names)",
     },
 )
 
@@ -73,6 +76,7 @@ def signature(sample: Sample) -> Match:
         or sample.has_keys("load_history")
         or sample.has(rf'"({names})"\s*:\s*\[\s*\[')
         or sample.has_columns({"layer": ("layer_id",), "expert": _EXPERT_COLUMNS})
+        or sample.has(r'(?i)\b(e|expert[ _]?)\d+"?[,;\t] ?"?(e|expert[ _]?)\d+\b')
     )
     is_array = arrays or is_pickle or sample.head.startswith(b"\x93NUMPY")
     is_nested_list = sample.has(r"\A\s*\[\s*\[[\s\[]*\d")
@@ -93,7 +97,7 @@ def read(source: Path, options: Options) -> InstanceData:
     kind = options.choice("kind", _KINDS, "") if "kind" in options else None
     note = ""
     with reading(source, "a trace, loads or transitions as an array of numbers"):
-        if source.suffix.lower() in (".csv", ".tsv", ".txt"):
+        if _is_table(Sample(source)):
             kind, array, note = _table(source, kind, options)
         else:
             arrays, names = (
@@ -103,6 +107,12 @@ def read(source: Path, options: Options) -> InstanceData:
             kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
             array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
         return instance_of(source, options, kind, array, note=note)
+
+
+def _is_table(sample: Sample) -> bool:
+    if sample.suffix in (".json", ".npy", ".npz", ".pt", ".pth"):
+        return False
+    return sample.suffix in (".csv", ".tsv", ".txt") or sample.has(r"\A\s*[^\s\[{]")
 
 
 def _kind(told: list[str], options: Options) -> str:
@@ -115,8 +125,11 @@ def _kind(told: list[str], options: Options) -> str:
 
 
 def _arrays(path: Path) -> dict[str, NDArray[Any]]:
-    if reader := {".npy": read_npy, ".npz": read_npz}.get(path.suffix.lower()):
-        return reader(read_bytes(path), path.name)[0]
+    sample = Sample(path)
+    if sample.suffix == ".npy" or sample.head.startswith(b"\x93NUMPY"):
+        return read_npy(read_bytes(path), path.name)[0]
+    if sample.suffix == ".npz" or any(name.endswith(".npy") for name in sample.members):
+        return read_npz(read_bytes(path), path.name)[0]
     values = read_values(path)
     if not isinstance(values, dict):
         return {"array": np.asarray(values)}

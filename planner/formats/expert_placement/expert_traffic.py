@@ -15,7 +15,9 @@ from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
     name="expert-traffic",
-    summary="Profile tokens from each GPU to each other one, all layers together.",
+    summary=(
+        "Tokens and bytes sent between each pair of GPUs in the profile, summed over all layers."
+    ),
     problems=maps.PROBLEMS,
     suffixes=(".csv",),
     write=f"{__name__}:write",

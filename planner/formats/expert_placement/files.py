@@ -86,7 +86,7 @@ def read_bytes(path: Path) -> bytes:
 def read_values(path: Path) -> Any:
     """Return what a JSON or `.pt` file holds. torch reads tensors and plain values only."""
     raw = read_bytes(path)
-    if path.suffix.lower() not in (".pt", ".pth"):
+    if path.suffix.lower() not in (".pt", ".pth") and not raw.startswith(b"PK\x03\x04"):
         return json.loads(pasted_text(raw))
     try:
         torch = importlib.import_module("torch")

@@ -26,7 +26,9 @@ from planner.models.expert_placement.view import View, holdings
 log = logging.getLogger(__name__)
 
 PROBLEMS = ("expert_placement",)
-DENSE = {"dense_layers": "Number of leading dense layers, if the model does not specify them."}
+DENSE = {
+    "dense_layers": "number of leading dense layers; required if the model does not specify it"
+}
 
 
 def placement_of(

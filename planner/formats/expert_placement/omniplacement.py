@@ -8,17 +8,18 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.view import holdings
 
 FORMAT = Format(
     name="omniplacement",
-    summary="The placement pattern of OmniPlacement.",
+    summary="The placement as an OmniPlacement pattern (.npy).",
     problems=maps.PROBLEMS,
     suffixes=(".npy",),
     write=f"{__name__}:write",
+    target=Target(program="OmniPlacement"),
 )
 
 

@@ -15,14 +15,19 @@ from planner.models.expert_placement.fields import MOST, Model, Split
 from planner.models.expert_placement.numbers import amounts_of, ids_of
 
 OPTIONS = {
-    "model": "Model name, such as `deepseek-v3`; by default the sizes come from the recording.",
-    "experts": "Routed experts per layer; needed for a trace without a model name.",
-    "gpus": "GPUs of the expert-parallel group; 8 by default, or fewer that divide the slots.",
-    "nodes": "Number of nodes; 1 by default.",
-    "redundant_experts": "Extra replicas per layer; by default as in the current placement, else "
-    "the minimum.",
-    "placement": "File with the current placement, in an engine's format.",
-    "split": "How the engine chooses among replicas; `nearest` for SGLang's files, else `even`.",
+    "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",
+    "experts": "routed experts per layer, for a trace without `model`",
+    "gpus": (
+        "size of the expert-parallel group (default: 8, or fewer if needed to divide the slots)"
+    ),
+    "nodes": "number of nodes that hold these GPUs (default: 1)",
+    "redundant_experts": (
+        "extra replicas per layer (default: as in the current placement, else the minimum)"
+    ),
+    "placement": "file with the current placement, in the format that the engine loads",
+    "split": (
+        "how the engine chooses among replicas (default: `nearest` for SGLang files, else `even`)"
+    ),
 }
 _SPLITS = (
     "`nearest`: SGLang with an all-to-all backend such as DeepEP; it depends on `topology.nodes`.\n"

@@ -35,15 +35,17 @@ from planner.models.expert_placement.fields import MOST, Split
 
 FORMAT = Format(
     name="routed-experts",
-    summary="Responses of vLLM or SGLang with `routed_experts`: JSON, JSON lines, or a folder.",
+    summary=(
+        "vLLM or SGLang responses with `routed_experts`: JSON, JSON Lines, or a folder of them."
+    ),
     problems=maps.PROBLEMS,
     suffixes=(".json", ".jsonl"),
     read=f"{__name__}:read",
     signature="planner.formats.expert_placement.routed_experts:signature",
     options={
         **OPTIONS,
-        "decoder_layers": "For SGLang without `model`: all layers, dense ones too.",
-        "experts_per_token": "For SGLang without `model`: its top-k.",
+        "decoder_layers": "for SGLang without `model`: number of layers, including dense ones",
+        "experts_per_token": "for SGLang without `model`: the router's top-k",
     },
 )
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray
@@ -24,11 +24,19 @@ from planner.models.expert_placement.view import View
 
 FORMAT = Format(
     name="sglang",
-    summary="The expert map that SGLang loads with `--init-expert-location`.",
+    summary="The expert map for SGLang's `--init-expert-location`.",
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",
     options=maps.DENSE,
+    target=Target(
+        program="SGLang",
+        loaded_in=("SGLang 1.0.1",),
+        test=(
+            "test_expert_engines.py::test_sglang_at_deepseek_size_is_as_planned_and_beats_its_eplb"
+        ),
+        note="Its dispatch tables have the predicted balance; no server was started.",
+    ),
 )
 
 WITH_LP = re.compile("deepseek-(v2|v3|r1)|glm-5|kimi-k2$")

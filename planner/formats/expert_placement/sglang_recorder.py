@@ -36,12 +36,15 @@ from planner.models.expert_placement.numbers import ids_of
 
 FORMAT = Format(
     name="sglang-recorder",
-    summary="A dump of SGLang's expert distribution recorder, or the folder with its ranks.",
+    summary="A dump of SGLang's expert distribution recorder, or a folder with one dump per rank.",
     problems=maps.PROBLEMS,
     suffixes=(".pt", ".json"),
     read=f"{__name__}:read",
     signature="planner.formats.expert_placement.sglang_recorder:signature",
-    options={**OPTIONS, "phase": "`prefill` or `decode` passes of a `per_token` dump, or `all`."},
+    options={
+        **OPTIONS,
+        "phase": "passes to read from a `per_token` dump: `prefill`, `decode` or `all` (default)",
+    },
 )
 
 _EXPECTED = "a `stat`, `per_pass` or `per_token` dump of SGLang's recorder"

@@ -8,17 +8,18 @@ from typing import Any
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
     name="trtllm",
-    summary="The static placement that TensorRT-LLM loads as `moe_config.load_balancer`.",
+    summary="The static expert placement for TensorRT-LLM's `moe_config.load_balancer`.",
     problems=maps.PROBLEMS,
     suffixes=(".yaml",),
     write=f"{__name__}:write",
     options=maps.DENSE,
+    target=Target(program="TensorRT-LLM"),
 )
 
 

@@ -39,14 +39,17 @@ from planner.models.expert_placement.fields import MOST
 
 FORMAT = Format(
     name="trtllm-statistics",
-    summary="The folder of expert statistics that TensorRT-LLM writes.",
+    summary="TensorRT-LLM's expert statistics: a folder of safetensors files.",
     problems=maps.PROBLEMS,
     suffixes=(".safetensors",),
     read=f"{__name__}:read",
     signature="planner.formats.expert_placement.trtllm_statistics:signature",
     options={
         **OPTIONS,
-        "counts": "`slots` (default with `placement`), or `experts` if no load balancer was on.",
+        "counts": (
+            "what was counted: `slots` (default with `placement`), or `experts` if no load "
+            "balancer was active"
+        ),
     },
 )
 

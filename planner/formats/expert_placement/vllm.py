@@ -6,7 +6,7 @@ from typing import Any
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -17,6 +17,7 @@ FORMAT = Format(
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",
+    target=Target(program="vLLM", note="No release up to 0.35.0 reads this format."),
 )
 
 log = logging.getLogger(__name__)

@@ -6,7 +6,7 @@ from typing import Any
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -14,11 +14,17 @@ from planner.models.expert_placement.view import View
 
 FORMAT = Format(
     name="vllm-ascend",
-    summary="The expert map that vLLM-Ascend loads as `expert_map_path`.",
+    summary="The expert map for vLLM-Ascend's `expert_map_path`.",
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",
-    options={"snapshot": "`true` writes the file for `expert_placement_path` of 0.35.0rc1."},
+    options={"snapshot": "`true` writes the file for `expert_placement_path` of version 0.35.0rc1"},
+    target=Target(
+        program="vLLM-Ascend",
+        loaded_in=("vLLM-Ascend 0.23.0",),
+        test="test_expert_engines.py::test_vllm_ascend_has_the_stated_balance",
+        note="Its loader gives the predicted balance, with vLLM and the NPU mocked.",
+    ),
 )
 
 log = logging.getLogger(__name__)

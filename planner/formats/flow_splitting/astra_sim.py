@@ -20,7 +20,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="astra-sim",
-    summary="Topology text of ASTRA-sim's ns-3 back end (leaf-spine fabrics are recognised).",
+    summary="A topology file of ASTRA-sim's ns-3 backend; leaf-spine fabrics are detected.",
     problems=("flow_splitting",),
     suffixes=(".txt",),
     read="planner.formats.flow_splitting.astra_sim:read",

@@ -21,7 +21,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="astra-sim-analytical",
-    summary="Network yml of ASTRA-sim's analytical back end, one dimension, as a graph.",
+    summary="A one-dimensional network file of ASTRA-sim's analytical backend.",
     problems=("flow_splitting",),
     suffixes=(".yml", ".yaml"),
     read="planner.formats.flow_splitting.astra_sim_analytical:read",

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="flow-times",
-    summary="Completion time of every flow if parts share links max-min fairly.",
+    summary="The completion time of every flow when subflows share links max-min fairly.",
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.flow_times:write",
@@ -40,4 +40,6 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
                 "exact" if shared.is_exact else "batched",
             )
             rows.append((step, flow, name, labels.flow_ends(flows, flow), end, rates))
-    return write_csv(path, ("step", "flow", "name", "ends", "time", "rates"), rows)
+    is_in_seconds = not (instance.is_normalised or instance.workload.is_steady)
+    head = ("step", "flow", "name", "ends", "time", "rates")
+    return write_csv(path, head, rows, {"time": "s"} if is_in_seconds else None)

@@ -20,14 +20,16 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="htsim",
-    summary="Fat-tree .topo of htsim; with the option `connections`, the flows of a .cm file.",
+    summary="An htsim fat-tree topology (.topo), optionally with a connection matrix (.cm).",
     problems=("flow_splitting",),
     suffixes=(".topo",),
     read="planner.formats.flow_splitting.htsim:read",
     signature="planner.formats.flow_splitting.htsim:signature",
     options={
-        "connections": "the .cm file with the flows (default: a workload of our own)",
-        "round": "which round of triggered connections: a number from 0, or `all` at once",
+        "connections": (
+            "the .cm file with the flows (default: generate a collective, see `workload`)"
+        ),
+        "round": "the round of triggered connections to import: a number from 0, or `all` at once",
         **OPTIONS,
     },
 )

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import MissingOptionError, Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
@@ -14,13 +14,16 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="htsim-cm",
-    summary="Connection matrix of htsim: one connection per part, a barrier after each step.",
+    summary="An htsim connection matrix: one connection per subflow and a barrier after each step.",
     problems=("flow_splitting",),
     suffixes=(".cm",),
     write="planner.formats.flow_splitting.htsim_cm:write",
     options={
-        "step": "only this distinct step, from 0, and once (default: all, with their repeats)"
+        "step": (
+            "export only this distinct step, counted from 0, once (default: all, with repetitions)"
+        )
     },
+    target=Target(program="htsim"),
 )
 
 

@@ -1,4 +1,9 @@
-"""The load of every link in each step of a plan."""
+"""The load of every link under a plan, step by step.
+
+`rate` is in bytes per second. `load` is in bytes, so `load_over_rate` is a time in seconds; for
+steady traffic it is in bytes per second, and the ratio is the utilisation. The last two columns
+repeat load and rate in the units of their headers. A normalised instance has no units.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,11 +22,14 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="link-loads",
-    summary="Planned load, rate and load over rate of every link that is up, per step.",
+    summary="The load, capacity and load-to-capacity ratio of every working link in each step.",
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.link_loads:write",
 )
+
+GBIT = 1e9 / 8
+"""Bytes of a gigabit."""
 
 Row = tuple[int, str, str, int, float, float]
 """Step, both ends of a link, its place among parallel ones, load and rate."""
@@ -38,7 +46,19 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     else:
         rows = list(_fabric_rows(instance, result.plan))
     head = ("step", "from", "to", "lane", "load", "rate", "load_over_rate")
-    return write_csv(path, head, ((*row, row[4] / row[5]) for row in rows))
+    if instance.is_normalised:
+        return write_csv(
+            path, head, ((*link, load, rate, load / rate) for *link, load, rate in rows)
+        )
+    load_unit, load_scale = ("Gbit/s", GBIT) if instance.workload.is_steady else ("GB", 1e9)
+    return write_csv(
+        path,
+        (*head, f"load [{load_unit}]", "rate [Gbit/s]"),
+        (
+            (*link, load, rate, load / rate, load / load_scale, rate / GBIT)
+            for *link, load, rate in rows
+        ),
+    )
 
 
 def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]:

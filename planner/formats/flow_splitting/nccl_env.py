@@ -8,7 +8,7 @@ only set how many paths a flow may use.
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
@@ -19,10 +19,13 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="nccl-env",
-    summary="NCCL variables for queue pairs per connection and splitting, as the plan suggests.",
+    summary=(
+        "NCCL environment variables for the planned queue pairs per connection and data splitting."
+    ),
     problems=("flow_splitting",),
     suffixes=(".env", ".sh"),
     write="planner.formats.flow_splitting.nccl_env:write",
+    target=Target(program="NCCL"),
 )
 
 MOST_QPS = 128

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="plan-csv",
-    summary="The parts of every flow with their sizes and paths, one line each.",
+    summary="The size and path of every subflow, one per row.",
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.plan_csv:write",

@@ -18,14 +18,17 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="qp-table",
-    summary="Queue pairs per host: bytes, leaf, spine and lanes (or the nodes on the way).",
+    summary=(
+        "The queue pairs of each host: bytes, leaf, spine and parallel link, or the path in "
+        "a graph."
+    ),
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.qp_table:write",
     options={
         "udp_base": (
-            "UDP source port of path 0; adds a column with base + spine x parallel links + lane, "
-            "for fabrics that choose the uplink by that port (default: no such column)"
+            "UDP source port of path 0, for fabrics that select the uplink by source port; adds "
+            "a column with base + spine x parallel links + lane (default: no such column)"
         )
     },
 )

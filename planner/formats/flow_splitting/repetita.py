@@ -23,14 +23,14 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="repetita",
-    summary="A .graph of REPETITA with its .demands, as a network for traffic engineering.",
+    summary="A REPETITA traffic engineering instance: a .graph file and its .demands file.",
     problems=("flow_splitting",),
     suffixes=(".graph",),
     read="planner.formats.flow_splitting.repetita:read",
     signature="planner.formats.flow_splitting.repetita:signature",
     options={
         **OPTIONS,
-        "demands": "the .demands file (default: the first that is named after the graph)",
+        "demands": "the .demands file (default: the first one named after the graph)",
     },
 )
 _GRAPH = "Give a `.graph` of REPETITA: `NODES`, `EDGES`, below each a line of column names."

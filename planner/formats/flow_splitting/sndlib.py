@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="sndlib",
-    summary="A network of SNDlib with its demands, XML or native text.",
+    summary="An SNDlib network with its demands, in XML or the native text format.",
     problems=("flow_splitting",),
     suffixes=(".xml", ".txt"),
     read="planner.formats.flow_splitting.sndlib:read",
@@ -41,14 +41,14 @@ FORMAT = Format(
     options={
         **OPTIONS,
         "capacity": (
-            "rate of every arc, in the unit of the demands, or `installed` for what links have "
-            "before anything is built (default 1)"
+            "capacity of every arc, in the unit of the demands, or `installed` for the "
+            "pre-installed capacities (default: 1)"
         ),
         "directed": (
-            "true if a link is one arc, false if it is two (default: true where every link has "
-            "one the other way)"
+            "true if a link is one arc, false if it is two (default: true if every link has a "
+            "reverse link)"
         ),
-        "demands": "another file of the same form with the demands, say those of one hour",
+        "demands": "another SNDlib file to take the demands from, such as those of one hour",
     },
 )
 _FORM = "Give a network file of SNDlib, as XML or in the native form."
@@ -72,8 +72,8 @@ class _Parts:
 
 
 def signature(sample: Sample) -> Match:
-    """Match the network structure in XML or in the native format."""
-    is_xml = sample.has(r"<(\w+:)?networkStructure\b")
+    """Match SNDlib's XML elements, or the section `NODES (` of its native format."""
+    is_xml = sample.has(r"<(\w+:)?(networkStructure|demandValue)\b")
     return Match.of(is_xml or sample.has(r"^[ \t]*NODES[ \t]*\("))
 
 

@@ -27,17 +27,23 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="source-ports",
-    summary="UDP source port of each queue pair under a given ECMP hash of the five-tuple.",
+    summary=(
+        "The UDP source port that steers each queue pair onto its path under a given ECMP hash."
+    ),
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.source_ports:write",
     check="planner.formats.flow_splitting.source_ports:host_queue_pairs",
     options={
         "hash": "`crc32` (IEEE 802.3, the default) or `crc16` (CCITT, polynomial 0x1021)",
-        "seed": "start value of the CRC (default: 0)",
-        "rotate": "bits by which the hash is rotated right for the choice of the core, and "
-        "twice as many for that of the link down to the leaf (default: 6)",
-        "addresses": "file with a host and its IP address on each line (default: from 10.0.0.1 on)",
+        "seed": "initial value of the CRC (default: 0)",
+        "rotate": (
+            "bits by which the hash is rotated right to select the core switch; twice as many "
+            "select the downlink to the leaf (default: 6)"
+        ),
+        "addresses": (
+            "file with a host and its IP address on each line (default: consecutive from 10.0.0.1)"
+        ),
     },
 )
 

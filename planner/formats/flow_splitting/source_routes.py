@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="source-routes",
-    summary="Queue pairs with their switches (a segment list), the port at each, and a path id.",
+    summary="Source routes of the queue pairs: segment list, egress ports and path ID.",
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.source_routes:write",

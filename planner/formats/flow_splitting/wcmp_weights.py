@@ -18,11 +18,13 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="wcmp-weights",
-    summary="Whole weights of the spines by leaf and target leaf; equal groups share a number.",
+    summary="Integer WCMP weights of the spines for each pair of leaves; equal groups share an ID.",
     problems=("flow_splitting",),
     suffixes=(".csv",),
     write="planner.formats.flow_splitting.wcmp_weights:write",
-    options={"table": "multipath entries of a leaf, which every step must keep (default: 4096)"},
+    options={
+        "table": "size of a leaf's multipath table, which every step must fit (default: 4096)"
+    },
 )
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="a2cid2",
-    summary="Constants of A2CiD2 (eta, alpha, alpha_tilde, chi1, chi2) with the rates.",
+    summary="The A2CiD2 constants (eta, alpha, alpha_tilde, chi1, chi2) and the edge rates.",
     problems=("gossip_rates",),
     suffixes=(".json",),
     write="planner.formats.gossip_rates.a2cid2:write",

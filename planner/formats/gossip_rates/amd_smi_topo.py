@@ -32,18 +32,15 @@ if TYPE_CHECKING:
 XGMI, PCIE = "50 GB/s", "24 GB/s"
 FORMAT = Format(
     name="amd-smi-topo",
-    summary="How the GPUs of a machine are joined, as `amd-smi topology` prints it.",
+    summary="The GPU interconnect of one machine, from the output of `amd-smi topology`.",
     problems=("gossip_rates",),
     suffixes=(".txt", ".json", ".csv"),
     read="planner.formats.gossip_rates.amd_smi_topo:read",
     signature="planner.formats.gossip_rates.amd_smi_topo:signature",
     options={
         **OPTIONS,
-        "xgmi": (
-            "rate of a single XGMI link in one direction (default: what the output says of the "
-            f"bandwidth, else {XGMI})"
-        ),
-        "pcie": f"rate between two GPUs that PCIe joins (default {PCIE})",
+        "xgmi": f"bandwidth of one XGMI link per direction (default: from the output, else {XGMI})",
+        "pcie": f"bandwidth between two GPUs connected by PCIe (default: {PCIE})",
     },
 )
 

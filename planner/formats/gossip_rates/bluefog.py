@@ -9,7 +9,7 @@ arguments of `neighbor_allreduce`.
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -18,11 +18,23 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="bluefog",
-    summary="The averaging matrix as a weighted networkx graph and as weights per worker, in JSON.",
+    summary=(
+        "The mixing matrix for Bluefog, as a weighted networkx graph and per-worker weights "
+        "in JSON."
+    ),
     problems=("gossip_rates",),
     suffixes=(".json",),
     write="planner.formats.gossip_rates.bluefog:write",
-    options={"step": "h as a share of the largest that keeps W >= 0, up to 1 (default 0.5)"},
+    options={
+        "step": (
+            "step size h, as a fraction of the largest that keeps W >= 0; at most 1 (default: 0.5)"
+        )
+    },
+    target=Target(
+        program="Bluefog",
+        test="test_networkx.py::test_bluefog_graph_needs_no_options",
+        note="networkx reads the graph.",
+    ),
 )
 
 

@@ -34,7 +34,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="edge-csv",
-    summary="A network of workers as a table with the columns a, b and bandwidth, latency, cost.",
+    summary=(
+        "An edge list: a table with the columns a and b, and optionally bandwidth, latency "
+        "and cost."
+    ),
     problems=("gossip_rates",),
     suffixes=(".csv", ".tsv"),
     read="planner.formats.gossip_rates.edge_csv:read",
@@ -52,7 +55,9 @@ def signature(sample: Sample) -> Match:
     """Match a table with a column for each end of an edge."""
     from planner.loading.data_files.tables import FIRST_END, SECOND_END
 
-    return Match.of(sample.has_columns({"a": FIRST_END, "b": SECOND_END}))
+    has_ends = sample.has_columns({"a": FIRST_END, "b": SECOND_END})
+    # With a column `c` as well, `a` and `b` are more likely the names of workers or experts.
+    return Match.of(has_ends and not sample.has_columns({"c": ()}), possible=has_ends)
 
 
 def read(source: Path, options: Options) -> InstanceData:

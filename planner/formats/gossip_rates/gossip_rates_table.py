@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gossip-rates",
-    summary="Rate of every edge with its cost and share of all averages; CSV, or JSON by name.",
+    summary=(
+        "The gossip rate, cost and share of exchanges of every edge; CSV, or JSON for a .json file."
+    ),
     problems=("gossip_rates",),
     suffixes=(".csv", ".json"),
     write="planner.formats.gossip_rates.gossip_rates_table:write",
@@ -45,4 +47,5 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     if path.suffix == ".json":
         edges = [dict(zip(head, row, strict=True)) for row in rows]
         return write_json(path, {"unit": view.unit, "nodes": found.names, "edges": edges})
-    return write_csv(path, head, rows)
+    has_units = view.unit == "1/s" and not found.is_synchronous
+    return write_csv(path, head, rows, {"rate": "1/s", "duration": "s"} if has_units else None)

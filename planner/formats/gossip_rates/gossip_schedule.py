@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gossip-schedule",
-    summary="A periodic schedule: in each slot pairs that never share a worker; CSV, or JSON.",
+    summary="A cyclic gossip schedule with one matching of workers per slot, as CSV or JSON.",
     problems=("gossip_rates",),
     suffixes=(".csv", ".json"),
     write="planner.formats.gossip_rates.gossip_schedule:write",
-    options={"length": "exchanges of the busiest worker in one period (default 32)"},
+    options={"length": "exchanges of the busiest worker per period (default: 32)"},
 )
 
 

@@ -19,14 +19,16 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gossip-simulation",
-    summary="Exact mean-square rates beside drawn ones, and what busy workers make of the plan.",
+    summary=(
+        "Exact and simulated convergence rates, and the rates achieved when busy workers block."
+    ),
     problems=("gossip_rates",),
     suffixes=(".json",),
     write="planner.formats.gossip_rates.gossip_simulation:write",
     options={
-        "replicas": "independent runs (default 1000)",
-        "seed": "seed of everything that is drawn (default 0)",
-        "events": "exchanges per run of the blocking simulation (default 2000)",
+        "replicas": "number of independent runs (default: 1000)",
+        "seed": "random seed (default: 0)",
+        "events": "exchanges per run of the blocking simulation (default: 2000)",
     },
 )
 BUSY = 0.5

@@ -14,7 +14,7 @@ from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.attributes import number
 from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.gossip_rates.gpus.matrices import find_matrices
-from planner.formats.gossip_rates.gpus.tools import refuse_known
+from planner.formats.gossip_rates.gpus.tools import format_of_output, refuse_known
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
@@ -24,16 +24,20 @@ from planner.loading.data_files.tables import find_separator, read_rows, trimmed
 
 FORMAT = Format(
     name="link-matrix",
-    summary="Measured bandwidths of all pairs of workers as a square table, latencies in another.",
+    summary=(
+        "A square matrix of measured bandwidths between workers or sites; latencies are optional."
+    ),
     problems=("gossip_rates", "wan_training"),
     suffixes=(".csv", ".txt"),
     read="planner.formats.gossip_rates.link_matrix:read",
     signature="planner.formats.gossip_rates.link_matrix:signature",
     options={
         **OPTIONS,
-        "problem": "gossip_rates, or wan_training, which takes only `unit` (default gossip_rates)",
-        "unit": "rate that an entry of 1 stands for (default 1 Gbit/s)",
-        "latency": "file with the latencies in ms, a table of the same form (default: none)",
+        "problem": (
+            "`gossip_rates` (default), or `wan_training`, which takes only the option `unit`"
+        ),
+        "unit": "unit of the entries (default: 1 Gbit/s)",
+        "latency": "file with a matrix of latencies in ms, in the same layout (default: none)",
     },
 )
 _NONE = re.compile(r"|-|x|none|null|nan|n/a|0*\.?0*|0[.0]*e[+-]?[0-9]+", re.IGNORECASE)
@@ -52,6 +56,7 @@ def signature(sample: Sample) -> Match:
     has_names = first[0] in header[:3] and second[0] in header[header.index(first[0]) + 1 :]
     has_numbers = all(number(row[-1]) or _NONE.fullmatch(row[-1]) for row in (first, second))
     is_matrix = has_names and has_numbers and not sample.has(r"\A\s*[\[{<]")
+    is_matrix = is_matrix and format_of_output(sample) is None
     return Match.of(is_matrix and not first[0][0].isdigit(), possible=is_matrix)
 
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="matcha",
-    summary="Matchings as lists of pairs of ranks, with the share of rounds that each one gets.",
+    summary="MATCHA-style matchings as lists of rank pairs, with the share of rounds of each.",
     problems=("gossip_rates",),
     suffixes=(".json",),
     write="planner.formats.gossip_rates.matcha:write",

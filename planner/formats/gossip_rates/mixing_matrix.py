@@ -18,11 +18,17 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="mixing-matrix",
-    summary="W = I - h L in an .npz: `matrix`, or its CSR parts above 2,000 nodes, and the names.",
+    summary=(
+        "The mixing matrix W = I - h L and the node names as .npz; in CSR form above 2,000 nodes."
+    ),
     problems=("gossip_rates",),
     suffixes=(".npz",),
     write="planner.formats.gossip_rates.mixing_matrix:write",
-    options={"step": "h as a share of the largest that keeps W >= 0, up to 1 (default 0.5)"},
+    options={
+        "step": (
+            "step size h, as a fraction of the largest that keeps W >= 0; at most 1 (default: 0.5)"
+        )
+    },
 )
 DENSE = 2_000
 """Up to so many nodes the whole matrix is written."""

@@ -58,7 +58,7 @@ USUAL = ("V100", "A100", "H100", "Rubin")
 SAME = {"soc": "sys"}
 FORMAT = Format(
     name="nvidia-smi-topo",
-    summary="How the GPUs of a machine are joined, as `nvidia-smi topo -m` prints it.",
+    summary="The GPU interconnect of one machine, from the output of `nvidia-smi topo -m`.",
     problems=("gossip_rates",),
     suffixes=(".txt",),
     read="planner.formats.gossip_rates.nvidia_smi_topo:read",
@@ -66,11 +66,11 @@ FORMAT = Format(
     options={
         **OPTIONS,
         "nv": (
-            "rate of a single NVLink in one direction (default: of the GPU that the text names or "
-            "that has so many links, 25 GB/s from V100 to H100, 50 GB/s from B200 on)"
+            "bandwidth of one NVLink per direction (default: inferred from the GPU name or the "
+            "link count; 25 GB/s from V100 to H100, 50 GB/s from B200 on)"
         ),
         **{
-            name: f"rate of a link of the class {name.upper()} (default {rate})"
+            name: f"bandwidth of a {name.upper()} link (default: {rate})"
             for name, rate in RATES.items()
         },
     },

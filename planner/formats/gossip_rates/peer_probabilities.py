@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="peer-probabilities",
-    summary="For every worker its clock and the chance of calling each peer; JSON or CSV.",
+    summary="Each worker's clock rate and its probability of contacting each peer, as JSON or CSV.",
     problems=("gossip_rates",),
     suffixes=(".json", ".csv"),
     write="planner.formats.gossip_rates.peer_probabilities:write",
@@ -48,5 +48,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             for worker, each in peers.items()
             for peer, probability in each.items()
         )
-        return write_csv(path, ("worker", "peer", "probability", "clock"), rows)
+        units = {"clock": "1/s"} if found.view.unit == "1/s" else None
+        return write_csv(path, ("worker", "peer", "probability", "clock"), rows, units)
     return write_json(path, {"unit": found.view.unit, "clock": clocks, "peers": peers})

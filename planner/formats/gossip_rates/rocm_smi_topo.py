@@ -7,7 +7,7 @@ from planner.formats.sample import Match, Sample
 
 FORMAT = Format(
     name="rocm-smi-topo",
-    summary="How the GPUs of a machine are joined, as `rocm-smi --showtopo` prints it.",
+    summary="The GPU interconnect of one machine, from the output of `rocm-smi --showtopo`.",
     problems=amd_smi_topo.FORMAT.problems,
     suffixes=amd_smi_topo.FORMAT.suffixes,
     read=amd_smi_topo.FORMAT.read,

@@ -4,7 +4,7 @@ from pathlib import Path
 from pprint import pformat
 from typing import Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.gradient_compression.layer_settings import settings
 from planner.formats.options import Options
 from planner.loading.output import write_file
@@ -12,10 +12,13 @@ from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
     name="cgx",
-    summary="A Python module that calls `torch_cgx.register_layer` with the bits of each layer.",
+    summary=(
+        "A Python module that sets each layer's quantisation bits with `torch_cgx.register_layer`."
+    ),
     problems=("gradient_compression",),
     suffixes=(".py",),
     write=f"{__name__}:write",
+    target=Target(program="CGX", note="The module is run against a mock of `torch_cgx`."),
 )
 
 _MODULE = '''import torch_cgx

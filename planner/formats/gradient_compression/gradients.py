@@ -20,14 +20,18 @@ _CHOICES = "rank2,rank3,rank4,rank5,rank6,rank8"
 _BUCKET = 1024
 FORMAT = Format(
     name="gradients",
-    summary="A gradient per parameter (`numpy.savez`), on which sizes and errors are measured.",
+    summary="Saved gradients (`numpy.savez`), on which compressed sizes and errors are measured.",
     problems=("gradient_compression",),
     suffixes=(".npz",),
     read=f"{__name__}:read",
     signature="planner.formats.gradient_compression.gradients:signature",
     options={
-        "choices": f"Such as `bits4,bits8,top1%`; by default `{_CHOICES}`.",
-        "uniform": "Today's choice, whose error is the budget; by default the middle one.",
+        "choices": (
+            f"compression settings to measure, such as `bits4,bits8,top1%` (default: `{_CHOICES}`)"
+        ),
+        "uniform": (
+            "the current uniform setting, whose error is the budget (default: the middle choice)"
+        ),
     },
 )
 

@@ -12,11 +12,16 @@ from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
     name="layer-settings",
-    summary="JSON `{parameter: {method, rank | bits | density}}` for a communication hook.",
+    summary=(
+        "The compression method and rank, bits or density of each parameter, as JSON for a "
+        "communication hook."
+    ),
     problems=("gradient_compression",),
     suffixes=(".json",),
     write=f"{__name__}:write",
-    options={"numbers": "What choices that are bare numbers mean: `rank`, `bits` or `density`."},
+    options={
+        "numbers": "the meaning of choices that are plain numbers: `rank`, `bits` or `density`"
+    },
 )
 
 

@@ -10,9 +10,9 @@ from planner.formats.yaml_writer import InstanceData
 
 OPTIONS = {
     "capacity": (
-        "rate of every arc, in the unit of the demands (default: what the file says, else 1)"
+        "capacity of every arc, in the unit of the demands (default: from the file, else 1)"
     ),
-    "uniform": "amount for every ordered pair of nodes, instead of the demands of the source",
+    "uniform": "demand between every ordered pair of nodes, replacing the demands in the file",
 }
 """Options of every format that reads a graph with demands."""
 
@@ -53,9 +53,9 @@ def demand_instance(
     if capacity is not None or not any(rates):
         rates = [None] * len(rates)
     if zeros := rates.count(0):
-        notes.append(f"{zeros} edges have the capacity 0 and are left out.")
+        notes.append(f"{zeros} edges have capacity 0 and are left out.")
     if any(rates) and (unknown := rates.count(None)):
-        notes.append(f"{unknown} edges have no capacity of their own: `link_rate` is theirs.")
+        notes.append(f"{unknown} edges have no capacity in the file, so they use `link_rate`.")
     first, second = ("from", "to") if network.is_directed else ("a", "b")
     rows: list[dict[str, object]] = []
     for (a, b), rate in zip(ends, rates, strict=True):
@@ -82,5 +82,7 @@ def demand_instance(
         },
         "workload": {"demands": {"uniform": uniform} if uniform else {"pairs": pairs}},
     }
-    comment = "Amounts and rates are in the unit of the source; the objective is load over rate."
+    comment = (
+        "Demands and capacities are in the source's unit; the objective is load over capacity."
+    )
     return InstanceData(values, header=notes, comments={"workload": comment})

@@ -35,7 +35,7 @@ UNKNOWN = ("", "-", "?", "n/a", "na", "none", "null", "unknown")
 """What a cell says that knows nothing."""
 LEAST, MOST = 1e-18, 1e18
 """What a figure of an instance may be."""
-FIX = f"Write a number from {LEAST:g} to {MOST:g}; 0, or nothing, where it is not known."
+FIX = f"Write a number from {LEAST:g} to {MOST:g}; write 0 or nothing if it is unknown."
 
 
 class FigureError(PicklableError, ValueError):
@@ -104,10 +104,10 @@ def figure(name: str, value: object, *, is_strict: bool = False) -> float | None
     if known is None or number == 0 or (is_word and not is_strict) or text.lower() in UNKNOWN:
         return None
     if number is not None and not LEAST <= number <= MOST:
-        raise FigureError(f"`{name}` is `{text[:40]}`, which no length, rate or cost can be")
+        raise FigureError(f"`{name}` is `{text[:40]}`, which is not a valid length, rate or cost")
     if known.kind == "cost":
         if number is None:
-            raise FigureError(f"`{name}` is `{text[:40]}`, which is no bare number")
+            raise FigureError(f"`{name}` is `{text[:40]}`, which is not a plain number")
         return number
     dimension, usual = _MEASURED[known.kind]
     if number is not None and (known.unit or known.kind == "length" or not is_strict):
@@ -189,7 +189,7 @@ def bare_rate(row: Mapping[str, object]) -> float | None:
         if number != 0 and figure(name, row[name]) is None:
             continue
         if number is None or known[name].unit is not None:
-            fix = "Write it as a bare number, in the unit of the demands."
+            fix = "Write it as a plain number, in the unit of the demands."
             raise FigureError(f"`{name}` has a unit, and the demands have none", fix)
         return number
     return None

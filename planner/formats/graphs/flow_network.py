@@ -7,8 +7,8 @@ from planner.formats.yaml_writer import InstanceData
 _DEMAND = "1 GB"
 _LINK_RATE = "100 Gbit/s"
 OPTIONS = {
-    "uniform": f"size that every node sends to every other (default {_DEMAND})",
-    "link_rate": f"rate of links for which the file gives none (default {_LINK_RATE})",
+    "uniform": f"data that every node sends to every other node (default: {_DEMAND})",
+    "link_rate": f"capacity of links that have none in the file (default: {_LINK_RATE})",
 }
 
 
@@ -33,7 +33,7 @@ def flow_network(graph: GraphFile, options: Options) -> InstanceData:
     if unknown := sum("rate" not in link for link in links):
         rate = options.quantity("link_rate", LINK_RATE, _LINK_RATE)
         topology["link_rate"] = f"{rate * 8 / 1e9:.12g} Gbit/s"
-        notes.append(f"{unknown} links have no rate in the file, and take `link_rate`.")
+        notes.append(f"{unknown} links have no rate in the file, so they use `link_rate`.")
     topology["arcs" if graph.is_directed else "links"] = links
     demand = options.quantity("uniform", SIZE, _DEMAND)
     values = {
@@ -44,5 +44,5 @@ def flow_network(graph: GraphFile, options: Options) -> InstanceData:
         "topology": topology,
         "workload": {"demands": {"uniform": f"{demand / 1e9:.12g} GB"}},
     }
-    comment = "The file holds no traffic. Replace this with your own demands."
+    comment = "The file has no traffic. Replace this with your own demands."
     return InstanceData(values, header=notes, comments={"workload": comment})

@@ -44,7 +44,7 @@ def parse(file: Source) -> list[Entry]:
             stack[-1][2].append(Entry(key, text, at))
             key = None
         else:
-            file.stop("import-syntax", f"`{text[:40]}` has no place here", _FORM, line=line)
+            file.stop("import-syntax", f"`{text[:40]}` is unexpected here", _FORM, line=line)
     if len(stack) > 1 or key is not None:
         file.stop("import-syntax", "the file ends inside a list", _FORM, line=at)
     return stack[0][2]

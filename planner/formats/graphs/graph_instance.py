@@ -16,9 +16,9 @@ _OPTIONS_OF = {
 PROBLEMS = tuple(_OPTIONS_OF)
 OPTIONS = {
     "problem": (
-        "gossip_rates for a network of workers, entanglement_scheduling for a quantum network, "
-        "flow_splitting to route traffic (default: the second where nodes have qubits, else the "
-        "first)"
+        "`gossip_rates` for a network of workers, `entanglement_scheduling` for a quantum "
+        "network, or `flow_splitting` to route traffic (default: entanglement_scheduling if "
+        "the nodes have qubits, else gossip_rates)"
     ),
     **{
         name: f"{problem}: {meaning}"
@@ -42,7 +42,7 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
         for name in own:
             if name in options and name not in _OPTIONS_OF[problem]:
                 fix = f"Leave it out, or write `problem={other}`."
-                raise options.refuse(name, f"an instance of `{problem}` has no use for it", fix)
+                raise options.refuse(name, f"it does not apply to `{problem}`", fix)
     if problem == "flow_splitting":
         return flow_network(graph, options)
     if problem == "entanglement_scheduling":

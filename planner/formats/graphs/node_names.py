@@ -28,8 +28,8 @@ def changed(
 ) -> tuple[str, ...]:
     """Return one sentence each on nodes that were renamed and links from a node to itself."""
     renamed = [f"{a} ({b})" for a, b in zip(given, names, strict=True) if str(a) != b]
-    found = [f"Nodes with a new name: {', '.join(renamed)}."] if renamed else []
+    found = [f"Renamed nodes: {', '.join(renamed)}."] if renamed else []
     loops = sum(a == b for a, b in ends)
     if loops:
-        found.append(f"{loops} links from a node to itself are left out.")
+        found.append(f"{loops} self-loops are left out.")
     return tuple(found)

@@ -17,13 +17,13 @@ def parse(file: Source, form: str) -> "Element":
     from xml.etree import ElementTree
 
     if "<!ENTITY" in file.text:
-        file.stop("import-syntax", "entities of its own are not read", form)
+        file.stop("import-syntax", "XML entity declarations are not supported", form)
     try:
         return ElementTree.fromstring(file.text)
     except ElementTree.ParseError as error:
         file.stop("import-syntax", f"this is not XML: {error}", form, line=error.position[0])
     except (LookupError, RecursionError, ValueError):
-        file.stop("import-syntax", "this is not XML of a known encoding and sensible depth", form)
+        file.stop("import-syntax", "the XML has an unknown encoding or is nested too deeply", form)
 
 
 def children(element: "Element", tag: str) -> "list[Element]":

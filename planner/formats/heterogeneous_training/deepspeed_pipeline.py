@@ -4,7 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
@@ -23,11 +23,12 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="deepspeed-pipeline",
-    summary="DeepSpeed's configuration and FILE.args for Megatron-DeepSpeed; equal stages only.",
+    summary="A DeepSpeed configuration, and FILE.args for Megatron-DeepSpeed; equal stages only.",
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.heterogeneous_training.deepspeed_pipeline:write",
     options=OPTIONS,
+    target=Target(program="Megatron-DeepSpeed"),
 )
 
 

@@ -11,12 +11,14 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="dt-fm",
-    summary="JSON with `delay_ms`, `bandwidth_gbps`, `pp_groups`, `dp_size`, `grad_GB`, `act_GB`.",
+    summary="A DT-FM scenario: delay and bandwidth matrices between regions, as JSON.",
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.dt_fm:read",
     signature="planner.formats.heterogeneous_training.dt_fm:signature",
 )
+
+_FORM = "Write JSON with `delay_ms`, `bandwidth_gbps`, `pp_groups`, `dp_size`, `grad_GB`, `act_GB`."
 
 
 def signature(sample: Sample) -> Match:
@@ -48,12 +50,12 @@ def read(source: Path, options: Options) -> InstanceData:
             "regions": regions,
         }
     except KeyError as error:
-        file.stop("import-syntax", f"{error} is missing", f"Write {FORMAT.summary}")
+        file.stop("import-syntax", f"{error} is missing", _FORM)
     except (AttributeError, RecursionError, TypeError, ValueError) as error:
         file.stop(
             "import-syntax",
             "this is not JSON with one row of each matrix per region",
-            f"Write {FORMAT.summary}",
+            _FORM,
             line=getattr(error, "lineno", None),
         )
     return InstanceData(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import yaml
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
@@ -21,11 +21,14 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="flagscale",
-    summary="FlagScale's meshes and layer split, and FILE.hostfile; tensor degrees may differ.",
+    summary=(
+        "FlagScale's process meshes and layer split, and FILE.hostfile; TP may differ by stage."
+    ),
     problems=PROBLEMS,
     suffixes=(".yaml",),
     write="planner.formats.heterogeneous_training.flagscale:write",
     options=OPTIONS,
+    target=Target(program="FlagScale"),
 )
 
 

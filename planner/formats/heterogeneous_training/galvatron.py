@@ -4,7 +4,7 @@ import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
@@ -20,11 +20,12 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="galvatron",
-    summary="Galvatron's strategy per layer as JSON; recomputation may differ by stage.",
+    summary="Galvatron's per-layer strategy as JSON; recomputation may differ by stage.",
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.heterogeneous_training.galvatron:write",
     options=OPTIONS,
+    target=Target(program="Galvatron"),
 )
 
 log = logging.getLogger(__name__)

@@ -23,17 +23,21 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="hf-config",
-    summary="A model's Hugging Face config.json, its folder, or with the extra `hub` its "
-    "repository id.",
+    summary=(
+        "A Hugging Face config.json, a model folder, or a repository ID (with the extra `hub`)."
+    ),
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read=f"{__name__}:read",
     signature="planner.formats.heterogeneous_training.hf_config:signature",
     options={
-        "sequence": "tokens of a sample (default 4096, or the model's positions if fewer)",
-        "global_batch": "samples of an iteration (default 256)",
-        "cluster": "a cluster of the catalog, or a cluster file (default dgx_h100)",
-        "nodes": "nodes of the job (default: all of a file, else enough for the model's state)",
+        "sequence": "sequence length in tokens (default: 4096, or the model's maximum if smaller)",
+        "global_batch": "global batch size in sequences (default: 256)",
+        "cluster": "name of a cluster in the catalog, or a cluster file (default: dgx_h100)",
+        "nodes": (
+            "number of nodes (default: all nodes of a cluster file, else enough for the model "
+            "state)"
+        ),
     },
 )
 

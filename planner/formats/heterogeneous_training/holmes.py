@@ -5,7 +5,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     GID_OPTION,
     OPTIONS,
@@ -24,11 +24,12 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="holmes",
-    summary="Holmes' NCCL settings per cluster as JSON, and FILE.args with its arguments.",
+    summary="Holmes' NCCL settings per cluster as JSON, and its arguments in FILE.args.",
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.heterogeneous_training.holmes:write",
     options=OPTIONS | GID_OPTION,
+    target=Target(program="Holmes"),
 )
 
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     PROBLEMS,
     Launch,
@@ -17,10 +17,11 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="hostfile",
-    summary="`host slots=N` for each node, in the order that gives every stage its GPUs.",
+    summary="A hostfile (`host slots=N`), ordered so that every stage gets its planned GPUs.",
     problems=PROBLEMS,
     suffixes=(".txt",),
     write="planner.formats.heterogeneous_training.hostfile:write",
+    target=Target(program="DeepSpeed and MPI launchers"),
 )
 
 

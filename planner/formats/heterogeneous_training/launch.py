@@ -27,9 +27,14 @@ if TYPE_CHECKING:
 
 PROBLEMS = ("heterogeneous_training",)
 OPTIONS = {
-    "ends": "whether the first and last profiled layer are embedding and loss (asked if needed)"
+    "ends": (
+        "whether the first and last profiled layers are the embedding and the loss; "
+        "required if the profiled layers differ"
+    )
 }
-GID_OPTION = {"gid_index": "`NCCL_IB_GID_INDEX` of RoCE NICs, for NCCL before 2.21 (not set)"}
+GID_OPTION = {
+    "gid_index": ("`NCCL_IB_GID_INDEX` for RoCE NICs, needed before NCCL 2.21 (default: not set)")
+}
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
     PROBLEMS,
@@ -23,11 +23,20 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="megatron",
-    summary="Arguments of Megatron-LM 0.21: model, precision, degrees. FILE.sh starts torchrun.",
+    summary=(
+        "Megatron-LM 0.21 arguments for the model, precision and parallelism; FILE.sh is a "
+        "torchrun script."
+    ),
     problems=PROBLEMS,
     suffixes=(".txt", ".sh"),
     write="planner.formats.heterogeneous_training.megatron:write",
     options=OPTIONS,
+    target=Target(
+        program="Megatron-LM",
+        loaded_in=("Megatron-Core 0.21.0",),
+        test="test_training_launch.py::test_megatron",
+        note="Arguments, process groups and model are checked, with GPU-only features disabled.",
+    ),
 )
 
 log = logging.getLogger(__name__)

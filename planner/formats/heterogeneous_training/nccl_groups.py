@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import yaml
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.launch import (
     GID_OPTION,
     PROBLEMS,
@@ -24,11 +24,18 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="nccl-groups",
-    summary="NCCL's network per group for Megatron-LM, and FILE.env with each cluster's variables.",
+    summary=(
+        "The NCCL network of each Megatron-LM process group, and per-cluster variables in FILE.env."
+    ),
     problems=PROBLEMS,
     suffixes=(".yaml",),
     write="planner.formats.heterogeneous_training.nccl_groups:write",
     options=GID_OPTION,
+    target=Target(
+        program="Megatron-LM",
+        test="test_training_launch.py::test_every_group_across_clusters_takes_sockets",
+        note="A test compares the file with the process groups that Megatron-Core builds.",
+    ),
 )
 
 # Megatron-LM's names of its groups, by the GPUs that they span.

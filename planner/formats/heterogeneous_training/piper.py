@@ -13,7 +13,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="piper",
-    summary="Piper's JSON: `nodes` with their `TMPCs`, `edges`, and the devices.",
+    summary="A Piper input file: the layer graph with its `TMPCs`, and the devices, as JSON.",
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.piper:read",
@@ -71,7 +71,7 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the graph, each layer after its inputs; raises `InputError` for another form."""
-    file, fix = Source(source), f"Give {FORMAT.summary}"
+    file, fix = Source(source), "Give Piper's JSON: `nodes` with `TMPCs`, `edges`, and the devices."
     try:
         given = json.loads(file.text)
         graph = {

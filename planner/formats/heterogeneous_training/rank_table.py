@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="rank-table",
-    summary="Host, GPU, stage, replica and the fabrics of its groups for each rank, as JSON.",
+    summary="The host, GPU, stage, replica and process group fabrics of each rank, as JSON.",
     problems=PROBLEMS,
     suffixes=(".json",),
     write="planner.formats.heterogeneous_training.rank_table:write",

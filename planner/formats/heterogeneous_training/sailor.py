@@ -19,17 +19,26 @@ from planner.models.base.quantities import LINK_RATE
 
 FORMAT = Format(
     name="sailor",
-    summary="Sailor's `profiles_MODEL.json`, beside `layers_MODEL.json` and `network_inter.json`.",
+    summary=(
+        "Sailor's `profiles_MODEL.json`, with `layers_MODEL.json` and `network_inter.json` "
+        "in its folder."
+    ),
     problems=("heterogeneous_training",),
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.sailor:read",
     signature="planner.formats.heterogeneous_training.sailor:signature",
     required=("gpus",),
     options={
-        "gpus": "how many of each kind, as in A100-40:32,V100-16:96 (required)",
-        "zones": "file of fits between zones, beside the profiles; then write A100-40@ZONE:32",
-        "global_batch": "samples of an iteration (default 1024)",
-        "bandwidth": "of a node, to time plans by 1F1B (default: as Sailor's simulator does)",
+        "gpus": "number of GPUs of each type, as in A100-40:32,V100-16:96 (required)",
+        "zones": (
+            "file with the network fits between zones, in the same folder; `gpus` then has the "
+            "form A100-40@ZONE:32"
+        ),
+        "global_batch": "global batch size in sequences (default: 1024)",
+        "bandwidth": (
+            "network bandwidth per node; plans are then timed with a 1F1B schedule (default: "
+            "timed as in Sailor's simulator)"
+        ),
     },
 )
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="settings-csv",
-    summary="Up to 20,000 settings with their bounds, and why each is rejected.",
+    summary="Up to 20,000 parallelism configurations with their bounds, and why each was rejected.",
     problems=PROBLEMS,
     suffixes=(".csv",),
     write="planner.formats.heterogeneous_training.settings_csv:write",
@@ -28,6 +28,7 @@ _COLUMNS = (
     *("verdict", "bytes_lacking", "bound", "iteration_time"),
     *("context", "expert", "expert_tensor", "sharding", "shard_group"),
 )
+_UNITS = {"bound": "s", "iteration_time": "s"}
 _MOST_ROWS = 20_000
 
 
@@ -42,7 +43,9 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     plan, rows = result.plan, []
     time = result.value if not result.violations else None
     if instance.view.has_layouts:
-        return write_csv(path, _COLUMNS, _layout_rows(instance, plan if time else None, time))
+        return write_csv(
+            path, _COLUMNS, _layout_rows(instance, plan if time else None, time), _UNITS
+        )
     near = runners_up(instance, 1.1 * time) if time else {}
     for setting, reason, lacking, bound in verdicts(instance.view):
         tensors, data, batch, chunks, recomputes, sharded, stages = setting
@@ -84,7 +87,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             )
         )
     rows.sort(key=lambda row: (row[-1] is None, row[-1] or row[-2] or float("inf")))
-    return write_csv(path, _COLUMNS[:11], rows)
+    return write_csv(path, _COLUMNS[:11], rows, _UNITS)
 
 
 def _layout_rows(instance: "Instance", plan: Any, time: float | None) -> list[list[object]]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.heterogeneous_training.features import FeatureName
 from planner.formats.heterogeneous_training.launch import (
     OPTIONS,
@@ -26,11 +26,17 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="torchtitan",
-    summary="A recipe of TorchTitan 0.4 as FILE.py; under any other name, flags of TorchTitan 0.3.",
+    summary="A TorchTitan 0.4 recipe for a .py file; TorchTitan 0.3 flags for any other file name.",
     problems=PROBLEMS,
     suffixes=(".txt", ".py"),
     write="planner.formats.heterogeneous_training.torchtitan:write",
     options=OPTIONS,
+    target=Target(
+        program="TorchTitan",
+        loaded_in=("TorchTitan 0.4.0", "TorchTitan 0.3.0"),
+        test="test_training_launch.py::test_torchtitan_recipes",
+        note="Version 0.4 loads the recipes, and 0.3 parses the flags.",
+    ),
 )
 
 log = logging.getLogger(__name__)

@@ -15,26 +15,30 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="training-runs",
-    summary="CSV of measured iteration times: fits a cluster's constants and reports their error.",
+    summary=(
+        "Measured iteration times as CSV; calibrates a cluster and reports the prediction error."
+    ),
     problems=("heterogeneous_training",),
     suffixes=(".csv",),
     read="planner.formats.heterogeneous_training.training_runs:read",
     signature="planner.formats.heterogeneous_training.training_runs:signature",
     options={
-        "gpu": "name of the GPU, where no column says it (default A100-80G)",
-        "gpus_per_node": "GPUs of a node, where no column says it (default 8)",
-        "bandwidth": "of all NICs of a node together, without `nic_gbps` (default 800 Gbit/s)",
-        "recompute": "none, selective or full, where no column says it (default full)",
-        "vocabulary": "where no column says it (default 51200)",
-        "gradient_bytes": "bytes of a gradient, where no column says it (default 2)",
+        "gpu": "GPU name, if there is no such column (default: A100-80G)",
+        "gpus_per_node": "GPUs per node, if there is no such column (default: 8)",
+        "bandwidth": (
+            "total NIC bandwidth per node, if there is no column `nic_gbps` (default: 800 Gbit/s)"
+        ),
+        "recompute": "none, selective or full, if there is no such column (default: full)",
+        "vocabulary": "vocabulary size, if there is no such column (default: 51200)",
+        "gradient_bytes": "bytes per gradient element, if there is no such column (default: 2)",
         **dict.fromkeys(
             ("flash_attention", "sequence_parallel"),
-            "whether the runs had it (default false, but true beside a column `framework`, "
-            "`sharding`, `precision`, `context` or `expert`)",
+            "whether the runs used it (default: true if there is a column `framework`, "
+            "`sharding`, `precision`, `context` or `expert`, else false)",
         ),
         **dict.fromkeys(
             ("sharded_optimizer", "overlap_gradients", "gated"),
-            "whether the runs had it, where no column says it (default false)",
+            "whether the runs used it, if there is no such column (default: false)",
         ),
     },
 )

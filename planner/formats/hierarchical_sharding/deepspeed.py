@@ -13,7 +13,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.hierarchical_sharding import frameworks
 from planner.formats.launch.deepspeed import deepspeed_config
 from planner.formats.options import Options
@@ -28,23 +28,29 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="deepspeed",
-    summary="DeepSpeed's JSON: ZeRO stage, hpZ, quantised collectives, micro-batches.",
+    summary="A DeepSpeed configuration: ZeRO stage, hpZ, quantised collectives and micro-batches.",
     problems=("hierarchical_sharding",),
     suffixes=(".json",),
     write="planner.formats.hierarchical_sharding.deepspeed:write",
     options={
         **frameworks.OPTIONS,
         "node_size": (
-            "devices of a node: MiCS groups beyond it gather in two hops "
-            "(default: devices below the outermost level)"
+            "devices per node; larger MiCS groups gather hierarchically (default: the devices "
+            "below the outermost level)"
         ),
         "micro_batch": (
-            "sequences of a device per micro-batch (default: those of `training.batch`, else 1)"
+            "micro-batch size per device, in sequences (default: from `training.batch`, else 1)"
         ),
         "version": (
-            "release that the file is for, such as 0.19.6, the last with MiCS (default: the latest)"
+            "target DeepSpeed version, such as 0.19.6, the last with MiCS (default: the latest)"
         ),
     },
+    target=Target(
+        program="DeepSpeed",
+        loaded_in=("DeepSpeed 0.20.3",),
+        test="test_deepspeed.py::test_a_step_of_every_stage",
+        note="A training step of each ZeRO stage matches plain PyTorch.",
+    ),
 )
 
 log = logging.getLogger(__name__)

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
 OPTIONS = {
     "nearest": (
-        "`true` writes the nearest supported plan if the framework cannot run this one (default "
-        "`false`: fail, and report the extra cost of the nearest plan)"
+        "if the framework cannot run the plan, `true` exports the nearest plan that it can "
+        "run (default: `false`, which refuses and reports what the nearest plan would lose)"
     )
 }
 

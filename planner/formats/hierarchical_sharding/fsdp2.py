@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.hierarchical_sharding import frameworks
 from planner.formats.options import Options
 from planner.loading.output import write_file
@@ -26,14 +26,20 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="fsdp2",
-    summary="Python file with the device meshes and fully_shard settings of PyTorch's FSDP2.",
+    summary="A Python file with the device meshes and `fully_shard` settings for PyTorch FSDP2.",
     problems=("hierarchical_sharding",),
     suffixes=(".py",),
     write="planner.formats.hierarchical_sharding.fsdp2:write",
     options={
         **frameworks.OPTIONS,
-        "device": "device type of the mesh (default `cuda`, which ROCm answers to as well)",
+        "device": "device type of the mesh (default: `cuda`, which also covers ROCm)",
     },
+    target=Target(
+        program="PyTorch FSDP2",
+        loaded_in=("PyTorch 2.13.0",),
+        test="test_fsdp2.py::test_a_step_of_every_baseline",
+        note="A training step on four ranks matches a single device.",
+    ),
 )
 
 

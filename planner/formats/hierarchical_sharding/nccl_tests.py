@@ -34,7 +34,10 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="nccl-tests",
-    summary="Text of all_gather_perf, reduce_scatter_perf, all_reduce_perf as efficiency curves.",
+    summary=(
+        "nccl-tests output (all-gather, reduce-scatter, all-reduce), as bandwidth "
+        "efficiency curves."
+    ),
     problems=("hierarchical_sharding",),
     suffixes=(".txt", ".log", ".out"),
     read="planner.formats.hierarchical_sharding.nccl_tests:read",
@@ -42,16 +45,16 @@ FORMAT = Format(
     required=("rate",),
     options={
         "rate": (
-            "peak rate of a device at the level, as `450 GB/s`; needed without `instance`, whose "
-            "level has one"
+            "peak bandwidth per device at the measured level, such as `450 GB/s`; required "
+            "unless `instance` provides it"
         ),
-        "instance": "instance file whose machine gets the curves (default: a machine of one level)",
-        "level": "name of the level that was measured (default: the only one; `device` if new)",
-        "more": "further files, separated by commas; a folder is read whole",
-        "ranks": "number of ranks, where the text does not list them",
+        "instance": "instance file to add the curves to (default: a new instance with one level)",
+        "level": "name of the measured level (default: the only level; `device` in a new instance)",
+        "more": "additional files or folders, separated by commas",
+        "ranks": "number of ranks, if the output does not list them",
         "place": "`out_of_place` (default) or `in_place`",
-        "name": "name of the instance (default: of the file)",
-        "parameters": "parameters of the model of a new instance (default 7e9)",
+        "name": "name of the instance (default: the file name)",
+        "parameters": "parameter count of the model in a new instance (default: 7e9)",
     },
 )
 
@@ -68,7 +71,8 @@ def tool_of(sample: Sample) -> str | None:
     from planner.formats.hierarchical_sharding.collective_tests.rows import HEADER, ROW
 
     output = sample.inside(*(f"*{suffix}" for suffix in FORMAT.suffixes))
-    if not (output.has(HEADER) or output.has(rf"(?<![\w.]){ROW}")):
+    is_report = output.has_keys("alg_bw", "bus_bw")
+    if not (is_report or output.has(HEADER) or output.has(rf"(?<![\w.]){ROW}")):
         return None
     return "rccl-tests" if output.has(r"(?i)rccl|AMD Instinct") else "nccl-tests"
 

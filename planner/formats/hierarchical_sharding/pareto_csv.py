@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="pareto-csv",
-    summary="Memory, time and shardings of every plan on the front of memory and time.",
+    summary="The memory, time and sharding of every plan on the memory-time Pareto front.",
     problems=("hierarchical_sharding",),
     suffixes=(".csv",),
     write="planner.formats.hierarchical_sharding.pareto_csv:write",

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="pareto-svg",
-    summary="Picture of the front of memory and time, the plan ringed, the memory limit dashed.",
+    summary="A plot of the memory-time Pareto front, with the chosen plan and the memory limit.",
     problems=("hierarchical_sharding",),
     suffixes=(".svg",),
     write="planner.formats.hierarchical_sharding.pareto_svg:write",
     check="planner.formats.hierarchical_sharding.pareto_csv:check_front",
-    options={"title": "text above the picture (default: the name of the instance)"},
+    options={"title": "title of the plot (default: the instance name and the method)"},
 )
 
 

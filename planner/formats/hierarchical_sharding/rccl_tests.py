@@ -6,7 +6,7 @@ from planner.formats.sample import Match, Sample
 
 FORMAT = Format(
     name="rccl-tests",
-    summary="The same tables as written by rccl-tests on AMD machines.",
+    summary="rccl-tests output from AMD machines, read in the same way as that of nccl-tests.",
     problems=nccl_tests.FORMAT.problems,
     suffixes=nccl_tests.FORMAT.suffixes,
     read=nccl_tests.FORMAT.read,

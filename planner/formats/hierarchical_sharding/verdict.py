@@ -17,18 +17,22 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="verdict",
-    summary="Per framework: can it run the plan, the nearest plan it can run, and what that loses.",
+    summary=(
+        "For each framework: whether it can run the plan, the nearest plan it can run, and "
+        "the loss."
+    ),
     problems=("hierarchical_sharding",),
     suffixes=(".json", ".csv"),
     write="planner.formats.hierarchical_sharding.verdict:write",
     check="planner.formats.hierarchical_sharding.frameworks:plan_of",
-    options={"form": "`json` or `csv` (default: as the file ends, else `json`)"},
+    options={"form": "`json` or `csv` (default: from the file name extension, else `json`)"},
 )
 
 VERSION = "planner-verdict/1"
 _FIGURES = ("framework", "expressible", "time", "memory", "lost_time", "lost_memory")
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
 _REMARKS = ("refusal", "reason", "overhead", "fits")
+_UNITS = {"time": "s", "memory": "B", "lost_time": "s", "lost_memory": "B", "overhead": "B"}
 _HEAD = (*_FIGURES, *_STATES, "keep", "schedule", *_REMARKS)
 
 
@@ -43,7 +47,7 @@ def write(
     rows = [verdict_values(found, instance.view) for found in verdicts(instance, plan)]
     by_name = "csv" if path.suffix.lower() == ".csv" else "json"
     if options.choice("form", ("json", "csv"), by_name) == "csv":
-        return write_csv(path, _HEAD, map(_cells, rows))
+        return write_csv(path, _HEAD, map(_cells, rows), _UNITS)
     text = json_text(_document(result, instance, rows)) + "\n"
     return write_file(path, text)
 

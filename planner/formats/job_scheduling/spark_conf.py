@@ -3,18 +3,24 @@
 from pathlib import Path
 from typing import Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
     name="spark-conf",
-    summary="Spark properties: the executors, their cores and the scheduler mode.",
+    summary="Spark properties: the number of executors, their cores and the scheduler mode.",
     problems=("job_scheduling",),
     suffixes=(".conf",),
     write="planner.formats.job_scheduling.spark_conf:write",
-    options={"task_cpus": "The application's `spark.task.cpus`; default: 1."},
+    options={"task_cpus": "the application's `spark.task.cpus` (default: 1)"},
+    target=Target(
+        program="Spark",
+        loaded_in=("Spark 4.3.0",),
+        test="test_spark_conf.py::test_eight_executors_of_four_slots",
+        note="In local mode, it requests the planned executors and cores.",
+    ),
 )
 
 

@@ -21,14 +21,17 @@ from planner.models.base.errors import Finding, InputError
 
 FORMAT = Format(
     name="spark-events",
-    summary="A Spark event log: a file or the folder of a rolled log; plain, gzip, zstd or lz4.",
+    summary="A Spark event log: a file, or the folder of a rolling log; plain, gzip, zstd or lz4.",
     problems=("job_scheduling",),
     suffixes=(".jsonl", ".zstd", ".lz4", ".gz", ".inprogress"),
     read="planner.formats.job_scheduling.spark_events:read",
     signature="planner.formats.job_scheduling.spark_events:signature",
     options={
-        "application": "`true`: all is one job, in which a Spark job waits for those that had "
-        "ended when it was submitted. By default each arrives when the log says.",
+        "application": (
+            "`true` imports the application as one job, in which each Spark job depends on "
+            "those that had finished when it was submitted (default: separate jobs with their "
+            "logged arrival times)"
+        ),
     },
 )
 

@@ -63,14 +63,14 @@ def program(model: "Transformer | None") -> str:
 def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     """Yield the parts of a model that no argument builds."""
     if model.chunked and has_window(model, sequence):
-        yield Obstacle("attention in chunks", (f"model.sequence={model.window}",))
+        yield Obstacle("chunked attention", (f"model.sequence={model.window}",))
     if model.key_value_rank and model.attention_gate:
         yield Obstacle("a gate on latent attention", ("model.attention_gate=false",))
     if model.prediction_layers and (model.blocks or model.positions):
         what = "prediction layers of a model with `blocks` or learned positions"
         yield Obstacle(what, ("model.prediction_layers=0",))
     if model.index_heads and not model.index_tokens:
-        what = "sparse attention without the number of tokens that a query sees"
+        what = "sparse attention without the number of tokens that a query attends to"
         yield Obstacle(what, advice="give `model.index_tokens`")
 
 

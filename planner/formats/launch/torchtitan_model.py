@@ -65,7 +65,7 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     """Yield the parts of a model that the recipe cannot build."""
     flavor = flavor_of(model, sequence)
     if model.prediction_layers and not (flavor and flavor.family == "deepseek_v3"):
-        what = "prediction layers of another model than its DeepSeek-V3"
+        what = "multi-token prediction layers in a model other than its DeepSeek-V3"
         yield Obstacle(what, ("model.prediction_layers=0",))
     if flavor:
         return
@@ -74,7 +74,7 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
         "feed-forward blocks without a gate": not model.gated,
         "biases": model.biases,
         "learned positions": model.positions,
-        "attention in chunks": model.chunked and has_window,
+        "chunked attention": model.chunked and has_window,
         "latent attention with a window": model.key_value_rank and has_window,
         "sparse attention": model.index_heads,
         "gated attention or Gated DeltaNet other than in Qwen3-Next": (
@@ -135,7 +135,7 @@ LAYERS = {model.layers}
 HIDDEN = {model.hidden}
 VOCABULARY = {model.vocabulary}
 
-# Yours to set: these are not part of a planned model.
+# Adjust: these are not part of a planned model.
 ROPE_BASE = 10000.0
 NORM_EPSILON = 1e-5
 MATRIX = {{"weight": partial(init.normal_, std=0.02)}}
@@ -264,7 +264,7 @@ def attention(layer, split):
             value_head_dim={model.linear_value_size},
             **split,
         )
-    rotary = {model.effective_head_size} // 4  # Yours to set: the part of a head with RoPE.
+    rotary = {model.effective_head_size} // 4  # Adjust: the dimensions of a head with RoPE.
     return flavors._qwen35_attention_config(
         layer_id=layer,
         dim=HIDDEN,
@@ -299,7 +299,7 @@ def feed_forward(layer, split):
     experts = {{"dim": HIDDEN, "num_experts": {model.experts}, "top_k": {model.experts_per_token}}}
     return config_utils.make_moe_config(
         num_experts={model.experts},
-        # Yours to set: the scores of the router, and load balancing.
+        # Adjust: the scores of the router, and load balancing.
         router=config_utils.make_router_config(
             gate_param_init=MATRIX,
             score_func=Softmax.Config(),

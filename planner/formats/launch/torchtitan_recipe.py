@@ -101,7 +101,7 @@ def recipe(job: TorchTitanJob, model: "Transformer", sequence: int, notes: Seque
 
 {_import_lines(imports)}
 
-# Yours to set.
+# Adjust these to your run.
 TOKENIZER = "./assets/hf/model"  # A folder with the tokenizer's files from Hugging Face.
 DATASET = DATASETS["c4"]
 LEARNING_RATE = 3e-4

@@ -6,18 +6,23 @@ from typing import Any
 
 import yaml
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.model_placement.servers import Server, servers
 from planner.formats.options import Options
 from planner.loading.output import write_file
 
 FORMAT = Format(
     name="llama-swap",
-    summary="The `matrix` and `hooks` of a llama-swap configuration.",
+    summary="The `matrix` and `hooks` sections of a llama-swap configuration.",
     problems=("model_placement",),
     suffixes=(".yaml",),
     write=f"{__name__}:write",
-    options={"node": "Name of the node to write, where several are in use."},
+    options={"node": "the node to export; required if the plan uses several"},
+    target=Target(
+        program="llama-swap",
+        test="test_llama_swap.py::test_replayed_waiting",
+        note="A test against llama-swap exists, but it has never been run.",
+    ),
 )
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from planner.models.base.readable import readable
 from planner.models.model_placement.instance import SLACK, Model, Node
 from planner.models.model_placement.replay import routed
 
-NODE = {"node": "Name of the node to write; default: every node in use."}
+NODE = {"node": "the node to export (default: every node in use)"}
 
 log = logging.getLogger(__name__)
 

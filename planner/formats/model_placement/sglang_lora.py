@@ -6,17 +6,23 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.model_placement.servers import NODE, Server, servers, write_flags
 from planner.formats.options import Options
 
 FORMAT = Format(
     name="sglang-lora",
-    summary="Flags of SGLang for the LoRA adapters of each node, with the residents pinned.",
+    summary="SGLang flags for the LoRA adapters of each node, with the resident adapters pinned.",
     problems=("model_placement",),
     suffixes=(".txt",),
     write=f"{__name__}:write",
     options=NODE,
+    target=Target(
+        program="SGLang",
+        loaded_in=("SGLang 1.0.1",),
+        test="test_server_flags.py::test_sglang_overlaps_and_keeps_the_residents",
+        note="It accepts the flags and keeps the pinned adapters; no server was started.",
+    ),
 )
 
 _FOOTER = "For SGLang 1.0. Requests to the base model take one of the slots that are not pinned."

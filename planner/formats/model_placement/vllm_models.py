@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.model_placement.servers import NODE, Server, servers, write_flags
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
@@ -19,11 +19,17 @@ from planner.models.model_placement.instance import SLACK
 
 FORMAT = Format(
     name="vllm-models",
-    summary="Flags of `vllm serve` for each node: LoRA adapters, or whole models with sleep mode.",
+    summary="`vllm serve` flags for each node: LoRA adapters, or full models with sleep mode.",
     problems=("model_placement",),
     suffixes=(".txt",),
     write=f"{__name__}:write",
-    options={**NODE, "mode": "`lora` or `sleep`; default: `lora` if all nodes have `slots`."},
+    options={**NODE, "mode": "`lora` or `sleep` (default: `lora` if all nodes have `slots`)"},
+    target=Target(
+        program="vLLM",
+        loaded_in=("vLLM 0.35.0",),
+        test="test_server_flags.py::test_vllm_grants_every_server_a_cache",
+        note="It accepts the flags; no server was started.",
+    ),
 )
 
 FIRST_PORT = 8000

@@ -13,11 +13,18 @@ from planner.models.base.errors import CapabilityError
 
 FORMAT = Format(
     name="split-points",
-    summary="JSON: layers of each side and tensors sent; `by_bandwidth`, the least latency's cuts.",
+    summary=(
+        "The layers on each side, the tensors sent, and the fastest split at each "
+        "bandwidth, as JSON."
+    ),
     problems=("network_split",),
     suffixes=(".json",),
     write=f"{__name__}:write",
-    options={"by_bandwidth": "`true` lists the cuts above 3,000 edges too, which is slow."},
+    options={
+        "by_bandwidth": (
+            "`true` lists the split at each bandwidth even above 3,000 edges, which is slow"
+        )
+    },
 )
 
 

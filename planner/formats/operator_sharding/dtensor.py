@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
 
@@ -15,10 +15,16 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="dtensor",
-    summary="Python file with the DTensor placements of parameters, activations and gradients.",
+    summary="A Python file with the DTensor placements of parameters, activations and gradients.",
     problems=("operator_sharding",),
     suffixes=(".py",),
     write="planner.formats.operator_sharding.dtensor:write",
+    target=Target(
+        program="PyTorch DTensor",
+        loaded_in=("PyTorch 2.13.0",),
+        test="test_sharded_operators.py::test_dtensor_on_four_ranks",
+        note="Loss and gradients on four ranks match a single device.",
+    ),
 )
 
 _HEAD = '''"""DTensor placements, written by topoplan.

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
 
@@ -14,10 +14,16 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="jax",
-    summary="Python file with a PartitionSpec per parameter and constraints on activations.",
+    summary="A Python file for JAX with a PartitionSpec per parameter and activation constraints.",
     problems=("operator_sharding",),
     suffixes=(".py",),
     write="planner.formats.operator_sharding.jax:write",
+    target=Target(
+        program="JAX",
+        loaded_in=("JAX 0.10.2",),
+        test="test_sharded_operators.py::test_jax_on_eight_devices",
+        note="Loss and gradients on eight devices match a single device.",
+    ),
 )
 
 _HEAD = '''"""Shardings for JAX, written by topoplan.

@@ -4,7 +4,7 @@ import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.launch.megatron import arguments, megatron_settings
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
@@ -18,10 +18,17 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="megatron-layout",
-    summary="Flags of Megatron-LM for tensor, sequence and data parallelism, one per line.",
+    summary="Megatron-LM flags for tensor, sequence and data parallelism, one per line.",
     problems=("operator_sharding",),
     suffixes=(".txt",),
     write="planner.formats.operator_sharding.megatron:write",
+    target=Target(
+        program="Megatron-LM",
+        test="test_megatron_buffers.py::test_weights_and_gradients_are_not_sharded",
+        note=(
+            "A test translates the flags into Megatron-Core settings and compares the buffer sizes."
+        ),
+    ),
 )
 
 log = logging.getLogger(__name__)

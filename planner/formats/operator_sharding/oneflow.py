@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
 
@@ -14,10 +14,11 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="oneflow",
-    summary="Python file with the placement and the sbp of every tensor; two mesh dimensions.",
+    summary="A Python file with OneFlow's placement and SBP of every tensor; two mesh dimensions.",
     problems=("operator_sharding",),
     suffixes=(".py",),
     write="planner.formats.operator_sharding.oneflow:write",
+    target=Target(program="OneFlow"),
 )
 
 _HEAD = '''"""SBP signatures for OneFlow, written by topoplan.

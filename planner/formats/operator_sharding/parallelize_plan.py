@@ -7,7 +7,7 @@ operators work on the local shards that they receive.
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.operator_sharding import script
 from planner.formats.operator_sharding.dtensor import spell_word
 from planner.formats.options import Options
@@ -21,10 +21,19 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="parallelize-plan",
-    summary="Python file with ColwiseParallel, RowwiseParallel and SequenceParallel per module.",
+    summary=(
+        "A PyTorch tensor-parallel plan: ColwiseParallel, RowwiseParallel or "
+        "SequenceParallel per module."
+    ),
     problems=("operator_sharding",),
     suffixes=(".py",),
     write="planner.formats.operator_sharding.parallelize_plan:write",
+    target=Target(
+        program="PyTorch tensor parallelism",
+        loaded_in=("PyTorch 2.13.0",),
+        test="test_sharded_operators.py::test_parallelize_plan_on_four_ranks",
+        note="Loss and gradients on four ranks match a single device.",
+    ),
 )
 
 _HEAD = '''"""Tensor-parallel styles, written by topoplan.

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="framework-verdict",
-    summary="Per framework: can it run the signatures, its own best plan, and what that loses.",
+    summary="For each framework: whether it can run the sharding, its own best plan, and the loss.",
     problems=("operator_sharding",),
     suffixes=(".json",),
     write="planner.formats.operator_sharding.verdict:write",

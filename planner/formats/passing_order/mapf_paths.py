@@ -27,14 +27,16 @@ from planner.models.base.quantities import DURATION
 
 FORMAT = Format(
     name="mapf-paths",
-    summary="Paths of a MAPF solver: a line per robot or per step (LaCAM), or a YAML `schedule`.",
+    summary=(
+        "Paths from a MAPF solver: one line per robot or per step (LaCAM), or a YAML `schedule`."
+    ),
     problems=("passing_order",),
     suffixes=(".txt", ".path", ".yaml"),
     read="planner.formats.passing_order.mapf_paths:read",
     signature="planner.formats.passing_order.mapf_paths:signature",
     options={
-        "step": "time from one cell to the next (default 1 s)",
-        "at_goal": "whether robots `stay` on their last cell or `leave` the floor (default stay)",
+        "step": "travel time between adjacent cells (default: 1 s)",
+        "at_goal": "whether robots `stay` (default) on their last cell or `leave` the floor",
     },
 )
 Paths = list[tuple[str, list[tuple[str, int]]]]

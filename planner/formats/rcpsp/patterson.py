@@ -18,7 +18,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="patterson",
-    summary="Projects in Patterson's format (.rcp), as RanGen and the RG300 set write them.",
+    summary="A project in Patterson format (.rcp), as used by RanGen and the RG300 set.",
     problems=("rcpsp",),
     suffixes=(".rcp",),
     read="planner.formats.rcpsp.patterson:read",

@@ -17,7 +17,7 @@ from planner.formats.yaml_writer import InstanceData
 
 FORMAT = Format(
     name="progen-max",
-    summary="Projects with minimum and maximum time lags (.sch), as ProGen/max writes them.",
+    summary="An RCPSP/max project with minimum and maximum time lags, in ProGen/max format (.sch).",
     problems=("rcpsp",),
     suffixes=(".sch",),
     read="planner.formats.rcpsp.progen_max:read",

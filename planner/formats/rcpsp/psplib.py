@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="psplib",
-    summary="Projects of PSPLIB and MMLIB (.sm, .mm); writes start, end and mode of every job.",
+    summary=(
+        "A PSPLIB or MMLIB project (.sm, .mm); the export lists each job's start, end and mode."
+    ),
     problems=("rcpsp",),
     suffixes=(".sm", ".mm"),
     read="planner.formats.rcpsp.psplib:read",

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="utilisation-csv",
-    summary="Utilisation of the plan and of each published method over the grid of bandwidths.",
+    summary="Compute utilisation of the plan and of each published method at each bandwidth.",
     problems=("wan_training",),
     suffixes=(".csv",),
     write="planner.formats.wan_training.utilisation_csv:write",

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="variants-csv",
-    summary="The Pareto front: objective, memory overhead, period and staleness per variant.",
+    summary="The Pareto front: objective, memory overhead, period and staleness of each variant.",
     problems=("wan_training",),
     suffixes=(".csv",),
     write="planner.formats.wan_training.variants_csv:write",
@@ -46,4 +46,8 @@ def write(result: "Result", instance: "WanTraining", path: Path, options: Option
         proof.front_staleness.tolist(),
     )
     costs = ("memory_overhead", "synchronisation_period", "staleness")
-    return write_csv(path, ("variant", instance.objective, *costs), zip(*columns, strict=True))
+    units = {"memory_overhead": "B", "synchronisation_period": "steps", "staleness": "steps"}
+    if instance.objective == "required_bandwidth":
+        units[instance.objective] = "B/s"
+    head = ("variant", instance.objective, *costs)
+    return write_csv(path, head, zip(*columns, strict=True), units)

@@ -10,10 +10,11 @@ from planner.models.base.quantities import SIZE
 
 OPTIONS = {
     "workload": (
-        "auto, halving_doubling, ring, direct or all_to_all over all hosts; auto takes "
-        "halving_doubling for a power of two hosts, else ring (default auto)"
+        "collective over all hosts: auto, halving_doubling, ring, direct or all_to_all "
+        "(default: auto, which is halving_doubling if the host count is a power of two, "
+        "else ring)"
     ),
-    "size": "buffer of a rank, for example 64 MB (default 16 MB)",
+    "size": "buffer size per rank, for example 64 MB (default: 16 MB)",
 }
 """The options an importer with a default workload offers."""
 CHOICES = ("auto", "halving_doubling", "ring", "direct", "all_to_all")

@@ -14,12 +14,12 @@ from planner.models.base.readable import readable
 
 OPTIONS = {
     "costs": (
-        "cost of an exchange: unit (1, which counts messages), latency (0.0085 ms/km + 4 "
-        "ms) or time (latency and transfer, in ms) (default unit)"
+        "cost of one exchange: `unit` (1, which counts messages), `latency` (0.0085 "
+        "ms/km + 4 ms) or `time` (latency plus transfer time, in ms) (default: unit)"
     ),
-    "message_size": "data sent in one exchange, for example 45 Mbit (default: not given)",
-    "bandwidth": "rate of links that have none in the file (default: none)",
-    "objective": "objective of the instance (default fewest_messages)",
+    "message_size": "data that a worker sends per exchange, for example 45 Mbit (default: none)",
+    "bandwidth": "bandwidth of links that have none in the file (default: none)",
+    "objective": "objective of the instance (default: fewest_messages)",
 }
 """Options of every format that reads a network of workers."""
 COSTS = ("unit", "latency", "time")
