@@ -140,7 +140,7 @@ def applicable_exports(
     """Return the formats to which this result can be exported.
 
     A format that only needs an option, such as the node to write a file for, is included. No file
-    is written. The parameters are those of `export`.
+    is kept. The parameters are those of `export`.
 
     Raises
     ------

@@ -12,7 +12,7 @@ from planner.catalog.problem import resolve
 from planner.formats.format import Format
 from planner.formats.options import MissingOptionError, Options
 from planner.formats.registry import formats
-from planner.loading.output import dry_run
+from planner.loading.output import skipping_generated
 from planner.models.base.errors import CapabilityError, InputError
 
 if TYPE_CHECKING:
@@ -23,8 +23,11 @@ if TYPE_CHECKING:
 def applicable(result: "Result", instance: "Instance") -> list[Format]:
     """Return the formats whose exporter accepts the result, or only asks for an option."""
     offered = [kind for kind in formats() if kind.serves(instance.problem)]
-    # The folder is for plug-ins that write their files without `write_files`.
-    with tempfile.TemporaryDirectory(prefix="planner-") as folder, dry_run(), _without_logging():
+    with (
+        tempfile.TemporaryDirectory(prefix="planner-") as folder,
+        skipping_generated(),
+        _without_logging(),
+    ):
         return [kind for kind in offered if _accepts(kind, result, instance, Path(folder))]
 
 
@@ -48,7 +51,7 @@ def _accepts(kind: Format, result: "Result", instance: "Instance", folder: Path)
 
 @contextmanager
 def _without_logging() -> Iterator[None]:
-    """Drop the log records of this thread: they are notes about files that are not written."""
+    """Drop the log records of this thread: they are notes about files that are not kept."""
     thread = threading.get_ident()
 
     def is_from_another_thread(record: logging.LogRecord) -> bool:

@@ -30,7 +30,7 @@ def write_csv(
     if repeated:
         names += repeated.values()
         rows = ([*row, *(row[column] for column in repeated)] for row in map(tuple, rows))
-    # A generator refuses a plan only once it is started, and a dry run has to see that too.
+    # A generator refuses a plan only once it is started, and a trial run has to see that too.
     remaining = iter(rows)
     first = list(itertools.islice(remaining, 1))
 

@@ -18,17 +18,20 @@ Content = str | bytes | Callable[[IO[bytes]], object]
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 _DESCRIPTORS = ("/dev/stdout", "/dev/stderr", "/dev/fd/*", "/proc/*/fd/*")
-_IS_DRY_RUN = ContextVar("is_dry_run", default=False)
+_SKIPS_GENERATED = ContextVar("skips_generated", default=False)
 
 
 @contextmanager
-def dry_run() -> Iterator[None]:
-    """Make `write_files` do nothing in this thread: content functions are not called either."""
-    token = _IS_DRY_RUN.set(True)
+def skipping_generated() -> Iterator[None]:
+    """Make `write_files`, in this thread, skip files whose content a function generates.
+
+    Those are the large ones. Others are still written, as some exporters read them back.
+    """
+    token = _SKIPS_GENERATED.set(True)
     try:
         yield
     finally:
-        _IS_DRY_RUN.reset(token)
+        _SKIPS_GENERATED.reset(token)
 
 
 def write_files(files: Mapping[Path, Content]) -> list[Path]:
@@ -38,7 +41,7 @@ def write_files(files: Mapping[Path, Content]) -> list[Path]:
     its permissions, a symbolic link keeps pointing at it, and devices and pipes are written to
     directly. Raises `OSError`, whose `filename` is the path that failed.
     """
-    if _IS_DRY_RUN.get():
+    if _SKIPS_GENERATED.get() and any(map(callable, files.values())):
         return list(files)
     streams = [path for path in files if is_stream(path)]
     targets = {path: Path(os.path.realpath(path)) for path in files if path not in streams}

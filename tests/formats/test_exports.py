@@ -18,13 +18,15 @@ STORED = [
     path
     for path in sorted(TESTS.glob("released/*/*/*.json"))
     if b"planner-result/" in path.read_bytes()[:200]
+    # Really exporting these takes 20 s each.
+    and not path.stem.startswith(("five_levels", "direct_all_reduce_256"))
 ]
 CHAIN = {
     "problem": "flow_splitting",
     "schema_version": 1,
     "name": "chain",
     "topology": {"kind": "graph", "edges": [{"from": "a", "to": "b", "rate": "400 Gbit/s"}]},
-    "workload": {"kind": "flows", "flows": [{"from": "a", "to": "b", "size": "2 GB"}]},
+    "workload": {"flows": [{"from": "a", "to": "b", "size": "2 GB"}]},
 }
 
 

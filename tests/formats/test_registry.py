@@ -87,7 +87,7 @@ def test_unknown_option_names_the_known_ones(tmp_path):
         ({"size": "16"}, "no unit"),
         ({"size": "0 MB"}, "above zero"),
         ({"size": 16}, "no unit"),
-        ({"workload": "gossip"}, "none of the choices"),
+        ({"workload": "gossip"}, "not one of the choices"),
     ],
 )
 def test_bad_option_value_is_refused(tmp_path, options, part):

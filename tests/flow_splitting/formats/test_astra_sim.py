@@ -270,7 +270,7 @@ def test_many_faults_are_summed_up(read):
     with pytest.raises(InputError) as caught:
         read("500 1 400\n1\n" + "x\n" * 400)
     assert len(caught.value.findings) == 51
-    assert "350 more faults" in caught.value.findings[-1].message
+    assert "350 more errors" in caught.value.findings[-1].message
 
 
 def test_unreadable_sources_are_refused(tmp_path):

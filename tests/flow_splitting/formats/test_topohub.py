@@ -120,7 +120,7 @@ def test_loops_are_left_out_and_told(read):
     edges = [*network()["edges"], {"source": 1, "target": 1}]
     values = read(network(edges=edges))
     assert len(values["topology"]["links"]) == 2
-    assert "to itself" in " ".join(values.header)
+    assert "self-loops" in " ".join(values.header)
 
 
 def test_names_are_made_usable_and_told(read):

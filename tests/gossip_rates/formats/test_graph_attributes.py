@@ -93,7 +93,7 @@ def test_repeated_labels_give_way_to_ids(read):
     """Where a label stands for two nodes, the ids are the names, and the file says so."""
     data = read("graphml", graphml("Router", "Router", "Switch"))
     assert data["topology"]["nodes"] == ["n0", "n1", "n2"]
-    assert "called by their ids" in data.comments["topology"]
+    assert "named by their IDs" in data.comments["topology"]
 
 
 @pytest.mark.parametrize(
@@ -175,7 +175,7 @@ def test_capacities_of_node_link_json(read):
     }
     data = read("topohub", json.dumps(values))
     assert [link["rate"] for link in data["topology"]["links"]] == [100, 10]
-    assert "1 edges have the capacity 0" in " ".join(data.header)
+    assert "1 edges have capacity 0" in " ".join(data.header)
     assert pl.load(dict(data)).view.network.rate.tolist() == [100, 100, 10, 10]
     assert read("topohub", json.dumps(values), capacity=20)["topology"]["link_rate"] == 20
     values["edges"][0]["capacity"] = "100 Gbit/s"

@@ -73,7 +73,7 @@ def test_gml_gives_workers_and_unit_costs(read):
         {"a": "London", "b": "London_2"},
     ]
     assert pl.load(dict(data)).view.cost.tolist() == [1, 1]
-    assert "itself" in instance_text(data)
+    assert "self-loops" in instance_text(data)
 
 
 def test_figures_stay_as_they_are_written(read):
