@@ -14,12 +14,12 @@ from planner.loading.words import quote, shorten
 from planner.models.base.errors import Finding, InputError
 from planner.results.judge import planner_version
 from planner.service.guard import Guard, answer
-from planner.service.routes import Service, general, jobs, solves, studies
+from planner.service.routes import Service, general, imports, jobs, solves, studies
 from planner.service.troubles import MEDIA_TYPE, Refusal
 
 FAULTS = {
     "request-invalid": (
-        "A key or parameter of a request is missing, unknown or of another type (HTTP 422).",
+        "A key or parameter of a request is missing, unknown or of the wrong type (HTTP 422).",
         '`{"seed": "one"}`',
         "See `/v1/openapi.json`.",
     ),
@@ -29,18 +29,18 @@ STATIC = Path(__file__).with_name("static")
 
 _SEE = "`/v1/openapi.json` describes every route."
 _ERRORS = {
-    400: "The body is no JSON, or the host is not this server.",
+    400: "The body is not JSON, or the host is not this server.",
     401: "The token is missing or wrong.",
-    403: "The request comes from a foreign page.",
-    404: "There is no such thing.",
+    403: "The request comes from another origin.",
+    404: "Not found.",
     409: "The job is not in a state for this, or the key was used for another request.",
     410: "This part of the job was lost when the store was damaged.",
     413: "The body is too large.",
     415: "The body is not `application/json`.",
-    422: "The request has faults; `findings` lists them.",
+    422: "The request has errors; `findings` lists them.",
     429: "The queue is full, or too many streams are open.",
     500: "The planner failed; the log has more.",
-    503: "The server shuts down, or its store cannot be used.",
+    503: "The server is shutting down, or its store cannot be used.",
 }
 
 
@@ -49,7 +49,7 @@ def application(service: Service) -> FastAPI:
     content = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Trouble"}}}
     app = _Application(
         title="topoplan",
-        summary="Plans with a bound that can be re-checked without a solver.",
+        summary="Plans with a bound that can be verified without a solver.",
         version=planner_version(),
         openapi_url="/v1/openapi.json",
         # Their pages load scripts from the internet.
@@ -62,7 +62,7 @@ def application(service: Service) -> FastAPI:
     )
     app.state.service = service
     app.add_middleware(Guard, settings=service.settings)
-    own = (general.router, solves.router, studies.router)
+    own = (general.router, imports.router, solves.router, studies.router)
     for router in (*own, jobs.router_of("solve"), jobs.router_of("study")):
         app.include_router(router)
     app.add_route("/", lambda request: FileResponse(STATIC / "index.html"))

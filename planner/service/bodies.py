@@ -5,9 +5,11 @@ from typing import Annotated, Any, Literal
 from pydantic import ConfigDict, Field
 
 from planner.api.explain import Explanation
+from planner.catalog.problem import Task
 from planner.models.base.errors import Finding
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.record import Record
+from planner.models.descriptions.job import Framework, Precision
 from planner.results.records import Status
 from planner.solvers.contract import Proves, StopReason
 from planner.studies.fields import Fields
@@ -20,7 +22,7 @@ _PROJECT = "problem: rcpsp\nschema_version: 1\nname: one\nactivities: [{name: a,
 
 
 class Binary(Record):
-    """A file that is no text in UTF-8."""
+    """A file that is not UTF-8 text."""
 
     base64: str
 
@@ -35,16 +37,16 @@ class Body(Record):
     model_config = ConfigDict(strict=True, defer_build=False)
 
     files: Files = Field(default={}, max_length=100)
-    """Side-cars, and instances of a study, by the name they are referred to with."""
+    """Data files, and the instances of a study, by the names that refer to them."""
 
 
 class InstanceBody(Body):
     """An instance, and what to change in it."""
 
     instance: Written = Field(examples=[_PROJECT])
-    """The text of a YAML, JSON or TOML file, so that faults have lines; or its data."""
+    """The text of a YAML, JSON or TOML file, so that errors have line numbers; or its data."""
     file_name: str = Field("instance", min_length=1, max_length=200)
-    """What faults and the result call that text."""
+    """The name of that text in errors and in the result."""
     changes: dict[str, Any] | list[str] = Field(default=[])
     """Values by path, or `path=value` texts as for `--set`."""
 
@@ -56,7 +58,7 @@ class SolveBody(InstanceBody):
     time_limit: Annotated[float, Field(gt=0)] | str | None = None
     """Seconds, or a text such as `10 min`; 60 s if not given."""
     gap: Annotated[float, Field(ge=0)] | str | None = None
-    """A share, or a text such as `1 %`; 1e-6 if not given."""
+    """A fraction, or a text such as `1 %`; 1e-6 if not given."""
     seed: int = Field(0, ge=0)
     options: dict[str, Any] = Field(default={})
     previous: str | None = None
@@ -74,7 +76,56 @@ class ResultBody(Body):
     """A result file; its `.npz`, if it has one, is among the `files`."""
 
     result: Written
-    """Best as text: its digest tells `1.0` from `1`, and many JSON libraries do not."""
+    """Send it as text: its digest distinguishes `1.0` from `1`, unlike many JSON libraries."""
+
+
+class UploadBody(Body):
+    """Files of other tools, under plain names without a folder."""
+
+
+class ImportBody(UploadBody):
+    """The arguments of `planner import`."""
+
+    format: str = Field(examples=["psplib"])
+    file: str
+    """Which of `files` to import; options can name the others."""
+    options: dict[str, str] = Field(default={})
+
+
+class TrainingBody(UploadBody):
+    """The arguments of `planner train`."""
+
+    model: str = Field(examples=["llama-3-8b"], max_length=200)
+    """A model of the catalog, or the name of a Hugging Face `config.json` in `files`."""
+    gpus: str = Field(examples=["H100:64,A100-80G:32"], max_length=1000)
+    """`NAME:COUNT` or `NAME:NODESxGPUS` for each kind of GPU."""
+    batch: int = Field(ge=1, le=10**12, examples=[256])
+    """Global batch size, in sequences."""
+    sequence: int = Field(ge=1, le=10**12, examples=[4096])
+    """Sequence length, in tokens."""
+    precision: Precision = "bf16"
+    framework: Framework = "megatron"
+    name: str = Field("", max_length=100)
+    """Of the instance; by default that of the model."""
+
+
+class TrainingChoices(Record):
+    """The values that the training form offers."""
+
+    models: list[str]
+    gpus: list[str]
+    frameworks: list[str]
+    precisions: list[str]
+
+
+class Imported(Record):
+    """An instance; without `notes`, this is the body of a solve."""
+
+    instance: str
+    file_name: str
+    files: Files = Field(default={})
+    notes: tuple[str, ...] = ()
+    """What was assumed or left out."""
 
 
 def _study_keys(schema: dict[str, Any]) -> None:
@@ -95,7 +146,7 @@ class StudyBody(Body):
 
 
 class Trouble(Record):
-    """Why a request or a job came to nothing (RFC 9457)."""
+    """Why a request or a job failed (RFC 9457)."""
 
     status: int
     title: str
@@ -106,7 +157,7 @@ class Trouble(Record):
 
 
 class Checked(Record):
-    """Every fault of an instance or a study; without one, what it holds."""
+    """All errors of an instance or a study; if there are none, a summary of it."""
 
     ok: bool
     kind: Literal["instance", "study", "result"] = "instance"
@@ -119,7 +170,7 @@ class Checked(Record):
     quantities: dict[str, str] = Field(default={})
     """As they were understood, by field."""
     notes: tuple[str, ...] = ()
-    """What was read otherwise than it is written."""
+    """Where the input was interpreted or adjusted."""
 
 
 class Scale(Record):
@@ -131,7 +182,7 @@ class Scale(Record):
 
 
 class Progress(Record):
-    """What a method claims so far, in base units; only the result is re-checked."""
+    """What a method claims so far, in base units; only the result is verified."""
 
     elapsed: float
     phase: str
@@ -171,6 +222,8 @@ class Job(Record):
     status: Status | None = None
     stopped_by: StopReason | None = None
     headline: str | None = None
+    warnings: int = 0
+    """How many warnings the result has."""
     has_result: bool = False
     error: Trouble | None = None
 
@@ -181,7 +234,7 @@ class Job(Record):
 
 
 class Table(Record):
-    """Texts for people."""
+    """A table of formatted cells."""
 
     title: str = ""
     head: list[str]
@@ -192,7 +245,7 @@ class Table(Record):
 
 
 class Drawing(Record):
-    """A picture with its words."""
+    """A plot with its title, caption and table."""
 
     name: str
     title: str
@@ -232,7 +285,7 @@ class View(Record):
     explanation: Explanation
     verified: bool
     on_trust: bool
-    """Whether the bound, or that there is no plan, is only a solver's word."""
+    """Whether the bound, or the infeasibility, is solver-reported and not verified."""
     method: str
     seconds: float | None
     notes: tuple[str, ...]
@@ -242,6 +295,8 @@ class View(Record):
     plan: Table | None
     fields: list[Setting]
     sidecars: list[str]
+    assumptions: tuple[str, ...] = ()
+    """What a predicted training step assumes about the hardware and the software."""
 
 
 class Offered(Record):
@@ -251,6 +306,12 @@ class Offered(Record):
     summary: str
     proves: Proves | None = None
     options: dict[str, str] = Field(default={})
+    required: tuple[str, ...] = ()
+    """The options that an import needs."""
+    suffixes: tuple[str, ...] = ()
+    """Usual endings of a format's files."""
+    problems: tuple[str, ...] = ()
+    """The problems that a format serves; all if empty."""
 
 
 class Problem(Record):
@@ -259,6 +320,7 @@ class Problem(Record):
     name: str
     title: str
     summary: str
+    task: Task
     methods: list[Offered]
     exports: list[Offered]
     scenarios: list[Offered]

@@ -4,9 +4,13 @@ import base64
 import re
 from pathlib import Path
 
+from planner.api.exchange import applicable_exports
 from planner.catalog import get, problems
+from planner.formats.format import Format
 from planner.formats.registry import formats
 from planner.service.bodies import Binary, Example, Files, Offered, Problem
+from planner.service.solves import Solved, empty_folder
+from planner.service.uploads import importers
 
 _PACKAGE = Path(__file__).parents[1]
 _COMMANDS = re.compile(r"^#\s+(planner (check|solve) FILE|`planner schema).*\n", re.MULTILINE)
@@ -20,13 +24,14 @@ def offered() -> list[Problem]:
             name=problem.name,
             title=problem.title,
             summary=problem.summary,
+            task=problem.task,
             methods=[
                 Offered(name=one.name, summary=one.summary, proves=one.proves, options=one.options)
                 for one in problem.solver_room().METHODS
                 if one.instead is None
             ],
             exports=[
-                Offered(name=one.name, summary=one.summary, options=one.options)
+                _format(one)
                 for one in sorted(formats(), key=lambda one: not one.problems)
                 if one.writes and one.serves(problem.name)
             ],
@@ -37,6 +42,29 @@ def offered() -> list[Problem]:
         )
         for problem in problems()
     ]
+
+
+def imports() -> list[Offered]:
+    """Return the formats that uploads can be in."""
+    return [_format(kind) for kind in importers()]
+
+
+def exports(solved: Solved) -> list[Offered]:
+    """Return the formats that can hold a result, those of its own problem first."""
+    with empty_folder():
+        found = applicable_exports(solved.result())
+    return [_format(kind) for kind in sorted(found, key=lambda kind: not kind.problems)]
+
+
+def _format(kind: Format) -> Offered:
+    return Offered(
+        name=kind.name,
+        summary=kind.summary,
+        options=kind.options,
+        required=kind.required,
+        suffixes=kind.suffixes,
+        problems=kind.problems,
+    )
 
 
 def examples(name: str) -> list[Example]:

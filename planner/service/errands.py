@@ -12,7 +12,7 @@ from planner.solvers.isolation import parts_isolated
 
 FAULTS = {
     "too-slow": (
-        "A check, evaluation, picture or export takes a server more than 30 s (HTTP 422).",
+        "A check, import, evaluation, plot or export takes the server more than 30 s (HTTP 422).",
         "the proof of a very large instance",
         "Use the command line, which has no such limit.",
     ),

@@ -28,13 +28,13 @@ FAULTS = {
         "Send `Authorization: Bearer TOKEN`; in a browser it is the password.",
     ),
     "body-not-json": (
-        "The body of a request is no JSON, or does not say that it is (HTTP 400, 415).",
+        "The body of a request is not JSON, or lacks that content type (HTTP 400, 415).",
         "`curl -d @fabric.yaml`",
         "Send JSON as `application/json`, the text of the file in `instance`.",
     ),
     "body-too-large": (
         "A request has more than 10 MB (HTTP 413).",
-        "a large side-car",
+        "a large data file",
         "Use the command line.",
     ),
 }
@@ -123,7 +123,9 @@ class Guard:
             body += chunk
             if len(body) > most:
                 detail = f"the request has more than {most / 1e6:g} MB"
-                raise Refusal(413, "body-too-large", detail, "Use the command line for this one.")
+                raise Refusal(
+                    413, "body-too-large", detail, "Use the command line for files of this size."
+                )
         kind = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
         if request.method == "POST" and (body or kind) and kind != "application/json":
             raise Refusal(415, "body-not-json", f"the body is {quote(kind or 'unnamed')}", _JSON)
@@ -133,7 +135,7 @@ class Guard:
                 from_json(body, allow_inf_nan=False, cache_strings=False)
             except ValueError as error:
                 raise Refusal(
-                    400, "body-not-json", f"the body is no JSON: {error}", _JSON
+                    400, "body-not-json", f"the body is not JSON: {error}", _JSON
                 ) from None
         return bytes(body)
 

@@ -38,12 +38,12 @@ from planner.studies.study import Study
 
 FAULTS = {
     "file-not-sent": (
-        "A request names a file that it does not bring; a server reads none of its machine.",
+        "A request names a file that it does not include; the server reads no local files.",
         "`file: demand.csv` without `files`",
         "Drop the file into the page too, or send it in `files`.",
     ),
     "server-limit": (
-        "A request asks for more time, cases or threads than the server gives.",
+        "A request asks for more time, cases or threads than the server allows.",
         "`time_limit: 2 h`",
         "Ask for less, or use the command line.",
     ),
@@ -81,7 +81,9 @@ class Sent:
         try:
             return base64.b64decode("".join(found.base64.split()), validate=True)
         except ValueError:
-            raise fault("file-not-sent", f"{quote(key)} is no base64", "Encode it anew.") from None
+            raise fault(
+                "file-not-sent", f"{quote(key)} is not base64", "Encode it again."
+            ) from None
 
 
 def is_file_name(text: str) -> bool:
@@ -138,7 +140,7 @@ def time_limit(body: SolveBody, settings: Settings) -> float:
     given = settings.time if body.time_limit is None else body.time_limit
     seconds = read_seconds(given) if isinstance(given, str) else given
     if seconds > settings.max_time:
-        message = f"this server gives a solve at most {settings.max_time:g} s"
+        message = f"this server limits a solve to {settings.max_time:g} s"
         fix = "Ask for less, or start it with a longer --max-time."
         raise refuse("server-limit", message, fix, "time_limit")
     return seconds

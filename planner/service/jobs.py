@@ -22,9 +22,9 @@ from planner.studies.store import Store
 
 FAULTS = {
     "not-found": (
-        "The server has no such route, job, picture or case (HTTP 404, 405).",
-        "a job that made room for newer ones",
-        "Check the address; pin jobs that are to stay.",
+        "The server has no such route, job, plot or case (HTTP 404, 405).",
+        "an old job that was removed",
+        "Check the address; pin the jobs that you want to keep.",
     ),
     "not-finished": (
         "The job has not ended yet (HTTP 409).",
@@ -42,12 +42,12 @@ FAULTS = {
         "Send the job again.",
     ),
     "key-reused": (
-        "An `Idempotency-Key` comes with another request than before (HTTP 409).",
+        "An `Idempotency-Key` was already used for a different request (HTTP 409).",
         "one key for all solves",
-        "Take a new key for each new request.",
+        "Use a new key for each new request.",
     ),
     "queue-full": (
-        "As many jobs wait as the server allows (HTTP 429).",
+        "The job queue is full (HTTP 429).",
         "the 101st",
         "Try again after `Retry-After` seconds.",
     ),
@@ -115,7 +115,7 @@ class Jobs:
         for record, earlier in self._rows(query, key):
             if json.loads(earlier) != json.loads(request):
                 detail = "the Idempotency-Key was used for another request"
-                raise Refusal(409, "key-reused", detail, "Take a new key for each new request.")
+                raise Refusal(409, "key-reused", detail, "Use a new key for each new request.")
             return Job.model_validate_json(record)
         return None
 

@@ -32,7 +32,7 @@ from planner.studies.rows import Row
 
 FAULTS = {
     "server-died": (
-        "The server was killed twice while this job ran; it is not tried a third time.",
+        "The server was killed twice while this job ran; it is not started a third time.",
         "an instance that fills the memory",
         "Send it again if the job was not the cause.",
     ),
@@ -172,7 +172,14 @@ class Runner:
         with _Recorder(self._jobs, batch, replace(budget, workers=1), row).recording() as listener:
             for found in attend(batch, stop, listener):
                 row = found if found.document or not (row and row.document) else row
-        return _stopped(job) if row is None else {"row": row, **outcome(row)}
+        if row is None:
+            return _stopped(job)
+        headline = None
+        if row.document is not None:
+            solved = solves.Solved(body.model_dump_json(), row.document)
+            with suppress(PlannerError, MemoryError):  # The result is worth keeping without it.
+                headline = errand(budget, solves.headline_of, solved)
+        return {"row": row, **outcome(row, headline)}
 
     def _study(self, job: Job, stop: threading.Event) -> dict[str, Any]:
         """Run a study; while its store cannot be written, wait and go on from the stored cases."""
@@ -276,36 +283,33 @@ class _Recorder:
                 self._scale = _scale(errand(self._budget, solves.judged, self._batch, incumbent))
 
 
-def outcome(row: Row) -> dict[str, Any]:
-    """Return the values of a solve that has ended with a row."""
+def outcome(row: Row, headline: str | None) -> dict[str, Any]:
+    """Return the values of a solve that has ended with a row, and the headline of its result."""
     if row.document is None and row.outcome != "late":
         kinds = {"refused": CapabilityError, "memory": MemoryError}
         return _failure(kinds.get(row.outcome, BackendError)(row.message))
     status: Any = row.status or "unknown"
-    words = status_words(status, row.bound_scope)
-    if status == "unknown":
-        words = "no plan within the time limit" if row.stopped_by == "time" else "no plan was found"
-    if (first := _objective(row)) is not None:
-        words += f", {shown.label(first.name)} {shown.predicted(first, row.problem, row.metrics)}"
-        words += " on average" * (f"{first.name}_stderr" in row.metrics)
-    if row.bound_source == "solver" or (status == "infeasible" and not row.verified):
-        words += " (the proof is a solver's word)"
-    if row.warnings:
-        words += ", with warnings"
+    if headline is None and status == "unknown":
+        headline = "No plan found" + " within the time limit" * (row.stopped_by == "time") + "."
     figures = {"objective": row.objective, "bound": row.bound, "gap": row.gap}
     return {
         "progress": Progress(elapsed=row.seconds, phase="end", scale=_scale(row), **figures),
         "status": status,
         "stopped_by": row.stopped_by,
-        "headline": words,
+        "headline": headline or f"{status_words(status, row.bound_scope).capitalize()}.",
+        "warnings": len(row.warnings or ()),
         "has_result": row.document is not None,
     }
 
 
 def _stopped(job: Job) -> dict[str, Any]:
     if job.kind == "study":
-        return {"stopped_by": "interrupt", "headline": "stopped"}
-    return {"stopped_by": "interrupt", "status": "unknown", "headline": "stopped before any plan"}
+        return {"stopped_by": "interrupt", "headline": "Stopped."}
+    return {
+        "stopped_by": "interrupt",
+        "status": "unknown",
+        "headline": "Stopped before a plan was found.",
+    }
 
 
 def _failure(error: Exception) -> dict[str, Any]:

@@ -29,9 +29,9 @@ FAULTS = {
         "Write one with `openssl rand -hex 24 > token`, and add `--token-file token`.",
     ),
     "port-unusable": (
-        "The server cannot listen there.",
+        "The server cannot listen on that address and port.",
         "a second `planner serve`",
-        "Choose another `--port`; 0 takes any that is free.",
+        "Choose another `--port`; 0 picks a free one.",
     ),
 }
 

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from logging.handlers import BufferingHandler
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from pydantic_core import PydanticCustomError, to_json
 
@@ -50,11 +50,13 @@ from planner.studies.batch import Batch, work
 from planner.studies.rows import Row, filled, unpack
 
 if TYPE_CHECKING:
+    from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.pictures.picture import Picture
 
 PLAN_ROWS = 100
 
-_LEADS_OUT = re.compile(r"^\s*[/~]|\.\.|\0")
+_LEADS_OUT = re.compile(r"(^|,)\s*[/~]|\.\.|\0")
+"""Absolute paths and parent folders, also in a list of files."""
 _NO_FILES = "Download the result, and use `planner export`."
 
 
@@ -82,6 +84,7 @@ class Adopted:
     name: str
     body: SolveBody
     row: Row
+    headline: str
 
 
 def packed(answer: Answer) -> bytes:
@@ -136,13 +139,14 @@ def opened(body: ResultBody) -> Adopted:
         result = stored.result()
         blank = Row(id="", problem=result.problem, method="", seed=0, time_limit=0, outcome="error")
         row = filled(blank, result)
+        headline = result.headline
     # Its own values, which the digest speaks of; only the long arrays are written out.
     whole = result.data()
     long = [key for key in ("plan", "certificate") if b'"npz"' in to_json(stored.values.get(key))]
     document = zlib.compress(to_json(stored.values | {key: whole[key] for key in long}), 1)
     written = unabridged(result.instance.written, result.instance.data)
     again = SolveBody(instance=instance_text(written), files=body.files)
-    return Adopted(result.instance.name, again, replace(row, document=document))
+    return Adopted(result.instance.name, again, replace(row, document=document), headline)
 
 
 def _is_only_outdated(path: Path, violations: "Iterable[Violation]") -> bool:
@@ -163,6 +167,11 @@ def _written(result: Result, body: SolveBody) -> dict[str, Any]:
     return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
 
 
+def headline_of(solved: Solved) -> str:
+    """Return the headline of a result."""
+    return solved.result().headline
+
+
 def view(solved: Solved) -> View:
     """Return a result in words."""
     result = solved.result()
@@ -176,6 +185,7 @@ def view(solved: Solved) -> View:
         method=result.method,
         seconds=timing.solve and timing.solve + (timing.evaluate or 0.0),
         notes=result.provenance.notes,
+        assumptions=_assumptions(result),
         bound=None
         if bound is None
         else shown.judged(bound, result.problem, result.objective, result.metrics),
@@ -187,9 +197,27 @@ def view(solved: Solved) -> View:
     )
 
 
-def pictures(solved: Solved) -> list[Drawing]:
-    """Return the pictures of a result."""
-    return drawings(pictures_of(solved.result()))
+def _assumptions(result: Result) -> tuple[str, ...]:
+    """Return what `planner train` prints as assumed, unless the notes of the result have it."""
+    is_noted = any(note.startswith("Assumed: ") for note in result.provenance.notes)
+    if result.problem != "heterogeneous_training" or is_noted:
+        return ()
+    from planner.api.training.assumptions import assumptions
+
+    instance = cast("HeterogeneousTraining", instance_of(result))
+    return assumptions(instance) if instance.model and instance.cost_model == 2 else ()
+
+
+def pictures(solved: Solved, against: Solved | None = None) -> list[Drawing]:
+    """Return the pictures of a result, on scales that also hold those of `against`."""
+    from planner.service.shared_axes import share_axes
+
+    found = pictures_of(solved.result())
+    others = {each.name: each for each in pictures_of(against.result())} if against else {}
+    for each in found:
+        if each.name in others:
+            share_axes(each.figure, others[each.name].figure)
+    return drawings(found)
 
 
 def picture(solved: Solved, name: str) -> bytes | None:
@@ -216,18 +244,22 @@ def report(solved: Solved) -> str:
     return str(present.report(solved.result()))
 
 
-def exported(solved: Solved, format: str, options: list[str]) -> tuple[str, bytes, list[str]]:
+def exported(
+    solved: Solved, format: str, options: list[str], suffix: str = ""
+) -> tuple[str, bytes, list[str]]:
     """Return suffix, content and notes of an export; several files are one `.zip`."""
     given: dict[str, Any] = {}
     for option in options:
         name, _, given[name] = (part.strip() for part in option.partition("="))
-        if _LEADS_OUT.search(given[name]):
-            message = f"{quote(given[name])} may name a file of the server"
-            raise refuse("file-not-sent", message, _NO_FILES, name)
+        check_option(name, given[name], _NO_FILES)
     result, kind = solved.result(), get_format(format)
-    with empty_folder(), _logged() as records:
+    if suffix and suffix not in kind.suffixes:
+        fix = f"Its suffixes: {', '.join(kind.suffixes) or 'none'}."
+        raise refuse("option-value", f"`{kind.name}` writes no {quote(suffix)}", fix, "suffix")
+    suffix = suffix or "".join(kind.suffixes[:1])
+    with empty_folder(), logged() as records:
         try:
-            export(result, format, kind.name + "".join(kind.suffixes[:1]), options=given)
+            export(result, format, kind.name + suffix, options=given)
         except InputError as error:
             if error.findings[0].code != "import-missing":
                 raise
@@ -235,8 +267,14 @@ def exported(solved: Solved, format: str, options: list[str]) -> tuple[str, byte
         return *_gathered(), [record.getMessage() for record in records]
 
 
+def check_option(name: str, value: str, fix: str) -> None:
+    """Refuse the value of an option that, read as a path, leaves the working folder."""
+    if _LEADS_OUT.search(value):
+        raise refuse("file-not-sent", f"{quote(value)} may name a file of the server", fix, name)
+
+
 @contextmanager
-def _logged() -> Iterator[list[logging.LogRecord]]:
+def logged() -> Iterator[list[logging.LogRecord]]:
     """Collect what the command line would print to stderr while the block runs."""
     handler = BufferingHandler(capacity=sys.maxsize)
     handler.setLevel(logging.WARNING)

@@ -76,7 +76,7 @@ class Asked:
 
 
 def work(studied: Studied, run: Run) -> Iterator[Cases | tuple[str, StopReason | None]]:
-    """Run a study; yield its counts as they change, and at last its summary and what stopped it."""
+    """Run a study; yield its counts as they change, then its headline and what stopped it."""
     study = study_of(studied.body, studied.settings)
     told = latest = Cases(total=len(study))
 
@@ -96,7 +96,7 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | tuple[str, StopReason |
     assert found.tally is not None
     count(found.tally)
     yield latest
-    yield found.summary, found.tally.stopped_by
+    yield found.headline, found.tally.stopped_by
 
 
 def table(studied: Studied, asked: Asked, most: int) -> Table:
@@ -150,4 +150,6 @@ def case(studied: Studied, number: int) -> Adopted | None:
             key: new for key, new in fields.options.items() if key in result.provenance.options
         },
     )
-    return Adopted(result.instance.name, again, replace(row, document=pack(result)))
+    return Adopted(
+        result.instance.name, again, replace(row, document=pack(result)), result.headline
+    )

@@ -1,4 +1,4 @@
-"""What goes wrong, as `application/problem+json`: cause and way out, never a traceback."""
+"""What goes wrong, as `application/problem+json`: cause and fix, never a traceback."""
 
 import logging
 import secrets
@@ -17,9 +17,9 @@ from planner.service.bodies import Trouble
 
 FAULTS = {
     "not-possible": (
-        "A method, format or table cannot take what a request asks for (HTTP 422).",
+        "A method, format or table does not support what a request asks for (HTTP 422).",
         "the export of a result without a plan",
-        "The message says what can.",
+        "The message names an alternative.",
     ),
     "server-error": (
         "The server or one of its workers failed (HTTP 500).",
@@ -75,5 +75,7 @@ def trouble_of(error: Exception) -> Trouble:
         return Refusal(422, "not-possible", detail.rstrip("."), fix).trouble
     mark = secrets.token_hex(4)
     log.error("error %s", mark, exc_info=error)
-    detail = "the memory ran out" if isinstance(error, MemoryError) else "the planner failed"
+    detail = (
+        "the server ran out of memory" if isinstance(error, MemoryError) else "the planner failed"
+    )
     return Refusal(500, "server-error", detail, f"The server's log has more under {mark}.").trouble

@@ -25,6 +25,20 @@ activities:
   - {name: b, duration: 3, demand: {crew: 1}}
 """
 FIRST = "activities[0].duration"
+CONFIG = {
+    "model_type": "llama",
+    "num_hidden_layers": 4,
+    "hidden_size": 512,
+    "num_attention_heads": 8,
+    "intermediate_size": 1408,
+    "vocab_size": 32000,
+}
+GRAPHML = """<graphml xmlns="http://graphml.graphdrawing.org/xmlns"><graph edgedefault="undirected">
+<node id="a"/><node id="b"/><node id="c"/>
+<edge source="a" target="b"/><edge source="b" target="c"/><edge source="c" target="a"/>
+</graph></graphml>
+"""
+PATTERSON = "4 1\n1\n0 0 2 2 3\n2 1 1 4\n3 1 1 4\n0 0 0\n"
 # 150 Gbit/s must cross a link of 100 Gbit/s.
 OVERLOADED = {
     "problem": "flow_splitting",

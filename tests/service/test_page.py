@@ -1,9 +1,23 @@
 """A person's ways through the page, in Chromium."""
 
+import io
+import json
 import re
 
+import numpy as np
 import pytest
-from serving import CHAIN, INSTANCES, OVERLOADED, SITES, eventually, hard_project, served
+from serving import (
+    CHAIN,
+    CONFIG,
+    GRAPHML,
+    INSTANCES,
+    OVERLOADED,
+    PATTERSON,
+    SITES,
+    eventually,
+    hard_project,
+    served,
+)
 
 import planner as pl
 
@@ -55,7 +69,7 @@ def saved(page, selector, folder):
 @pytest.mark.parametrize(
     ("width", "scheme"), [pytest.param(1280, "light", marks=pytest.mark.slow), (360, "dark")]
 )
-def test_drop_mend_solve_stop_change_study_report(page, tmp_path, width, scheme):
+def test_drop_fix_solve_stop_change_study_report(page, tmp_path, width, scheme):
     page.set_viewport_size({"width": width, "height": 800})
     page.emulate_media(color_scheme=scheme)
     drop(page, "crowded.yaml", hard_project().replace("capacity", "capasity", 1))
@@ -63,7 +77,7 @@ def test_drop_mend_solve_stop_change_study_report(page, tmp_path, width, scheme)
     page.click(".faults button")
     page.keyboard.insert_text("  - {name: r0, capacity: 17}")
     page.reload()
-    see(page, "text=No faults")
+    see(page, "text=No errors")
     click(page, "Solve")
     see(page, ".curves canvas")
     click(page, "Stop and keep the best plan")
@@ -72,9 +86,10 @@ def test_drop_mend_solve_stop_change_study_report(page, tmp_path, width, scheme)
     see(page, "figure svg")
 
     drop(page, "chain.yaml", CHAIN.replace("name: chain", "name: <i>chain</i>").encode("utf-16"))
-    see(page, "text=No faults")
+    see(page, "text=No errors")
     page.keyboard.press("Control+Enter")
-    see(page, "text=<i>chain</i> has an optimal plan with makespan 5")
+    see(page, "h1:text('<i>chain</i>')")
+    assert "5 periods" in see(page, ".answer h2")
     see(page, ".fields")
     page.keyboard.type("/duration\n7\n")
     assert see(page, ".comparison .worse") == "+100\xa0% worse"
@@ -86,15 +101,67 @@ def test_drop_mend_solve_stop_change_study_report(page, tmp_path, width, scheme)
     page.fill(".change form input", "1 to 3")
     see(page, "text=3 cases")
     page.keyboard.press("Enter")
-    see(page, "h2:text('3 cases: 3 optimal')")
+    see(page, "text=Download the table")
     see(page, "figure svg")
     click(page, "Open case 2")
-    see(page, "text=has an optimal plan with makespan 6")
+    see(page, ".answer h2:has-text('6 periods')")
     page.go_back()
     see(page, "text=Download the table")
     with page.expect_popup() as report:
         page.click("text=Open the report")
     assert see(report.value, "h1") == "<i>chain</i> by activities[0].duration"
+
+
+def test_from_a_config_json_to_a_megatron_launch_file(page, tmp_path):
+    tasks = page.locator(".task h3").all_text_contents()
+    assert tasks == ["Training", "Serving", "Networks", "Scheduling"]
+    drop(page, "config.json", json.dumps(CONFIG))
+    assert "llama config.json" in see(page, ".chosen")
+    page.get_by_label("Number of GPUs 1").fill("4")
+    page.get_by_label("GPU type 1").select_option("A100-80G")
+    page.get_by_label("Global batch").fill("32")
+    page.get_by_label("Sequence length").fill("1024")
+    click(page, "Find the fastest layout")
+    file = saved(page, "text=Download the Megatron launch file", tmp_path)
+    script = file.read_text()
+    assert (file.name, script.splitlines()[0]) == ("llama.megatron.sh", "#!/bin/sh")
+    for words in ("torchrun", "--num-layers 4 ", "--global-batch-size 32 ", "--seq-length 1024 "):
+        assert words in script
+    headline = see(page, ".answer h2")
+    assert "1 node of 4 A100-80G" in see(page, ".look")
+    page.click("text=Start page")
+    assert headline in see(page, ".recent a")
+
+
+@pytest.mark.slow
+def test_dropped_files_are_imported_and_fields_have_help(page):
+    drop(page, "two.rcp", PATTERSON)
+    see(page, "text=No errors")
+    at = page.input_value("textarea").index("duration:")
+    page.eval_on_selector("textarea", "(area, at) => area.setSelectionRange(at, at)", at)
+    page.press("textarea", "ArrowRight")
+    fields = pl.schema("rcpsp")["$defs"]["Activity"]["properties"]
+    meaning = fields["duration"]["description"].replace("`", "")
+    assert meaning in see(page, ".help:has-text('activities.duration')")
+
+    drop(page, "ring.graphml", GRAPHML)
+    see(page, "text=Recognised as graphml")
+    page.get_by_label("Problem").select_option("flow_splitting")
+    page.fill("[name=link_rate]", "40 Gbit/s")
+    click(page, "Import")
+    see(page, "text=No errors")
+    assert "problem: flow_splitting" in page.input_value("textarea")
+    click(page, "Solve")
+    assert "nccl-env" not in see(page, ".export select")
+
+    arrays = io.BytesIO()
+    np.savez(arrays, weight=np.ones((4, 4)))
+    drop(page, "arrays.npz", arrays.getvalue())
+    see(page, "text=It fits several formats")
+    fitting = page.locator("optgroup[label='Fits this file'] option").all_text_contents()
+    assert sorted(fitting) == ["expert-routing", "gradients"]
+    page.select_option(".import select", "sailor")
+    assert see(page, "label:has(input[required])").startswith("gpus required")
 
 
 @pytest.mark.slow
@@ -125,14 +192,14 @@ def test_studies_sidecars_and_results_open_too(page, tmp_path):
     drop(page, "r.json", text)
     assert "needs uneven_ranges.csv" in see(page, ".faults")
     drop(page, "uneven_ranges.csv", file.with_suffix(".csv").read_bytes())
-    see(page, "text=has an optimal plan")
+    see(page, ".badge.optimal")
     saved(page, "[aria-label='Download uneven_ranges.csv']", tmp_path / "mail")
     assert pl.verify(saved(page, "text=Download the result", tmp_path / "mail"))
     page.select_option(".export select", "table")
     (written,) = pl.export(pl.solve(file), "table", tmp_path / "own.csv")
     assert saved(page, ".export button", tmp_path).read_bytes() == written.read_bytes()
     drop(page, "sheet.xlsx", b"PK\x03\x04\0\0")
-    assert "no text file" in see(page, ".trouble")
+    assert "is not recognised" in see(page, ".trouble")
 
 
 def test_files_come_in_any_order_and_the_one_in_sight_is_solved(page):
@@ -162,7 +229,7 @@ def test_the_page_outlives_its_server(tab, tmp_path):
     page.fill("textarea", SITES)
     see(page, "text=The server does not answer")
     with served(tmp_path, port=client.base_url.port):
-        see(page, "text=chain has an optimal plan")
+        see(page, ".badge.optimal")
         see(page, ".verdict :text('link.bandwidth')")
         assert (page.input_value("textarea"), page.locator(".gone").count()) == (SITES, 0)
 
@@ -188,7 +255,7 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
     assert "150 %" in page.wait_for_selector("h2 + .warning").text_content()
     assert page.query_selector(".badge.optimal.warned")
     solve(experts)
-    page.wait_for_selector("h2:has-text('experts')")
+    page.wait_for_selector("h1:has-text('experts')")
     assert "job.prompt" in page.wait_for_selector(".answer .note").text_content()
     page.select_option(".export select", "sglang")
     page.get_by_role("button", name="Export", exact=True).click()

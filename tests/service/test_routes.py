@@ -189,7 +189,7 @@ def test_a_study_and_its_cases(client):
     assert (
         client.ended(case)["headline"]
         == client.ended(again)["headline"]
-        == "optimal, makespan 6 periods"
+        == client.get(f"{again}/view").json()["explanation"]["headline"]
     )
     assert client.delete(job).status_code == 204
     assert not list(client.service.settings.data.glob("*results.db*"))

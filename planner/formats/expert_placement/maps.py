@@ -92,7 +92,7 @@ def save(
     )
     with tempfile.TemporaryDirectory() as folder:
         draft = Path(folder) / "placement"
-        write_file(draft, raw)
+        draft.write_bytes(raw)  # Also in a dry run, where `write_file` does nothing.
         back = Placement(experts=read(draft))
     if (
         any(malformations(view, back))

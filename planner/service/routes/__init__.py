@@ -20,7 +20,7 @@ from planner.solvers.contract import Budget
 
 FAULTS = {
     "server-stopping": (
-        "The server shuts down and takes no new job (HTTP 503).",
+        "The server is shutting down and takes no new job (HTTP 503).",
         "a restart",
         "Try again after `Retry-After` seconds.",
     ),
@@ -56,7 +56,7 @@ class Service:
     def check_room(self) -> None:
         """Refuse a new job before any work is spent on it."""
         if self.runner.is_closing:
-            raise Refusal(503, "server-stopping", "the server shuts down", "Try again in a while.")
+            raise Refusal(503, "server-stopping", "the server is shutting down", "Try again later.")
         self.jobs.check_room()
 
 

@@ -63,17 +63,17 @@ async def schema(service: Served, name: Name) -> dict[str, Any]:
 
 @router.post("/check")
 async def check(service: Served, body: bodies.SolveBody) -> bodies.Checked:
-    """Find every fault of a solve, or of a study in `instance`. Faults are no error here."""
+    """Find all errors of a solve, or of a study in `instance`; the status is 200 either way."""
     return await service.quick(intake.check, body, service.settings)
 
 
 @router.post("/evaluate", response_model=Result)
 async def evaluate(service: Served, body: bodies.EvaluateBody) -> Response:
-    """Recompute what a plan is worth, whoever made it."""
+    """Compute the objective and metrics of any plan."""
     return Response(await service.slow(solves.evaluated, body), media_type="application/json")
 
 
 @router.post("/verify")
 async def verify(service: Served, body: bodies.ResultBody) -> Verification:
-    """Re-check a result and its proof without a solver."""
+    """Verify a result and its proof without a solver."""
     return await service.slow(solves.verified, body)

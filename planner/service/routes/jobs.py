@@ -16,7 +16,7 @@ FAULTS = {
     "streams-full": (
         "As many event streams are open as the server allows (HTTP 429).",
         "the 51st",
-        "Ask for the job itself now and then.",
+        "Poll the job instead.",
     ),
 }
 
@@ -68,12 +68,12 @@ def router_of(kind: Kind) -> APIRouter:
 
     @router.post("/{id}/stop", status_code=202)
     async def stop(service: Served, id: str) -> Job:
-        """End the job and keep the best that it has; a second time does no harm."""
+        """Stop the job and keep its best plan or its finished cases; idempotent."""
         return service.runner.stop(service.jobs.get(id, kind).id)
 
     @router.post("/{id}/pin")
     async def pin(service: Served, id: str, pinned: bool = True) -> Job:
-        """Keep the job when old ones are removed, or no longer."""
+        """Protect the job from the removal of old ones, or undo that."""
         return service.jobs.change(service.jobs.get(id, kind).id, pinned=pinned)
 
     @router.delete("/{id}", status_code=204)
@@ -87,7 +87,7 @@ def router_of(kind: Kind) -> APIRouter:
 async def _counted(service: Served) -> AsyncIterator[None]:
     if service.streams >= service.settings.streams:
         detail = f"{service.streams} streams are open already"
-        raise Refusal(429, "streams-full", detail, "Ask for the job itself now and then.")
+        raise Refusal(429, "streams-full", detail, "Poll the job instead.")
     service.streams += 1
     try:
         yield

@@ -14,8 +14,8 @@ from planner.loading.limits import VALUES
 from planner.loading.words import quote, shorten
 from planner.models.base.errors import refuse
 from planner.results.result import Result
-from planner.service import intake, solves
-from planner.service.bodies import Drawing, Job, ResultBody, SolveBody, View
+from planner.service import catalogue, intake, solves
+from planner.service.bodies import Drawing, Job, Offered, ResultBody, SolveBody, View
 from planner.service.jobs import new_job
 from planner.service.routes import Key, Served, Service, download, gives, located, report_page
 from planner.service.runner import outcome
@@ -48,7 +48,7 @@ async def start(service: Served, body: SolveBody, response: Response, key: Key =
 
 @router.post("/results", status_code=201)
 async def open_result(service: Served, body: ResultBody, response: Response) -> Job:
-    """Re-check a result file and keep it as a finished solve; one that is refuted is refused."""
+    """Verify a result file and store it as a finished solve; one that fails is refused."""
     return located(adopt(service, await service.slow(solves.opened, body)), response)
 
 
@@ -63,7 +63,7 @@ async def result(service: Served, id: str) -> Response:
 
 @router.get("/solves/{id}/view")
 async def view(service: Served, id: str) -> View:
-    """Give the result in words: explanation, figures, plan, and the fields of the instance."""
+    """Give the result in words: explanation, metrics, plan, and the fields of the instance."""
     return await service.slow(solves.view, _solved(service, id))
 
 
@@ -75,19 +75,26 @@ async def report(service: Served, id: str) -> Response:
 
 
 @router.get("/solves/{id}/pictures")
-async def pictures(service: Served, id: str) -> list[Drawing]:
-    """Give every picture, with caption and table."""
-    return await service.slow(solves.pictures, _solved(service, id))
+async def pictures(service: Served, id: str, against: str = "") -> list[Drawing]:
+    """Give all plots with captions and tables; on the same axes as the solve `against`."""
+    other = _solved(service, against) if against else None
+    return await service.slow(solves.pictures, _solved(service, id), other)
 
 
 @router.get("/solves/{id}/pictures/{name}", response_class=Response, responses=gives(_SVG))
 async def picture(service: Served, id: str, name: str) -> Response:
-    """Give one picture as a file."""
+    """Give one plot as an SVG file."""
     found = await service.slow(solves.picture, _solved(service, id), name)
     if found is None:
-        fix = "The route `pictures` of the solve has their names."
-        raise Refusal(404, "not-found", f"there is no picture {quote(name)}", fix)
+        fix = "The route `pictures` of the solve lists their names."
+        raise Refusal(404, "not-found", f"there is no plot {quote(name)}", fix)
     return download(service.jobs.get(id), f".{name}.svg", found, _SVG)
+
+
+@router.get("/solves/{id}/exports")
+async def exports(service: Served, id: str) -> list[Offered]:
+    """List the formats that this result can be exported to."""
+    return await service.slow(catalogue.exports, _solved(service, id))
 
 
 @router.get("/solves/{id}/exports/{format}", response_class=Response, responses=gives(_BYTES))
@@ -96,12 +103,13 @@ async def export(
     id: str,
     format: str,
     option: Annotated[list[str], Query(default_factory=list, description="`name=value`")],
+    suffix: Annotated[str, Query(description="One of the format's; by default the first.")] = "",
 ) -> Response:
     """Give what `planner export` writes; several files as one `.zip`."""
-    suffix, content, notes = await service.slow(
-        solves.exported, _solved(service, id), format, option
+    ending, content, notes = await service.slow(
+        solves.exported, _solved(service, id), format, option, suffix
     )
-    response = download(service.jobs.get(id), f".{format}{suffix}", content, _BYTES)
+    response = download(service.jobs.get(id), f".{format}{ending}", content, _BYTES)
     # JSON escapes all but printable ASCII, and proxies refuse headers above 4 kB.
     sizes = accumulate(len(json.dumps(note)) for note in notes)
     shown = [note for note, size in zip(notes, sizes, strict=True) if size < 3000]
@@ -120,7 +128,7 @@ def adopt(service: Service, found: solves.Adopted, key: str | None = None) -> Jo
         name=found.name,
         changes=_changes(found.body),
         ended=time.time(),
-        **outcome(found.row),
+        **outcome(found.row, found.headline),
     )
     return service.jobs.add(job, found.body.model_dump_json(), key, row=found.row)
 

@@ -58,7 +58,7 @@ async def table(
 
 @router.get("/{id}/pictures")
 async def pictures(service: Served, id: str) -> list[Drawing]:
-    """Give every picture of the cases so far."""
+    """Give all plots of the cases so far."""
     return await service.slow(studies.pictures, _studied(service, id))
 
 
@@ -73,10 +73,12 @@ async def report(service: Served, id: str) -> Response:
 async def open_case(
     service: Served, id: str, number: Annotated[int, Path(ge=0)], response: Response
 ) -> Job:
-    """Keep a case as a finished solve, which has result, pictures and exports."""
+    """Keep a case as a finished solve, with result, plots and exports."""
     found = await service.slow(studies.case, _studied(service, id), number)
     if found is None:
-        raise Refusal(404, "not-found", f"there is no case {number}", "Take one of the table.")
+        raise Refusal(
+            404, "not-found", f"there is no case {number}", "Use a case number from the table."
+        )
     return located(adopt(service, found, f"case {id} {number} {found.row.finished_at}"), response)
 
 

@@ -32,8 +32,8 @@ async function request(path, { body, method = body ? "POST" : "GET", signal } = 
 }
 
 export const tooLarge = () => ({
-  detail: `this server takes files of ${limits.max_body / 1e6} MB together`,
-  fix: "`planner solve` on the command line takes larger ones.",
+  detail: `this server takes at most ${limits.max_body / 1e6} MB per request`,
+  fix: "Use the command line for larger files.",
 });
 
 export async function api(path, options) {

@@ -1,17 +1,18 @@
 // The page: choose, check, solve, look, change. Its address says what it shows:
-// #/, #/edit/DRAFT, #/solves/ID, #/solves/ID?against=ID, #/studies/ID.
+// #/, #/import/FILES, #/edit/DRAFT, #/solves/ID, #/solves/ID?against=ID, #/studies/ID.
 import { html, render, useLayoutEffect, useMemo, useRef, useState } from "./vendor/htm-preact.js";
 import { api, hasEnded, limits, useJob, useOnce } from "./api.js";
 import { Change, Changes } from "./change.js";
 import { Check } from "./check.js";
 import { Choose, JobButtons } from "./choose.js";
-import { draftOf, draftOfFiles, edit, go, newDraft, readFiles } from "./drafts.js";
+import { draftOf, go, newDraft, readFiles } from "./drafts.js";
+import { Import, openFiles } from "./import.js";
 import { Look } from "./look.js";
 import { announce, Trouble, useAction, useWindow } from "./parts.js";
 import { Solve } from "./solve.js";
 import { Study } from "./study.js";
 
-const ADDRESS = /^#\/((edit|solves|studies)\/\w+)(?:\?against=(\w+))?$/;
+const ADDRESS = /^#\/((import|edit|solves|studies)\/\w+)(?:\?against=(\w+))?$/;
 const BLANK = newDraft();
 const isTyping = (event) => event.target.matches?.("input, textarea, select");
 
@@ -28,14 +29,10 @@ function App() {
     scrollTo(0, 0);
   });
   useWindow("keydown", press);
-  useWindow("paste", (event) => {
-    const text = event.clipboardData.getData("text");
-    if (text.trim() && !isTyping(event)) edit(newDraft(text));
-  });
   const shared = { key: path, path, problems: problems.data ?? [] };
   return html`<header>
       <a class="brand" href="#/"><img src="static/icon.svg" alt="" />topoplan</a>
-      ${path ? html`<a href="#/">Examples and recent work</a>` : html`<a href="v1/openapi.json">HTTP API</a>`}
+      ${path ? html`<a href="#/">Start page</a>` : html`<a href="v1/openapi.json">HTTP API</a>`}
     </header>
     ${!isThere && html`<p class="gone" role="alert">The server does not answer. Trying again; your text is kept.</p>`}
     <main ref=${main} tabindex="-1">
@@ -43,7 +40,8 @@ function App() {
       <${Trouble} error=${problems.error} />
       ${!path && html`<${Choose} ...${shared} />`}
       ${kind === "edit" && html`<${Check} ...${shared} original=${BLANK} />`}
-      ${path && kind !== "edit" && html`<${JobSheet} ...${shared} against=${against} />`}
+      ${kind === "import" && html`<${Import} ...${shared} />`}
+      ${(kind === "solves" || kind === "studies") && html`<${JobSheet} ...${shared} against=${against} />`}
     </main>`;
 }
 
@@ -71,10 +69,14 @@ function Drop() {
     run(async () => {
       const { files, note } = await readFiles(list);
       const offer = new CustomEvent("files", { detail: { files, attach }, cancelable: true });
-      if (list.length && dispatchEvent(offer)) edit(draftOfFiles(files));
+      if (list.length && dispatchEvent(offer)) await openFiles(files);
       if (note) throw note;
     });
   useWindow("picked", (event) => take(event.detail));
+  useWindow("paste", (event) => {
+    const text = event.clipboardData.getData("text");
+    if (text.trim() && !isTyping(event)) run(() => openFiles({ pasted: text }));
+  });
   useWindow("click", clear);
   useWindow("dragleave", (event) => event.relatedTarget || setOver(false));
   useWindow("dragover", (event) => {
@@ -88,7 +90,7 @@ function Drop() {
     scrollTo(0, 0);
     take({ list: [...event.dataTransfer.files] });
   });
-  return html`<${Trouble} error=${error} />${isOver && html`<div class="drop">Drop an instance, a study or a result</div>`}`;
+  return html`<${Trouble} error=${error} />${isOver && html`<div class="drop">Drop a config.json, an instance or a file to import</div>`}`;
 }
 
 function JobSheet({ path, against, problems }) {

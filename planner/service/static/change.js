@@ -69,7 +69,7 @@ export function Change({ job, problem, draft, view, isEdited }) {
       </button></li>`,
       )}
       ${found.length > LISTED && html`<li class="faint">Type to find the other ${found.length - LISTED}.</li>`}
-      ${!found.length && html`<li class="faint">No field has these words.</li>`}
+      ${!found.length && html`<li class="faint">No field matches.</li>`}
     </ul>`
     }
   </section>`;
@@ -145,7 +145,7 @@ function Value({ field, job, draft, view, close }) {
       <button class="primary" aria-busy=${!!action.isBusy}>${isMany ? "Solve all" : "Solve and compare"}</button>
       <button type="button" class="quiet" onClick=${close}>All fields</button>
     </div>
-    <p role="status">${cases && html`<strong>${counted(cases, "case")}</strong>, about ${duration(Math.ceil(2 + (cases * each) / limits.workers))} at the pace of this solve.`}</p>
+    <p role="status">${cases && html`<strong>${counted(cases, "case")}</strong>, about ${duration(Math.ceil(2 + (cases * each) / limits.workers))} at the speed of this solve.`}</p>
     <${Trouble} error=${action.error ?? error ?? (isFresh && checked?.ok === false && checked)} />
   </form>`;
 }

@@ -1,4 +1,4 @@
-// Check: the text with its faults beside it, and the button that solves it.
+// Check: the text with its errors beside it, and the button that solves it.
 import {
   html,
   useEffect,
@@ -9,7 +9,9 @@ import {
 } from "./vendor/htm-preact.js";
 import { api, save, useCheck, useOnce } from "./api.js";
 import { openExample } from "./choose.js";
-import { baseName, draftOfFiles, hasKey, isSidecar, recall, remember, submit } from "./drafts.js";
+import { baseName, draftOfFiles, hasDocument, hasKey, isSidecar, recall, remember, submit } from "./drafts.js";
+import { FieldHelp } from "./help.js";
+import { offerImport } from "./import.js";
 import {
   announce,
   capital,
@@ -26,7 +28,7 @@ import {
 
 /** Pixels of a line of the text, as in style.css. */
 const LINE = 21;
-const VERBS = { instance: "Solve", study: "Run the study", result: "Re-check and open" };
+const VERBS = { instance: "Solve", study: "Run the study", result: "Verify and open" };
 
 /** Below the title of a `job` it is folded; `original` is the draft before any edit. */
 export function Check({ path, problems, job, original, onEdit }) {
@@ -57,21 +59,22 @@ export function Check({ path, problems, job, original, onEdit }) {
       form.current.querySelector(".faults button")?.click();
       throw {
         detail: draft.instance.trim()
-          ? `mend ${counted(now.findings.length, "fault")} first`
+          ? `fix ${counted(now.findings.length, "error")} first`
           : "there is no text yet",
       };
     });
   }
   useWindow("files", (event) => {
     const { files, attach } = event.detail;
-    if (draft && !job && !draft.instance.trim()) {
+    if (draft && !job && !draft.instance.trim() && hasDocument(files)) {
       // Side-cars may have come before their instance.
       event.preventDefault();
       const waiting = Object.entries(draft.files).filter(([file]) => isSidecar(file));
       return change(draftOfFiles({ ...Object.fromEntries(waiting), ...files }));
     }
     const missed = checked?.findings.filter((each) => each.code === "file-not-sent") ?? [];
-    const belongs = (file) => isSidecar(file) || missed.some((each) => each.message.includes(file));
+    const isNamed = (file) => !draft.instance.trim() || draft.instance.includes(file);
+    const belongs = (file) => (isSidecar(file) && isNamed(file)) || missed.some((each) => each.message.includes(file));
     if (!draft || !(attach || Object.keys(files).every(belongs))) return;
     event.preventDefault();
     const others = Object.entries(draft.files).filter(([file]) => !(baseName(file) in files));
@@ -80,18 +83,21 @@ export function Check({ path, problems, job, original, onEdit }) {
   });
   useEffect(() => void (checked?.kind === "result" && checked.ok && solve()), [checked]);
   useEffect(
-    () => void (checked && announce(counted(checked.findings.length, "fault"))),
+    () => void (checked && announce(counted(checked.findings.length, "error"))),
     [checked?.findings.length],
   );
   const isEdited =
     !!original && ["instance", "changes"].some((key) => `${draft[key]}` !== `${original[key]}`);
   useEffect(() => void onEdit?.(isEdited), [isEdited]);
 
+  const isForeign = !job && draft.instance.trim() && !hasDocument({ text: draft.instance });
+  const importText = () => action.run(() => offerImport({ [draft.file_name]: draft.instance }));
+
   const sheet =
     draft &&
     isOpen &&
     html`<form ref=${form} class="check solves" onSubmit=${solve}>
-    <${Texts} draft=${draft} change=${change} check=${check}>
+    <${Texts} draft=${draft} problem=${kind === "instance" && problem?.name} change=${change} check=${check}>
       <div>
         <div class="buttons">
           <button class="primary large" aria-busy=${!!action.isBusy}>${VERBS[kind]}</button>
@@ -99,12 +105,13 @@ export function Check({ path, problems, job, original, onEdit }) {
         </div>
         ${kind === "instance" && html`<${More} draft=${draft} change=${change} problem=${problem} />`}
         <${Trouble} error=${action.error ?? check.error} />
+        ${isForeign && html`<button type="button" class="quiet" onClick=${importText}>Import it as another tool's format</button>`}
       </div>
     <//>
   </form>`;
   if (job) {
     return html`<details class="panel source" open=${isOpen} onToggle=${(event) => setOpen(event.target.open)}>
-      <summary>Edit the text${job.kind === "solve" && ", method or time"} ${isEdited && html`<span class="badge feasible">edits not solved yet</span>`}</summary>
+      <summary>Edit the text${job.kind === "solve" && ", method or time"} ${isEdited && html`<span class="badge feasible">edited, not solved yet</span>`}</summary>
       ${sheet}
     </details>`;
   }
@@ -135,8 +142,9 @@ function Examples({ problem }) {
 }
 
 /** The text of the draft, or of a file that came with it, and what the check says. */
-function Texts({ draft, change, check, children }) {
+function Texts({ draft, problem, change, check, children }) {
   const [{ file, line }, show] = useState({});
+  const [cursor, setCursor] = useState(0);
   const names = Object.keys(draft.files);
   const text = file ? draft.files[file] : draft.instance;
   const isText = (name) => typeof draft.files[name] === "string";
@@ -182,18 +190,19 @@ function Texts({ draft, change, check, children }) {
         <button type="button" aria-label="Undo ${one}" onClick=${() => change({ changes: draft.changes.filter((each) => each !== one) })}>×</button>
       </span>`,
       )}
-      <${Editor} text=${typeof text === "string" ? text : ""} marked=${marked} line=${line} write=${write} />
+      <${Editor} text=${typeof text === "string" ? text : ""} marked=${marked} line=${line} write=${write} onCursor=${setCursor} />
+      ${problem && !file && html`<${FieldHelp} problem=${problem} text=${text} cursor=${cursor} />`}
     </div>
     <div>
       ${children}
       <div class="verdict" aria-busy=${!check.isFresh}>
-        ${!check.checked && !check.error && (draft.instance.trim() ? html`<${Waiting}>Checking<//>` : html`<p>Faults show here while you type.</p>`)}
+        ${!check.checked && !check.error && (draft.instance.trim() ? html`<${Waiting}>Checking<//>` : html`<p>Errors appear here as you type.</p>`)}
         ${check.checked && html`<${Verdict} checked=${check.checked} onPick=${(found) => show({ file: fileOf(found), line: { number: lineOf(found) } })} />`}
       </div>
     </div>`;
 }
 
-function Editor({ text, marked, line, write }) {
+function Editor({ text, marked, line, write, onCursor }) {
   const area = useRef();
   const [top, setTop] = useState(0);
   const lines = useMemo(() => text.split("\n"), [text]);
@@ -204,6 +213,7 @@ function Editor({ text, marked, line, write }) {
     area.current.setSelectionRange(start, start + (lines[line.number - 1]?.length ?? 0));
     area.current.scrollTo(0, line.number * LINE - area.current.clientHeight / 2);
   }, [line]);
+  const moved = (event) => onCursor(event.target.selectionStart);
   // Only the lines in sight have numbers, so that long files stay quick.
   const first = Math.max(0, Math.floor(top / LINE));
   const numbers = lines.slice(first, first + 100).map((_, at) => first + at + 1);
@@ -213,20 +223,21 @@ function Editor({ text, marked, line, write }) {
     </div>
     <textarea ref=${area} aria-label="Text of the file" placeholder="Paste or type here" wrap="off" spellcheck=${false}
       autocapitalize="off" autocomplete="off" value=${text}
+      onClick=${moved} onKeyUp=${moved} onSelect=${moved}
       onInput=${(event) => write(event.target.value)} onScroll=${(event) => setTop(event.target.scrollTop)}></textarea>
   </div>`;
 }
 
 function Verdict({ checked, onPick }) {
   if (checked.kind === "result" && checked.ok)
-    return html`<h2>A result</h2><p>It opens once it has been re-checked.</p>`;
+    return html`<h2>A result</h2><p>It opens once it has been verified.</p>`;
   if (checked.ok) {
-    return html`<h2 class="better">✓ No faults</h2>
+    return html`<h2 class="better">✓ No errors</h2>
       <p>${words(checked.summary)}</p>
       <dl>${Object.entries(checked.quantities).map(([path, text]) => html`<div><dt>${path}</dt><dd>${text}</dd></div>`)}</dl>
       ${checked.notes.map((note) => html`<p class="faint">${words(note)}</p>`)}`;
   }
-  return html`<h2 class="worse">${counted(checked.findings.length, "fault")}</h2>
+  return html`<h2 class="worse">${counted(checked.findings.length, "error")}</h2>
     <ul class="faults">
       ${checked.findings.map(
         (found) => html`<li>

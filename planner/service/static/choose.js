@@ -1,8 +1,26 @@
-// Choose: a card for each problem of the catalog, a file of one's own, or an earlier job.
+// Choose: the training form, a card for each problem of the catalog, a file of one's own, or an earlier job.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, hasEnded, once, pathOf } from "./api.js";
 import { edit, newDraft } from "./drafts.js";
-import { FilePicker, spaced, Status, Trouble, useAction, Waiting, words } from "./parts.js";
+import { counted, FilePicker, spaced, Status, Trouble, useAction, Waiting, words } from "./parts.js";
+import { Train } from "./train.js";
+
+/** These come first in their group. */
+const MAIN = [
+  "heterogeneous_training",
+  "hierarchical_sharding",
+  "operator_sharding",
+  "expert_placement",
+  "flow_splitting",
+  "rcpsp",
+];
+const TASKS = {
+  training: "Training",
+  serving: "Serving",
+  networks: "Networks",
+  scheduling: "Scheduling",
+  other: "Other",
+};
 
 export const openExample = ({ text, file_name, files }) => edit(newDraft(text, file_name, files));
 
@@ -11,32 +29,35 @@ export function Choose({ problems }) {
   const open = (problem) =>
     run(async () => openExample((await once(`problems/${problem.name}/examples`))[0]));
   useEffect(() => void (document.title = "topoplan"), []);
+  const card = (problem) => html`<button onClick=${() => open(problem)}>
+    <strong>${problem.title}</strong>
+    <span>${words(problem.summary)}</span>
+  </button>`;
+  const group = ([task, title]) => {
+    const own = problems.filter((problem) => problem.task === task);
+    own.sort((one, other) => MAIN.includes(other.name) - MAIN.includes(one.name));
+    return own.length > 0 && html`<section class="task"><h3>${title}</h3><div class="cards">${own.map(card)}</div></section>`;
+  };
   return html`<section class="welcome">
-      <div>
-        <h1>What do you want to plan?</h1>
-        <p>Describe a cluster, a network or a project in one file. You get a plan, and a bound that shows how close to the best it is.</p>
-      </div>
+      <h1>How should I train this model on these GPUs?</h1>
+      <p>Get the fastest parallel layout (TP, PP, DP, FSDP), its predicted step time and memory, and a launch file.</p>
+    </section>
+    <div class="start">
+      <${Train} />
       <div class="own">
+        <h2>Have a file?</h2>
+        <p class="faint">Drop it anywhere: a <code>config.json</code>, a GraphML network, a PSPLIB project, nccl-tests output, an expert trace, or an instance, study or result. The format is recognised.</p>
         <div class="buttons">
-          <${FilePicker} primary>Open a file<//>
+          <${FilePicker} plain>Open a file<//>
           <button onClick=${() => edit(newDraft())}>Paste text</button>
         </div>
-        <p class="faint">or drop an instance, a study or a result anywhere</p>
       </div>
-    </section>
+    </div>
     <${Recent} />
-    <h2>Start from an example</h2>
+    <h2>Or start from an example</h2>
     <${Trouble} error=${error} />
     ${!problems.length && html`<${Waiting}>Loading<//>`}
-    <div class="cards">
-      ${problems.map(
-        (problem) => html`<button onClick=${() => open(problem)}>
-        <strong>${problem.title}</strong>
-        <span>${words(problem.summary)}</span>
-        <em>Open the example →</em>
-      </button>`,
-      )}
-    </div>`;
+    ${Object.entries(TASKS).map(group)}`;
 }
 
 function Recent() {
@@ -67,7 +88,7 @@ function Recent() {
   const when = (job) =>
     new Date(job.created * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
   return html`<div class="heading">
-      <h2>Recent work</h2>
+      <h2>Recent jobs</h2>
       ${jobs.length > most && html`<button class="quiet" onClick=${() => setMost(most * 5)}>Show more</button>`}
     </div>
     <ul class="recent">
@@ -75,7 +96,7 @@ function Recent() {
         (job) => html`<li key=${job.id}>
         <a href="#/${pathOf(job)}">
           <span><strong>${job.name}</strong> <small>${job.changes.map(spaced).join(", ")}</small></span>
-          <span>${job.state === "finished" ? job.headline : html`<${Status} job=${job} />`}</span>
+          <span>${job.state === "finished" ? words(job.headline ?? "") : html`<${Status} job=${job} />`} ${job.warnings > 0 && html`<span class="badge warned">${counted(job.warnings, "warning")}</span>`}</span>
           <small>${job.pinned && "pinned · "}${when(job)}</small>
         </a>
       </li>`,
@@ -94,7 +115,7 @@ export function JobButtons({ job, onDelete }) {
       onDelete(await api(pathOf(job), { method: "DELETE" }));
   }
   return html`<div class="buttons">
-    <button class="quiet" title="What is pinned stays when old work is removed" onClick=${() => run(pin)}>${isPinned ? "Unpin" : "Pin"}</button>
+    <button class="quiet" title="Pinned jobs are kept when old ones are removed" onClick=${() => run(pin)}>${isPinned ? "Unpin" : "Pin"}</button>
     <button class="quiet" onClick=${() => run(remove)}>Delete</button>
     <${Trouble} error=${error} />
   </div>`;

@@ -6,6 +6,11 @@ const drafts = new Map();
 export const baseName = (path) => path.split(/[\\/]/).pop();
 export const isSidecar = (name) => /\.(csv|np[yz])$/i.test(name);
 export const hasKey = (text, key) => new RegExp(`^[\\s{]*"?${key}"?\\s*[:=]`, "m").test(text);
+const isDocument = (text) =>
+  typeof text === "string" &&
+  (["problem", "study", "axes"].some((key) => hasKey(text, key)) || /"(schema_version|provenance)"\s*:/.test(text));
+/** Whether an instance, a study or a result is among the files. */
+export const hasDocument = (files) => Object.values(files).some(isDocument);
 export const go = (address) => (location.hash = `#/${address}`);
 export const recall = (path) => drafts.get(path) ?? JSON.parse(sessionStorage.getItem(path));
 
@@ -65,15 +70,12 @@ export async function readFiles(list) {
   const files = {};
   let note = null;
   for (const file of list) {
-    const fix =
-      "Give an instance, a study or a result (YAML, JSON, TOML), with its `.csv`, `.npy` or `.npz`.";
-    const unreadable = { detail: `\`${file.name}\` is no text file`, fix };
+    const unreadable = { detail: `\`${file.name}\` cannot be read`, fix: "Drop files, not a folder." };
     const bytes = new Uint8Array(await file.arrayBuffer().catch(() => Promise.reject(unreadable)));
+    const binary = () => ({ base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) });
     if (isSidecar(file.name)) {
       // Byte for byte, since the result holds their digests.
-      files[file.name] = {
-        base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")),
-      };
+      files[file.name] = binary();
       continue;
     }
     const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2)] ?? "utf-8";
@@ -82,13 +84,12 @@ export async function readFiles(list) {
       text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
     } catch {
       text = new TextDecoder("windows-1252").decode(bytes);
-      note = {
+      if (!text.includes("\0")) note = {
         detail: `\`${file.name}\` is not UTF-8 and was read as Western European`,
-        fix: "Look at its accented letters.",
+        fix: "Check its accented letters.",
       };
     }
-    if (text.includes("\0")) throw unreadable;
-    files[file.name] = text.replace(/\r\n?/g, "\n");
+    files[file.name] = text.includes("\0") ? binary() : text.replace(/\r\n?/g, "\n");
   }
   return { files, note };
 }
@@ -102,7 +103,7 @@ export function saveFile({ files }, name) {
 
 /** Return the draft of files that came together: a study, if there is one, needs the others. */
 export function draftOfFiles(files) {
-  const texts = Object.keys(files).filter((name) => !isSidecar(name));
+  const texts = Object.keys(files).filter((name) => typeof files[name] === "string");
   const having = (key) => texts.find((each) => hasKey(files[each], key));
   const name = having("study") ?? having("problem") ?? texts[0];
   const { [name]: text, ...others } = files;

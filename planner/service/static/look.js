@@ -1,5 +1,5 @@
-// Look: a sentence first, then pictures, what binds, figures and downloads; beside an earlier plan
-// where the address names one.
+// Look: the headline, warnings, the plan, plots, metrics, the proof and exports; beside an earlier
+// plan where the address names one.
 import { html, useState } from "./vendor/htm-preact.js";
 import { download, limits, useOnce } from "./api.js";
 import { saveFile, submit } from "./drafts.js";
@@ -17,7 +17,7 @@ import {
   Warnings,
   words,
 } from "./parts.js";
-import { Curves, Tiles } from "./solve.js";
+import { Curves } from "./solve.js";
 
 const STOPS = {
   interrupt: "stopped",
@@ -26,21 +26,27 @@ const STOPS = {
   memory: "out of memory",
   crash: "solver crashed",
 };
-const REASONS = { infeasible: "Why there is no plan", violates_limits: "What the plan breaks" };
+const REASONS = { infeasible: "Why there is no plan", violates_limits: "Violated constraints" };
+const LAUNCH_FILES = {
+  megatron: { title: "Megatron", suffix: ".sh" },
+  torchtitan: { title: "TorchTitan", suffix: ".py" },
+};
 
 // Other notes say what the answer assumes, so they are shown beside it.
 const isOfMethod = (note) => note.startsWith("auto picked");
 
-export function Look({ job, path, problem, draft, points, view: { data: view, error }, against }) {
+export function Look({ job, path, draft, points, view: { data: view, error }, against }) {
   const other = against && `solves/${against}`;
   const [earlier, before] = [useOnce(other), useOnce(other && `${other}/view`)];
+  const exports = useOnce(view && `${path}/exports`);
   return html`<section class="panel answer">
-      ${view ? html`<${Answer} job=${job} view=${view} />` : html`<h2 class=${error ? "" : "waiting"}>${capital(job.headline)}</h2>`}
+      ${view ? html`<${Answer} job=${job} view=${view} />` : html`<h2 class=${error ? "" : "waiting"}>${words(capital(job.headline))}</h2>`}
       <${Trouble} error=${error ?? before.error} />
       ${view && before.data && earlier.data && html`<${Comparison} jobs=${[earlier.data, job]} view=${view} before=${before.data} />`}
       ${view && job.status in REASONS && html`<${Reasons} job=${job} view=${view} />`}
       ${view?.notes.filter((note) => !isOfMethod(note)).map((note) => html`<p class="faint note">${words(note)}</p>`)}
       <div class="buttons">
+        ${exports.data && job.problem === "heterogeneous_training" && html`<${Launch} path=${path} formats=${exports.data} view=${view} />`}
         <button class="narrow" onClick=${() => document.querySelector("[type=search]")?.focus()}>Change a value</button>
         <a class="button" href="v1/${path}/report" target="_blank">Open the report</a>
         <a class="button" href="v1/${path}/result" download>Download the result</a>
@@ -49,7 +55,7 @@ export function Look({ job, path, problem, draft, points, view: { data: view, er
       ${
         draft &&
         view?.sidecars.length > 0 &&
-        html`<p class="faint">For <code>planner verify</code>, keep beside the result:
+        html`<p class="faint">For <code>planner verify</code>, keep these next to the result:
         ${view.sidecars.map((name) => html`<button class="quiet" aria-label="Download ${name}" onClick=${() => saveFile(draft, name)}>${name}</button>`)}
       </p>`
       }
@@ -57,50 +63,62 @@ export function Look({ job, path, problem, draft, points, view: { data: view, er
     ${
       view &&
       html`<section class="panel look">
-      ${view.figures.length > 0 && html`<${Pictures} path=${path} other=${before.data && other} />`}
-      ${view.plan && html`<h3>The plan</h3><div class="plan"><${Table} table=${view.plan} label="The plan" /></div>`}
+      ${view.plan && html`<h3>Plan</h3><div class="plan"><${Table} table=${view.plan} label="Plan" /></div>`}
+      ${view.figures.length > 0 && html`<${Pictures} id=${job.id} against=${against} />`}
       ${!(job.status in REASONS) && html`<${Reasons} job=${job} view=${view} />`}
-      ${view.figures.length > 0 && html`<h3>Figures</h3><${Figures} figures=${view.figures.filter((each) => each.is_main)} />`}
+      ${view.figures.length > 0 && html`<h3>Metrics</h3><${Figures} figures=${view.figures.filter((each) => each.is_main)} />`}
       ${
         view.figures.some((each) => !each.is_main) &&
         html`<details>
-        <summary>More figures</summary>
+        <summary>More metrics</summary>
         <${Figures} figures=${view.figures.filter((each) => !each.is_main)} />
       </details>`
       }
+      ${view.assumptions.length > 0 && html`<h3>Assumptions</h3><ul class="reasons">${view.assumptions.map((each) => html`<li>${words(each)}</li>`)}</ul>`}
+      <${Proof} view=${view} />
       <details>
-        <summary>How it was found: ${view.method}${view.seconds > 0 && `, ${duration(view.seconds)}`}</summary>
+        <summary>Method: ${view.method}${view.seconds > 0 && `, ${duration(view.seconds)}`}</summary>
         ${view.notes.filter(isOfMethod).map((note) => html`<p>${words(note)}</p>`)}
         ${points.filter((point) => point.objective != null).length > 1 && html`<${Curves} points=${points} />`}
       </details>
-      <${Downloads} path=${path} formats=${problem?.exports ?? []} view=${view} />
+      <h3>Export</h3>
+      <p>
+        The <a href="v1/${path}/report" download>report</a> is a single file to send or print. Anyone can check the${" "}
+        <a href="v1/${path}/result" download>result</a> with <code>planner verify</code>.
+      </p>
+      <${Trouble} error=${exports.error} />
+      ${exports.data?.length > 0 && html`<${Downloads} path=${path} formats=${exports.data} />`}
     </section>`
     }`;
 }
 
-function Answer({ job, view }) {
-  const [first] = view.figures;
-  const trust = view.on_trust ? "a solver's word" : "re-checked";
-  return html`<div class="buttons">
-      <${Status} job=${job} warnings=${view.explanation.warnings} />
-      ${view.on_trust && html`<span class="badge feasible">proof not re-checked</span>`}
-      ${view.verified && !view.on_trust && html`<span class="badge optimal">✓ re-checked without a solver</span>`}
-      ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
-    </div>
-    <h2>${words(view.explanation.headline)}</h2>
-    <${Warnings} list=${view.explanation.warnings} />
-    <p>${words(view.explanation.proof)}</p>
-    ${
-      first &&
-      view.bound &&
-      job.status !== "optimal" &&
-      html`<${Tiles} tiles=${[
-        ["This plan", first.text, first.label],
-        ["Bound", view.bound, trust],
-        ["Gap", view.gap ?? "Unknown", "between the two"],
-      ]} />`
-    }`;
+const Answer = ({ job, view }) => html`<div class="buttons">
+    <${Status} job=${job} warnings=${view.explanation.warnings} />
+    ${view.on_trust && html`<span class="badge feasible">solver-reported, not verified</span>`}
+    ${job.status === "feasible" && view.gap && html`<span class="badge">gap ${view.gap}</span>`}
+    ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
+  </div>
+  <h2>${words(view.explanation.headline)}</h2>
+  <${Warnings} list=${view.explanation.warnings} />`;
+
+const Proof = ({ view }) =>
+  view.explanation.proof && html`<h3>Proof</h3><p class="proof">${words(view.explanation.proof)}</p>`;
+
+/** The launch file for the framework that a training run was planned for, if it can run the plan. */
+function Launch({ path, formats, view }) {
+  const { run, error, isBusy } = useAction();
+  const [notes, setNotes] = useState([]);
+  const given = view.fields.find((each) => /^(job|training)\.framework$/.test(each.path))?.value;
+  const name = !given || given === "null" ? "megatron" : given;
+  if (!(name in LAUNCH_FILES) || !formats.some((each) => each.name === name)) return null;
+  const { title, suffix } = LAUNCH_FILES[name];
+  const save = async () => setNotes(await download(`${path}/exports/${name}?suffix=${suffix}`));
+  return html`<button class="primary" aria-busy=${!!isBusy} onClick=${() => run(save)}>Download the ${title} launch file</button>
+    ${(error || notes.length > 0) && html`<div class="below"><${Trouble} error=${error} /><${Notes} list=${notes} /></div>`}`;
 }
+
+const Notes = ({ list = [] }) =>
+  list.length > 0 && html`<div class="warning" role="status">${list.map((note) => html`<p>${words(note)}</p>`)}</div>`;
 
 function GoOn({ job, draft }) {
   const { run, error } = useAction();
@@ -109,7 +127,7 @@ function GoOn({ job, draft }) {
     limits.max_time,
   );
   const again = { ...draft, time_limit, previous: job.status === "feasible" ? job.id : null };
-  return html`<button onClick=${() => run(() => submit(again, "instance", job))}>Search on for ${duration(time_limit)}</button>
+  return html`<button onClick=${() => run(() => submit(again, "instance", job))}>Continue for ${duration(time_limit)}</button>
     <${Trouble} error=${error} />`;
 }
 
@@ -165,12 +183,15 @@ function Comparison({ jobs, view, before }) {
   </div>`;
 }
 
-function Pictures({ path, other }) {
-  const { data, error } = useOnce(`${path}/pictures`);
-  const before = useOnce(other && `${other}/pictures`).data ?? [];
-  if (error)
-    return html`<p class="faint">The pictures cannot be drawn: ${error.detail}. ${error.fix}</p>`;
-  if (!data) return html`<div class="blank"><${Waiting}>Drawing<//></div>`;
+function Pictures({ id, against }) {
+  const plots = (own, other) => `solves/${own}/pictures${other ? `?against=${other}` : ""}`;
+  const paired = useOnce(against && plots(id, against));
+  const before = useOnce(against && plots(against, id)).data ?? [];
+  // The earlier solve may have been deleted.
+  const alone = useOnce((!against || paired.error) && plots(id));
+  const { data, error } = paired.data ? paired : alone;
+  if (error) return html`<p class="faint">The plots cannot be drawn: ${error.detail}. ${error.fix}</p>`;
+  if (!data) return html`<div class="blank"><${Waiting}>Plotting<//></div>`;
   return data.map((drawing) => {
     const old = before.find((each) => each.name === drawing.name);
     if (!old || old.svg === drawing.svg)
@@ -185,7 +206,7 @@ function Reasons({ job, view }) {
     ${some.map((each) => html`<li><small><code>${each.constraint}</code>${each.where && " · "}${words(each.where)}</small>${words(each.message)}</li>`)}
   </ul>`;
   if (!reasons.length) return null;
-  return html`<h3>${REASONS[job.status] ?? "What binds"}</h3>
+  return html`<h3>${REASONS[job.status] ?? "Bottlenecks"}</h3>
     ${list(reasons.slice(0, 5))}
     ${reasons.length > 5 && html`<details><summary>${reasons.length - 5} more</summary>${list(reasons.slice(5))}</details>`}`;
 }
@@ -194,43 +215,41 @@ const Figures = ({ figures }) => html`<dl>
   ${figures.map((each) => html`<div><dt>${each.label}<small>${words(each.meaning)}</small></dt><dd>${each.text}</dd></div>`)}
 </dl>`;
 
-function Downloads({ path, formats, view: { plan } }) {
-  const [chosen, choose] = useState(plan ? "table" : "certificate-json");
+function Downloads({ path, formats }) {
+  const [chosen, choose] = useState(formats[0].name);
   const { run, error, isBusy, clear } = useAction();
   const [notes, setNotes] = useState({});
   const format = formats.find((each) => each.name === chosen);
   function send(event) {
     event.preventDefault();
     const given = [...new FormData(event.target)].filter(([, value]) => value.trim());
-    const query = new URLSearchParams(given.map((option) => ["option", option.join("=")]));
+    const query = new URLSearchParams(
+      given.map(([name, value]) => (name === ".suffix" ? ["suffix", value] : ["option", `${name}=${value}`])),
+    );
     run(async () => setNotes({ [chosen]: await download(`${path}/exports/${chosen}?${query}`) }));
   }
-  return html`<h3>Take it with you</h3>
-    <p>
-      The <a href="v1/${path}/report" download>report</a> is one file to mail or print. Anyone can re-check the${" "}
-      <a href="v1/${path}/result" download>result</a> with <code>planner verify</code>.
-    </p>
+  const hasSuffixes = format.suffixes.length > 1;
+  return html`<form onSubmit=${send} onInput=${clear}>
+    <div class="export">
+      <label>Format
+        <select value=${chosen} onInput=${(event) => choose(event.target.value)}>
+          ${formats.map((each) => html`<option value=${each.name}>${each.name}</option>`)}
+        </select>
+      </label>
+      <button aria-busy=${!!isBusy}>Export</button>
+    </div>
+    <p class="faint">${words(format.summary)}</p>
     ${
-      format &&
-      html`<form onSubmit=${send} onInput=${clear}>
-      <div class="export">
-        <label>For another tool
-          <select value=${chosen} onInput=${(event) => choose(event.target.value)}>
-            ${formats.map((each) => html`<option value=${each.name}>${each.name}</option>`)}
-          </select>
-        </label>
-        <button aria-busy=${!!isBusy}>Export</button>
+      (hasSuffixes || Object.keys(format.options).length > 0) &&
+      html`<details key=${format.name} open=${!!error}>
+      <summary>Options</summary>
+      <div class="options">
+        ${hasSuffixes && html`<label>file type<select name=".suffix">${format.suffixes.map((each) => html`<option>${each}</option>`)}</select></label>`}
+        ${Object.entries(format.options).map(([name, meaning]) => html`<label>${name}<input name=${name} /><small>${words(meaning)}</small></label>`)}
       </div>
-      <p class="faint">${words(format.summary)}</p>
-      ${
-        Object.keys(format.options).length > 0 &&
-        html`<details key=${format.name} open=${!!error}>
-        <summary>Options</summary>
-        ${Object.entries(format.options).map(([name, meaning]) => html`<label>${name} <small>${words(meaning)}</small><input name=${name} /></label>`)}
-      </details>`
-      }
-      <${Trouble} error=${error} />
-      ${notes[chosen]?.map((note) => html`<p class="warning" role="status">${words(note)}</p>`)}
-    </form>`
-    }`;
+    </details>`
+    }
+    <${Trouble} error=${error} />
+    <${Notes} list=${notes[chosen]} />
+  </form>`;
 }

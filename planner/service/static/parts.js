@@ -65,13 +65,13 @@ export function Status({ job, warnings = [] }) {
   return html`<span class="badge ${name} ${warnings.length ? "warned" : ""}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;
 }
 
-export function FilePicker({ children, primary, attach = false }) {
+export function FilePicker({ children, plain, attach = false }) {
   const input = useRef();
   function picked({ target }) {
     dispatchEvent(new CustomEvent("picked", { detail: { list: [...target.files], attach } }));
     target.value = "";
   }
-  return html`<button type="button" class=${primary ? "primary" : "quiet"} onClick=${() => input.current.click()}>${children}</button>
+  return html`<button type="button" class=${plain ? "" : "quiet"} onClick=${() => input.current.click()}>${children}</button>
     <input ref=${input} type="file" multiple hidden onChange=${picked} />`;
 }
 

@@ -6,7 +6,7 @@ import { capital, duration, figure, Trouble, useAction } from "./parts.js";
 const STATES = {
   queued: "Waiting for earlier solves to end",
   running: "Solving",
-  stopping: "Stopping and re-checking",
+  stopping: "Stopping and verifying",
 };
 const scaled = (value, scale) => (value == null ? null : value / (scale?.factor ?? 1));
 
@@ -14,7 +14,7 @@ export function Solve({ job, path, points }) {
   const now = points.at(-1);
   const elapsed = Math.max(now?.elapsed ?? 0, useClock() - job.started);
   if (hasEnded(job)) {
-    const fix = "“Edit the text, method or time” above solves it again.";
+    const fix = "To solve it again, open “Edit the text, method or time” above.";
     return html`<${Trouble} error=${job.error ?? { detail: job.headline, fix }} />`;
   }
   const amount = (value) =>
@@ -24,13 +24,13 @@ export function Solve({ job, path, points }) {
       <h2 class="waiting">${STATES[job.state]}</h2>
       <${Stop} job=${job} path=${path}>Stop and keep the best plan<//>
     </div>
-    ${job.state === "queued" && html`<p><a href="#/">Recent work</a> shows them. You may close this page and come back.</p>`}
+    ${job.state === "queued" && html`<p><a href="#/">The start page</a> lists them. You may close this page and come back.</p>`}
     ${
       job.state !== "queued" &&
       html`<${Tiles} tiles=${[
         ["Best plan so far", amount(now?.objective) || "No plan yet", now?.scale?.label],
-        ["Bound", amount(now?.bound) || "No bound yet", "not re-checked yet"],
-        ["Gap", now?.gap == null ? "Unknown" : `${figure(100 * now.gap, 3)} %`, "between the two"],
+        ["Bound", amount(now?.bound) || "No bound yet", "not verified yet"],
+        ["Gap", now?.gap == null ? "Unknown" : `${figure(100 * now.gap, 3)} %`, "between plan and bound"],
         ["Time", `${Math.floor(elapsed)} s`, `of at most ${duration(job.time_limit)}`],
       ]} />
       ${(now?.objective ?? now?.bound) != null && html`<${Curves} points=${[...points, { ...now, elapsed }]} />`}`

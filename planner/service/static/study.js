@@ -12,6 +12,7 @@ import {
   useAction,
   Waiting,
   Warnings,
+  words,
 } from "./parts.js";
 import { Stop } from "./solve.js";
 
@@ -40,7 +41,7 @@ export function Study({ job, path }) {
   return html`<section class="panel answer">
       ${isOver && html`<${Status} job=${job} warnings=${warnings} />`}
       <div class="heading">
-        <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? capital(job.headline) : counts}${!isOver && failed > 0 && `, ${failed} without an answer`}</h2>
+        <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? words(capital(job.headline)) : counts}${!isOver && failed > 0 && `, ${failed} failed`}</h2>
         ${!isOver && html`<${Stop} job=${job} path=${path}>Stop and keep the cases so far<//>`}
         ${
           isOver &&
@@ -58,8 +59,8 @@ export function Study({ job, path }) {
     ${
       stage &&
       html`<section class="panel">
-      ${pictures.error && html`<p class="faint">The pictures cannot be drawn: ${pictures.error.detail}. ${pictures.error.fix}</p>`}
-      ${!pictures.data && !pictures.error && html`<div class="blank"><${Waiting}>Drawing<//></div>`}
+      ${pictures.error && html`<p class="faint">The plots cannot be drawn: ${pictures.error.detail}. ${pictures.error.fix}</p>`}
+      ${!pictures.data && !pictures.error && html`<div class="blank"><${Waiting}>Plotting<//></div>`}
       <div class="pair" aria-busy=${isOver && pictures.isOld}>${pictures.data?.map((drawing) => html`<${Picture} key=${drawing.name} drawing=${drawing} />`)}</div>
       <div aria-busy=${!!isBusy || (isOver && first.isOld)}>
         ${[first, cases, failures].map(

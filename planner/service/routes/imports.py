@@ -1,0 +1,38 @@
+"""Routes that make an instance: from the training form, or from the file of another tool."""
+
+from fastapi import APIRouter
+
+from planner.service import bodies, catalogue, training, uploads
+from planner.service.routes import Served
+
+router = APIRouter(prefix="/v1", tags=["import"])
+
+
+@router.get("/training")
+async def training_choices(service: Served) -> bodies.TrainingChoices:
+    """List the models, GPUs, frameworks and precisions that `POST /training` takes."""
+    return await service.quick(training.choices)
+
+
+@router.post("/training")
+async def training_instance(service: Served, body: bodies.TrainingBody) -> bodies.Imported:
+    """Turn the arguments of `planner train` into an instance for `POST /solves`."""
+    return await service.quick(training.posed, body)
+
+
+@router.get("/imports")
+async def formats(service: Served) -> list[bodies.Offered]:
+    """List the formats that can be imported, with their options."""
+    return await service.quick(catalogue.imports)
+
+
+@router.post("/recognise")
+async def recognise(service: Served, body: bodies.UploadBody) -> dict[str, list[str]]:
+    """Name the possible formats of each file, the most likely first; none if it is unknown."""
+    return await service.quick(uploads.recognised, body)
+
+
+@router.post("/imports")
+async def import_file(service: Served, body: bodies.ImportBody) -> bodies.Imported:
+    """Turn the file of another tool into an instance for `POST /solves`."""
+    return await service.slow(uploads.imported, body, service.settings)

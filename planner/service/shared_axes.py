@@ -1,0 +1,99 @@
+"""Puts a plot on the same scales as the plot that it is compared with."""
+
+import re
+
+from matplotlib.axes import Axes
+from matplotlib.axis import Axis
+from matplotlib.colorbar import Colorbar
+from matplotlib.figure import Figure
+from matplotlib.ticker import LogLocator, MaxNLocator
+
+_UNIT = re.compile(r"\s*\([^()]*\)$")
+
+
+def share_axes(figure: Figure, other: Figure) -> None:
+    """Widen every scale of `figure` to hold the matching one of `other`.
+
+    Called both ways round, it gives both the same ranges, ticks and units. `other` hands over its
+    ticks, so it cannot be rendered afterwards. Axes of names or of another quantity are kept.
+    """
+    keys = list(zip(_colour_keys(figure), _colour_keys(other), strict=False))
+    for own, theirs in keys:
+        if _quantity(own.ax.yaxis) == _quantity(theirs.ax.yaxis):
+            _share_colours(figure, own, theirs)
+    for panel, their_panel in zip(figure.axes, other.axes, strict=False):
+        if panel.axison and all(panel is not own.ax for own, _ in keys):
+            if not (_is_excerpt(panel) or _is_excerpt(their_panel)):
+                _share(panel.xaxis, their_panel.xaxis)
+            _share(panel.yaxis, their_panel.yaxis)
+
+
+def _is_excerpt(panel: Axes) -> bool:
+    """Return whether a panel is one of several windows on a timeline.
+
+    Only its own window is drawn, so a wider range would look like idle time.
+    """
+    label = panel.get_xlabel()
+    starts = {each.get_xlim()[0] for each in panel.figure.axes if each.get_xlabel() == label}
+    return len(starts) > 1
+
+
+def _share(axis: Axis, other: Axis) -> None:
+    is_numeric = all(
+        isinstance(each.get_major_locator(), MaxNLocator | LogLocator) for each in (axis, other)
+    )
+    if not is_numeric or _quantity(axis) != _quantity(other):
+        return
+    ends = (*axis.get_view_interval(), *other.get_view_interval())
+    is_log = "log" in (axis.get_scale(), other.get_scale())
+    if is_log and min(ends) <= 0:
+        # Only the linear one reaches zero, so its scale is the common one.
+        takes_theirs = axis.get_scale() == "log"
+    else:
+        takes_theirs = _extent(other) > _extent(axis)
+    assert axis.axes is not None
+    name = "x" if axis is axis.axes.xaxis else "y"
+    if takes_theirs:
+        if axis.get_scale() != other.get_scale():
+            axis.axes.set(**{f"{name}scale": other.get_scale()})
+        _take_ticks(axis, other)
+    limits = sorted((min(ends), max(ends)), reverse=bool(axis.get_inverted()))
+    axis.axes.set(**{f"{name}lim": limits})
+
+
+def _share_colours(figure: Figure, key: Colorbar, other: Colorbar) -> None:
+    old = key.mappable.get_clim()
+    ends = (*old, *other.mappable.get_clim())
+    larger = max(key.ax.yaxis, other.ax.yaxis, key=_extent)
+    # Changing the range redraws the key, which resets its ticks.
+    locator, formatter = larger.get_major_locator(), larger.get_major_formatter()
+    label = larger.get_label_text()
+    for panel in figure.axes:
+        for marks in (*panel.images, *panel.collections):
+            if panel is not key.ax and marks.get_clim() == old:
+                marks.set_clim(min(ends), max(ends))
+    key.locator = locator
+    key.formatter = formatter
+    key.set_label(label)
+
+
+def _colour_keys(figure: Figure) -> list[Colorbar]:
+    marks = (each for panel in figure.axes for each in (*panel.images, *panel.collections))
+    return [each.colorbar for each in marks if each.colorbar is not None]
+
+
+def _take_ticks(axis: Axis, other: Axis) -> None:
+    axis.set_major_locator(other.get_major_locator())
+    axis.set_minor_locator(other.get_minor_locator())
+    axis.set_major_formatter(other.get_major_formatter())
+    axis.set_label_text(other.get_label_text())
+
+
+def _quantity(axis: Axis) -> str:
+    """Return the label of an axis without its unit, which depends on the size of the values."""
+    return _UNIT.sub("", axis.get_label_text())
+
+
+def _extent(axis: Axis) -> tuple[float, str, str]:
+    """Return what decides whose ticks are used; the texts only break ties."""
+    return float(abs(axis.get_view_interval()).max()), axis.get_scale(), axis.get_label_text()

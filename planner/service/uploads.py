@@ -1,0 +1,119 @@
+"""Imports of uploaded files, which see nothing of the server but the files of their request."""
+
+import base64
+import contextlib
+import io
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from pydantic_core import PydanticCustomError
+
+from planner.formats.format import Format
+from planner.formats.recognition import recognise
+from planner.formats.registry import formats, import_file
+from planner.formats.yaml_writer import InstanceData, arrays_file, instance_text, split_arrays
+from planner.loading.output import write_file
+from planner.loading.words import quote, suggest
+from planner.models.base.errors import refuse
+from planner.models.base.faults import fix_of
+from planner.service.bodies import Binary, Files, ImportBody, Imported, UploadBody
+from planner.service.intake import Sent
+from planner.service.settings import Settings
+from planner.service.solves import check_option, empty_folder, logged
+
+FAULTS = {
+    "upload-refused": (
+        "An uploaded file has a path for its name, or is a pickle (HTTP 422).",
+        "`../graph.gml`, `dump.pt`",
+        "Send it under a plain file name; import pickles with `planner import`.",
+    ),
+}
+
+_PLAIN_NAME = re.compile(r"[^/\\\x00-\x1f]+")
+_LONGEST_NAME = 200
+"""Bytes."""
+_PICKLES = (".pt", ".pth", ".pkl", ".pickle")
+_FOLDER = "model"
+"""A `config.json` is named after its folder, so that name must not be a temporary one."""
+
+
+def importers() -> list[Format]:
+    """Return the formats that uploads are read with.
+
+    Those of other packages are left out: nothing is known about what their readers open or run.
+    """
+    return [kind for kind in formats() if (kind.read or "").startswith("planner.formats.")]
+
+
+def recognised(body: UploadBody) -> dict[str, list[str]]:
+    """Return the names of the formats that each file may be in, the most likely first."""
+    allowed = importers()
+    with laid_out(body.files):
+        return {
+            name: [kind.name for kind in recognise(Path(name)) if kind in allowed]
+            for name in body.files
+        }
+
+
+def imported(body: ImportBody, settings: Settings) -> Imported:
+    """Return the instance that `planner import` writes; raises `InputError`."""
+    known = [kind.name for kind in importers()]
+    if body.format not in known:
+        message = f"this server imports no format {quote(body.format)}"
+        fix = suggest(body.format, known, "formats")
+        raise refuse("file-format-import", message, fix, "format")
+    if body.file not in body.files:
+        raise refuse("file-not-sent", f"{quote(body.file)} was not sent", "Add it to `files`.")
+    for name, value in body.options.items():
+        check_option(name, value, "Upload that file too, and give its name without a folder.")
+    with laid_out(body.files), logged() as records:
+        data = import_file(body.format, body.file, body.options)
+    notes = [record.getMessage() for record in records]
+    found = _as_files(data, f"{Path(body.file).stem}.yaml", notes)
+    if len(found.model_dump_json()) > settings.body:
+        message = f"the imported instance has more than {settings.body / 1e6:g} MB"
+        raise refuse("server-limit", message, "Use `planner import` and `planner solve`.")
+    return found
+
+
+@contextlib.contextmanager
+def laid_out(files: Files) -> Iterator[None]:
+    """Work in a folder that holds these files and nothing else; raises `InputError`."""
+    for name in files:
+        _check_name(name)
+    with empty_folder():
+        Path(_FOLDER).mkdir()
+        with contextlib.chdir(_FOLDER):
+            for name in files:
+                try:
+                    write_file(Path(name), Sent(files).content(name))
+                except PydanticCustomError as error:
+                    raise refuse(error.type, error.message(), fix_of(error)) from None
+            yield
+
+
+def _check_name(name: str) -> None:
+    if not _PLAIN_NAME.fullmatch(name) or not name.strip(".") or len(name.encode()) > _LONGEST_NAME:
+        fix = f"Send it under a name of at most {_LONGEST_NAME} bytes, without a folder."
+        raise refuse("upload-refused", f"{quote(name)} is not a plain file name", fix, "files")
+    if Path(name).suffix.lower() in _PICKLES:
+        message = f"{quote(name)} is a pickle, which the server does not load"
+        fix = "Save its content as JSON or `.npz`, or use `planner import` on the command line."
+        raise refuse("upload-refused", message, fix, "files")
+
+
+def _as_files(data: Mapping[str, Any], file_name: str, notes: Sequence[str]) -> Imported:
+    """Return an instance as text with the notes on top, and its long arrays as a data file."""
+    arrays_name = arrays_file(Path(file_name)).name
+    plain, arrays = split_arrays(data, arrays_name)
+    header = dict.fromkeys((*plain.header, *notes))
+    text = instance_text(InstanceData(plain, header=header, comments=plain.comments))
+    files: Files = {}
+    if arrays:
+        content = io.BytesIO()
+        np.savez_compressed(content, **arrays)
+        files[arrays_name] = Binary(base64=base64.b64encode(content.getvalue()).decode())
+    return Imported(instance=text, file_name=file_name, files=files, notes=tuple(notes))
