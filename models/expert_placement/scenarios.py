@@ -14,12 +14,12 @@ Scenarios = Iterator[tuple[str, dict[str, Any]]]
 
 
 def gpu_losses(instance: ExpertPlacement, *, count: int = 1) -> Scenarios:
-    """Lose every set of `count` GPUs with their slots."""
+    """Every set of `count` GPUs fails."""
     return _losses(instance, "GPU", 1, count)
 
 
 def node_losses(instance: ExpertPlacement, *, count: int = 1) -> Scenarios:
-    """Lose every set of `count` nodes with their slots."""
+    """Every set of `count` nodes fails."""
     return _losses(instance, "node", instance.topology.gpus // instance.topology.nodes, count)
 
 
@@ -34,7 +34,7 @@ def _losses(instance: ExpertPlacement, entity: str, size: int, count: int) -> Sc
 
 
 def expert_losses(instance: ExpertPlacement, *, hottest: int = 8) -> Scenarios:
-    """Lose all copies of one of the `hottest` experts from the placement in force.
+    """The current placement loses all replicas of one of the `hottest` experts.
 
     Without `migration` that is the contiguous one.
     """
@@ -50,7 +50,7 @@ def expert_losses(instance: ExpertPlacement, *, hottest: int = 8) -> Scenarios:
 
 
 def redundancy(instance: ExpertPlacement, *, steps: int = 4) -> Scenarios:
-    """Give every GPU the fewest slots, and up to `steps` more: redundancy against balance."""
+    """Vary the redundancy: the minimum number of slots per GPU, and up to `steps` more."""
     view, gpus = instance.view, instance.topology.gpus
     fewest, most = -(-view.experts // view.gpus), view.experts // (view.nodes if view.groups else 1)
     for slots in range(fewest, min(fewest + steps, most) + 1):

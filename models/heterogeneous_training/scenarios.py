@@ -9,7 +9,7 @@ Cases = Iterator[tuple[str, dict[str, Any]]]
 
 
 def node_losses(instance: HeterogeneousTraining, *, most: int = 1) -> Cases:
-    """Each cluster loses 1 to `most` nodes; each region as many devices."""
+    """Each cluster loses 1 to `most` nodes; each region loses 1 to `most` devices."""
     groups = [(x.name, f"clusters[{at}].nodes", x.nodes) for at, x in enumerate(instance.clusters)]
     if instance.scattered is not None:
         groups = [
@@ -24,7 +24,7 @@ def node_losses(instance: HeterogeneousTraining, *, most: int = 1) -> Cases:
 
 
 def link_losses(instance: HeterogeneousTraining) -> Cases:
-    """Each link between clusters goes down; each cluster loses one card per node on a fabric."""
+    """Each link between clusters goes down; each cluster loses one NIC per node on a fabric."""
     for at, link in enumerate(instance.links):
         if not link.down:
             on = f" on {link.fabric}" if link.fabric else ""

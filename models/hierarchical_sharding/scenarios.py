@@ -11,7 +11,7 @@ from planner.models.topologies.hierarchy import NamedCluster, Torus
 def node_counts(
     instance: Fields, *, counts: tuple[Count, ...] = ()
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Vary the units of the outermost level: `counts`, or powers of two up to twice today's."""
+    """Set the outermost fanout to `counts`, or to powers of two up to twice its value."""
     topology = instance.topology
     machine = topology.machine() if isinstance(topology, NamedCluster) else topology
     *inner, today = (

@@ -178,7 +178,7 @@ MICROBATCHES = {microbatches}
 GATHERED, REDUCED = torch.{gathered}, torch.{reduced}
 NAMES = ("replicate", "shard")
 # Per group of layers: (class, first, last) or None for all; shape of the mesh: replicas and shards,
-# with experts before these; dims where shards are no neighbouring ranks: replicas, shards and
+# with experts before these; dims if shards are not consecutive ranks: replicas, shards and
 # experts per level, outermost first; reshard_after_forward."""
 
 _CODE = '''
@@ -235,7 +235,7 @@ MICROBATCHES = {microbatches}
 
 
 def shard(model, classes):
-    """Wrap a model whose state stays whole on every rank.
+    """Wrap a model whose state is replicated on every rank.
 
     Gradients are reduced in the format of the parameters: build the model in torch.{stored}.
     """

@@ -44,7 +44,7 @@ def device_mesh(device="cuda"):
 
 
 def placements(name, axes=None, table=None):
-    """Return those of a parameter or input. `axes` is its order in memory where that is not the
+    """Return the placements of a parameter or input. `axes` is its memory order, if not the
     one of AXES: nn.Linear keeps a matrix `hf` as `fh`."""
     own, order = (table or INPUTS | PARAMETERS)[name], axes or AXES[name]
     return [Shard(order.index(AXES[name][p.dim])) if p.is_shard() else p for p in own]
@@ -55,9 +55,9 @@ def distribute(name, tensor, mesh, axes=None):
 
 
 def run(name, function, *operands):
-    """Move the operands, whose axes are in the order of the plan, and run an operator.
+    """Reshard the operands, whose axes are in the order of the plan, and run an operator.
 
-    `function` gets local blocks; for an operator without GRADIENTS it gets DTensors.
+    `function` gets local shards; for an operator without GRADIENTS it gets DTensors.
     """
     moved = [_moved(x, wanted) for x, wanted in zip(operands, OPERANDS[name], strict=True)]
     if name in GRADIENTS:
@@ -75,10 +75,10 @@ def run(name, function, *operands):
 
 
 def _moved(x, wanted):
-    """Return a tensor in other placements; readers of an activation share the move."""
+    """Return a tensor in other placements; consumers of an activation share the result."""
     wanted, copies = tuple(wanted), getattr(x, "copies", {})
     if wanted not in copies:
-        # DTensor makes no partial sum of a copy: the first device keeps it, the others hold 0.
+        # DTensor cannot make a replica partial: the first device keeps it, the others hold 0.
         whole = [p if p == q else r for p, q, r in zip(wanted, x.placements, _summed(wanted))]
         y = x.redistribute(placements=whole)
         if tuple(whole) != wanted:

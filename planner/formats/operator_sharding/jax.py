@@ -32,7 +32,7 @@ _HEAD = '''"""Shardings for JAX, written by topoplan.
     weight = distribute(parameter_name, whole_weight, mesh)
     y = run(operator_name, mesh, jax.numpy.matmul, x, weight)  # inside jax.jit
 
-A partial sum has no PartitionSpec: it is summed where it is made. Keep that constraint: without
+A partial sum has no PartitionSpec: it is reduced where it arises. Keep that constraint: without
 it JAX 0.10.2 gives wrong products for some layouts on three mesh dimensions.
 """
 
@@ -43,7 +43,7 @@ from jax.sharding import Mesh, NamedSharding, PartitionSpec
 
 _FUNCTIONS = '''
 def device_mesh(devices=None):
-    """Return the mesh; devices count along its last dimension first."""
+    """Return the mesh; its last dimension has consecutive devices."""
     devices = np.array(jax.devices() if devices is None else devices)
     return Mesh(devices.reshape(tuple(MESH.values())), tuple(MESH))
 
@@ -57,7 +57,7 @@ def constrain(x, mesh, spec):
 
 
 def run(name, mesh, function, *operands):
-    """Run an operator on whole arrays, with its operands and output where the plan has them."""
+    """Run an operator on global arrays, with its operands and output sharded as planned."""
     moved = [constrain(x, mesh, spec) for x, spec in zip(operands, OPERANDS[name], strict=True)]
     return constrain(constrain(function(*moved), mesh, OUTPUTS[name]), mesh, PINS.get(name))
 '''

@@ -40,8 +40,8 @@ _HEAD = '''"""Tensor-parallel styles, written by topoplan.
 
     parallelize(model, mesh, {"qkv_0": ["layers.0.wq", "layers.0.wk", "layers.0.wv"], ...})
 
-A product is an nn.Linear whose features are flattened in the order of their letters. Other mesh
-dimensions are data parallel; that, and sharding at rest, is left to DDP or fully_shard. Logits
+A matmul is an nn.Linear whose features are flattened in the order of their letters. Other mesh
+dimensions are data parallel; that, and weight sharding, is left to DDP or fully_shard. Logits
 that are split by class stay a DTensor, for loss_parallel().
 """
 
