@@ -34,7 +34,7 @@ def _losses(instance: ExpertPlacement, entity: str, size: int, count: int) -> Sc
 
 
 def expert_losses(instance: ExpertPlacement, *, hottest: int = 8) -> Scenarios:
-    """The current placement loses all replicas of one of the `hottest` experts.
+    """Remove all replicas of one of the `hottest` experts from the current placement.
 
     Without `migration` that is the contiguous one.
     """

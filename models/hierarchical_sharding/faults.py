@@ -13,7 +13,7 @@ from planner.models.hierarchical_sharding.view import expert_split
 FAULTS = {
     "model-size": (
         "The model size is missing or given more than once.",
-        "`parameters` beside `classes`",
+        "`parameters` together with `classes`",
         "Give exactly one of `parameters`, `classes`, `architecture`.",
     ),
     "unit-missing": (
@@ -33,7 +33,7 @@ FAULTS = {
     ),
     "schedule-twice": (
         "The optimizer step is described more than once.",
-        "`microbatches` beside `batch`",
+        "`microbatches` together with `batch`",
         "Give single values, `schedules` or `batch`.",
     ),
     "schedule-repeated": (

@@ -28,7 +28,7 @@ WARNINGS = {
     ),
     "load-blocked": (
         "Pinned models leave no room to load a model on demand.",
-        "10 GB beside 14 of 20 GB",
+        "a 10 GB model with 14 of 20 GB pinned",
         "Raise `spare` or `spare_slots`, or unpin a model.",
     ),
     "residents-evicted": (
