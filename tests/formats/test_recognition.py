@@ -27,7 +27,7 @@ TEXTS = {
     "graphml": '<?xml version="1.0"?>\n<graphml><graph><node id="a"/></graph></graphml>',
     "hf-config": '{"model_type": "deepseek_v3", "hidden_size": 7168, "n_routed_experts": 256}',
     "htsim": "Nodes 8\nTiers 2\nPodsize 8\n\nTier 0\nRadix_Down 4\n",
-    "link-matrix": ",x,y,z\nx,-,10,5\ny,10,-,2\nz,5,2,-\n",
+    "link-matrix": "Measured in May,,,\n,x,y,z\nx,-,10,5\ny,10,-,2\nz,5,2,-\n",
     "mapf-paths": "Agent 0: (1,2)->(1,3)->\nAgent 1: (0,0)->(0,1)->\n",
     "nccl-tests": NCCL,
     "nvidia-smi-topo": "\tGPU0\tGPU1\tNUMA Affinity\nGPU0\t X \tNV12\t0\nGPU1\tNV12\t X \t0\n",

@@ -41,23 +41,27 @@ FORMAT = Format(
     },
 )
 _NONE = re.compile(r"|-|x|none|null|nan|n/a|0*\.?0*|0[.0]*e[+-]?[0-9]+", re.IGNORECASE)
+_HEADER_WITHIN = 8
+"""Rows in which recognition looks for the header and two rows; titles may come first."""
 _FORM = "Write the names in the first line, then one line per worker: its name and a number each."
 
 
 def signature(sample: Sample) -> Match:
     """Match a table of numbers whose rows have the names of its columns, in the same order."""
-    lines = [line for line in sample.first_lines if line.strip() and not line.startswith("#")]
-    rows = [re.findall(r'[^\s,;"]+', line) for line in lines if not line.startswith("sep=")]
-    rows = [row for row in rows if row]
-    if len(rows) < 3:
+    lines = [line for line in sample.first_lines if not line.startswith("#")]
+    rows = [row for line in lines if (row := re.findall(r'[^\s,;"]+', line))][:_HEADER_WITHIN]
+    starts = zip(rows, rows[1:], rows[2:], strict=False)
+    name = next((start[1][0] for start in starts if _begins_matrix(*start)), None)
+    if name is None or sample.has(r"\A\s*[\[{<]") or format_of_output(sample) is not None:
         return Match.NO
-    header, first, second = rows[:3]
+    # Numbered rows and columns are as likely to be layers and experts.
+    return Match.POSSIBLE if name[0].isdigit() else Match.SURE
+
+
+def _begins_matrix(header: list[str], first: list[str], second: list[str]) -> bool:
     # The corner may have a title, and a name may have several words.
     has_names = first[0] in header[:3] and second[0] in header[header.index(first[0]) + 1 :]
-    has_numbers = all(number(row[-1]) or _NONE.fullmatch(row[-1]) for row in (first, second))
-    is_matrix = has_names and has_numbers and not sample.has(r"\A\s*[\[{<]")
-    is_matrix = is_matrix and format_of_output(sample) is None
-    return Match.of(is_matrix and not first[0][0].isdigit(), possible=is_matrix)
+    return has_names and all(number(row[-1]) or _NONE.fullmatch(row[-1]) for row in (first, second))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -40,7 +40,7 @@ _RELATIONS, _REQUESTS, _CAPACITIES = "PRECEDENCE", "REQUESTS", "RESOURCEAVAILABI
 
 def signature(sample: Sample) -> Match:
     """Match the heading of the precedence relations."""
-    return Match.of(sample.has(r"^[ \t]*PRECEDENCE\b") and sample.has(r"(?i)jobnr|^[ \t]*REQUESTS"))
+    return Match.of(sample.has(r"\bPRECEDENCE\b") and sample.has(r"jobnr|\bREQUESTS\b"))
 
 
 def read(source: Path, options: Options) -> InstanceData:
