@@ -1,8 +1,6 @@
 """Pictures of a sharded model: the graph of a layer with its moves, and time and memory by term."""
 
-import re
 from collections import defaultdict
-from collections.abc import Sequence
 from typing import cast
 
 from matplotlib.axes import Axes
@@ -17,6 +15,7 @@ from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.plan import SignaturePlan, StagePlan
 from planner.models.operator_sharding.stages import offers
 from planner.models.operator_sharding.step import Move, Sharding
+from planner.models.operator_sharding.strategy import batch_letters, describe
 from planner.pictures import charts
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import BLUE, GREEN, GREY, GROUND, RED, canvas, short, text
@@ -62,6 +61,7 @@ def _typical(sharding: Sharding) -> tuple[list[Node], str]:
 def _layer(sharding: Sharding) -> Picture:
     (nodes, which), view = _typical(sharding), sharding.view
     moves = [[x for x in sharding.moves(sharding.owned(node)) if x.seconds] for node in nodes]
+    batch = batch_letters(view)
     rows, top = {}, 1.8
     for node, own in zip(nodes, moves, strict=True):
         rows[node.output], top = top, top + max(4.0, min(len(own), 6) + 1.8)
@@ -77,12 +77,12 @@ def _layer(sharding: Sharding) -> Picture:
                 _arrow(axes, (0.24, start + 1.1 * bool(start)), (0.24, y - 1.1), 0.0)
             else:
                 _arrow(axes, (0.07, start), (0.07, y), 4 / (y - start + 2))
-        _operator(axes, sharding, node, y, own)
+        _operator(axes, node, describe(sharding, node, batch[node]), y, own)
     every = [move for own in moves for move in own]
     caption = (
         f"{which}, with {counted(len(every), 'resharding')} taking "
-        f"{text(sum(x.seconds for x in every), DURATION)}. A box names the einsum index that each "
-        f"mesh axis ({', '.join(short(x.name) for x in view.mesh)}) shards."
+        f"{text(sum(x.seconds for x in every), DURATION)}. Collectives on parameters are green, "
+        "those on activations red."
     )
     table = [
         {
@@ -109,28 +109,12 @@ def _words(move: Move) -> str:
     return f"{move.phase}: {', '.join(collectives)}, {text(move.seconds, DURATION)}"
 
 
-def _layout_words(layout: layouts.Layout, mesh: Sequence[str]) -> str:
-    """Return a placement or a signature in words, such as `b over node, gpu` or `replicated`."""
-    axes = defaultdict(list)
-    for name, (word, _) in zip(mesh, layout, strict=True):
-        if word != "B":
-            what = re.sub(r"S(?=\d)", "dim ", word) if layouts.is_split(word) else "partial"
-            axes[what].append(short(name, 10))
-    return "; ".join(f"{what} over {', '.join(own)}" for what, own in axes.items()) or "replicated"
-
-
-def _operator(axes: Axes, sharding: Sharding, node: Node, y: float, moves: list[Move]) -> None:
-    mesh = [each.name for each in sharding.view.mesh]
+def _operator(axes: Axes, node: Node, strategy: str, y: float, moves: list[Move]) -> None:
     axes.barh(y, 0.34, 2.2, left=0.07, color=GROUND, edgecolor=BLUE)
-    signature = _layout_words(sharding.chosen[node], mesh)
     axes.text(0.24, y - 0.45, short(node.name, 22), ha="center", va="center", size=9)
-    size = min(8.0, 250 / len(signature))
-    axes.text(0.24, y + 0.55, signature, ha="center", va="center", size=size)
-    weights = [
-        _layout_words(sharding.home(x), mesh) for x in node.operands if x.role == "parameter"
-    ]
-    head = short(node.form.equation) + "".join(f", weight {each}" for each in weights[:1])
-    axes.text(0.43, y - 0.5, head, va="center", size=min(8.0, 420 / len(head)))
+    axes.text(0.24, y + 0.55, short(node.form.equation), ha="center", va="center", size=8)
+    # About 50 letters fit at the usual size.
+    axes.text(0.43, y - 0.5, strategy, va="center", size=min(9.0, 450 / len(strategy)))
     for line, move in enumerate(moves[:6]):
         paint = GREEN if move.tensor.role == "parameter" else RED
         axes.text(0.43, y + 0.5 + line, _words(move), va="center", size=8, color=paint)
