@@ -82,7 +82,7 @@ def _layer(sharding: Sharding) -> Picture:
     caption = (
         f"{which}, with {counted(len(every), 'resharding')} taking "
         f"{text(sum(x.seconds for x in every), DURATION)}. Collectives on parameters are green, "
-        "those on activations red."
+        "those on activations orange."
     )
     table = [
         {
