@@ -25,7 +25,7 @@ else:
     from planner.models.gradient_compression.instance import Link as _Link
 
     class GradientCompression(_GradientCompression):
-        """Choose a compression for every layer, with a sum of errors within the budget."""
+        """Choose a compression setting for every layer, keeping the total error within the budget."""
 
         choices: tuple[Choice, ...] | Sidecar
         link: Link | None
@@ -51,7 +51,7 @@ else:
         ) -> None: ...
 
     class Choice(_Choice):
-        """One way to send the gradient of one layer."""
+        """One way to compress the gradient of one layer."""
 
         def __init__(
             self,
@@ -75,7 +75,7 @@ else:
         ) -> None: ...
 
     class Link(_Link):
-        """The link over which the layers are sent, one after the other."""
+        """The link over which the layers are sent, one at a time."""
 
         def __init__(
             self,

@@ -38,7 +38,7 @@ else:
     from planner.models.operator_sharding.plan import StagePlan as _StagePlan
 
     class OperatorSharding(_OperatorSharding):
-        """Give every operator a signature on a device mesh so that one step takes the least time."""
+        """Choose a sharding for every operator on a device mesh to minimise the step time."""
 
         topology: Mesh
         model: Model
@@ -66,7 +66,7 @@ else:
         ) -> None: ...
 
     class Mesh(_Mesh):
-        """Equal devices on a grid; ranks count along the last dimension first."""
+        """Identical devices on a grid; the last dimension has consecutive ranks."""
 
         dimensions: tuple[MeshDimension, ...]
         device: Device
@@ -92,7 +92,7 @@ else:
         ) -> None: ...
 
     class Device(_Device):
-        """What one device achieves; not its peak."""
+        """The achieved, not peak, performance of a device."""
 
         def __init__(
             self,
@@ -127,7 +127,7 @@ else:
         ) -> None: ...
 
     class Operator(_Operator):
-        """One operator; it stands after those whose outputs it reads."""
+        """One operator, listed after those whose outputs it reads."""
 
         def __init__(
             self,
@@ -177,7 +177,7 @@ else:
         ) -> None: ...
 
     class Gnn(_Gnn):
-        """A graph neural network on a whole graph: aggregate, matmul and activation per layer."""
+        """A full-graph GNN: aggregation, matmul and activation in each layer."""
 
         pipeline: Pipeline | None
 
@@ -204,7 +204,7 @@ else:
         ) -> None: ...
 
     class Partition(_Partition):
-        """One way to cut the graph of a GNN."""
+        """One partitioning of the graph of a GNN."""
 
         def __init__(
             self,
@@ -228,7 +228,7 @@ else:
         ) -> None: ...
 
     class Limits(_Limits):
-        """What a plan must keep to."""
+        """Constraints on the plan."""
 
         def __init__(
             self,
@@ -237,7 +237,7 @@ else:
         ) -> None: ...
 
     class Policy(_Policy):
-        """Which plans count."""
+        """Restrictions on the plans to choose from."""
 
         def __init__(
             self,
@@ -249,7 +249,7 @@ else:
         ) -> None: ...
 
     class SignaturePlan(_SignaturePlan):
-        """Every operator and parameter once, in any order; re-shardings take their fastest path."""
+        """Every operator and parameter once, in any order; resharding takes the fastest path."""
 
         operators: tuple[OperatorChoice, ...]
         parameters: tuple[ParameterChoice, ...]
@@ -273,7 +273,7 @@ else:
         ) -> None: ...
 
     class ParameterChoice(_ParameterChoice):
-        """Where one parameter lies between steps."""
+        """The placement in which one parameter is stored between steps."""
 
         def __init__(
             self,
