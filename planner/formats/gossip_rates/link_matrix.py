@@ -50,7 +50,9 @@ def signature(sample: Sample) -> Match:
     """Match a table of numbers whose rows have the names of its columns, in the same order."""
     lines = [line for line in sample.first_lines if not line.startswith("#")]
     rows = [row for line in lines if (row := re.findall(r'[^\s,;"]+', line))][:_HEADER_WITHIN]
-    starts = zip(rows, rows[1:], rows[2:], strict=False)
+    # Below a title, a row that ends in a number is data and not the header.
+    headers = [at for at in range(len(rows) - 2) if at == 0 or not _is_entry(rows[at][-1])]
+    starts = (rows[at : at + 3] for at in headers)
     name = next((start[1][0] for start in starts if _begins_matrix(*start)), None)
     if name is None or sample.has(r"\A\s*[\[{<]") or format_of_output(sample) is not None:
         return Match.NO
@@ -61,7 +63,11 @@ def signature(sample: Sample) -> Match:
 def _begins_matrix(header: list[str], first: list[str], second: list[str]) -> bool:
     # The corner may have a title, and a name may have several words.
     has_names = first[0] in header[:3] and second[0] in header[header.index(first[0]) + 1 :]
-    return has_names and all(number(row[-1]) or _NONE.fullmatch(row[-1]) for row in (first, second))
+    return has_names and _is_entry(first[-1]) and _is_entry(second[-1])
+
+
+def _is_entry(cell: str) -> bool:
+    return number(cell) is not None or _NONE.fullmatch(cell) is not None
 
 
 def read(source: Path, options: Options) -> InstanceData:
