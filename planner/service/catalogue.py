@@ -4,6 +4,7 @@ import base64
 import re
 from pathlib import Path
 
+from planner.api import examples as shipped
 from planner.api.exchange import applicable_exports
 from planner.catalog import get, problems
 from planner.formats.format import Format
@@ -12,7 +13,6 @@ from planner.service.bodies import Binary, Example, Files, Offered, Problem
 from planner.service.solves import Solved, empty_folder
 from planner.service.uploads import importers
 
-_PACKAGE = Path(__file__).parents[1]
 _COMMANDS = re.compile(r"^#\s+(planner (check|solve) FILE|`planner schema).*\n", re.MULTILINE)
 _REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
 
@@ -71,17 +71,13 @@ def examples(name: str) -> list[Example]:
     """Return the commented template of a problem, its shipped instances, and studies of these."""
     problem = get(name)
     found = [Example(file_name="template.yaml", text=_COMMANDS.sub("", problem.template()))]
-    if problem.instances is not None:
-        # A wheel has the instances inside the package, a checkout beside it.
-        root = _PACKAGE if (_PACKAGE / "instances").is_dir() else _PACKAGE.parent
-        folder = root / problem.instances
-        for path in (*sorted(folder.glob("*.yaml")), *sorted(folder.parent.glob("studies/*.yaml"))):
-            text, is_study = path.read_text(encoding="utf-8"), path.parent != folder
-            if not is_study or f"../{folder.name}/" in text:
-                files = _files(path, is_study=is_study)
-                found.append(
-                    Example(file_name=path.name, text=text, files=files, is_study=is_study)
-                )
+    for each in (*shipped.examples(name), *shipped.examples(shipped.STUDIES)):
+        text, is_study = each.path.read_text(encoding="utf-8"), each.group == shipped.STUDIES
+        if not is_study or f"../{name}/" in text:
+            files = _files(each.path, is_study=is_study)
+            found.append(
+                Example(file_name=each.path.name, text=text, files=files, is_study=is_study)
+            )
     return found
 
 
