@@ -7,7 +7,7 @@ from planner.models.base.readable import counted
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan, UniformPlan
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
-from planner.solvers.hierarchical_sharding.named import fitting_plan, sharding_of
+from planner.solvers.hierarchical_sharding.named import fitting_plan, plan_of, sharding_of
 
 _NAMES = {
     "ddp": "DDP",
@@ -23,12 +23,12 @@ _NAMES = {
 def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Headline:
     """Return the sharding and its predicted time."""
     view = instance.view
-    gpus = counted(outcome.metrics["devices"], "GPU")
+    has_gpus = any("gpu" in level.lower() for level in outcome.metrics["levels"])
+    gpus = counted(outcome.metrics["devices"], "GPU" if has_gpus else "device")
     if isinstance(plan, UniformPlan):
         shardings = {plan.sharding}
     else:
         shardings = {share.sharding for share in plan.shares}
-    name = None
     if len(shardings) > 1:
         decision = f"Mix {len(shardings)} shardings across the layers on {gpus}"
     else:
@@ -45,7 +45,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         baselines=[
             Baseline(name=words, method=method, plan=partial(fitting_plan, instance, method))
             for method, words in (("ddp", "DDP"), ("zero3", "plain ZeRO-3"))
-            if method != name
+            if shardings != {plan_of(view, method).sharding}
         ],
         failures={"memory-over-limit": "does not fit in memory"},
     )

@@ -10,9 +10,9 @@ MOST_TASKS = 50_000
 """Tasks of all replays together up to which FIFO is replayed."""
 
 _RULES = {
-    "fifo": "first in, first out",
+    "fifo": "in FIFO order",
     "fair": "with fair sharing",
-    "shortest_work": "shortest job first",
+    "shortest_work": "by shortest job first",
     "shortest_remaining": "by shortest remaining work",
     "hold": "by shortest remaining work, holding executors",
 }

@@ -105,7 +105,7 @@ def test_gains_ties_and_losses(monkeypatch, own, sense, words, expected):
 
 def test_baseline_is_not_compared_with_itself():
     headline = pl.solve(shipped("job_scheduling/template"), method="fifo").headline
-    assert headline.endswith("first in, first out: mean job completion time 30.9 s.")
+    assert headline.endswith("in FIFO order: mean job completion time 30.9 s.")
 
 
 def test_baseline_that_does_not_fit_says_so():
@@ -115,6 +115,27 @@ def test_baseline_that_does_not_fit_says_so():
     )
     ddp = pl.solve(instance_of(stored), method="ddp")
     assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
+
+
+def test_large_cluster_is_compared_with_an_even_split_at_the_same_degrees(monkeypatch):
+    monkeypatch.setattr("planner.solvers.heterogeneous_training.headline.MOST_GPUS", 0)
+    result = pl.solve(shipped("heterogeneous_training/holmes_30_layers"))
+    stages = tuple(stage.model_copy(update={"layers": 15}) for stage in result.plan.stages)
+    even = pl.evaluate(instance_of(result), result.plan.model_copy(update={"stages": stages}))
+    assert result.headline.endswith(
+        f"{100 * (even.value / result.value - 1):.1f} % faster than an even layer split at these "
+        f"degrees ({even.value:.1f} s)."
+    )
+
+
+def test_fewest_executors_are_compared_with_fifo():
+    changes = {"objective": "executors", "limits.mean_completion": "32 s"}
+    own, fifo = (
+        pl.solve(shipped("job_scheduling/template"), method, overrides=changes)
+        for method in ("auto", "fifo")
+    )
+    assert f": {own.value:.0f} executors, " in own.headline
+    assert own.headline.endswith(f"fewer than FIFO ({fifo.value:.0f}).")
 
 
 def test_overloaded_network_says_so():
