@@ -290,6 +290,8 @@ class View(Record):
     seconds: float | None
     notes: tuple[str, ...]
     bound: str | None
+    bound_scope: str | None = None
+    """The plans for which the bound is valid, if not for all."""
     gap: str | None
     figures: list[Figure]
     plan: Table | None

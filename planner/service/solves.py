@@ -189,6 +189,7 @@ def view(solved: Solved) -> View:
         bound=None
         if bound is None
         else shown.judged(bound, result.problem, result.objective, result.metrics),
+        bound_scope=result.bound_scope,
         gap=None if result.gap is None else shown.percent(result.gap),
         figures=list(_figures(result)),
         plan=_plan(result) if holds else None,

@@ -155,7 +155,7 @@ def test_dropped_files_are_imported_and_fields_have_help(page):
     assert "nccl-env" not in see(page, ".export select")
 
     arrays = io.BytesIO()
-    np.savez(arrays, weight=np.ones((4, 4)))
+    np.savez(arrays, np.ones((4, 4)))
     drop(page, "arrays.npz", arrays.getvalue())
     see(page, "text=It fits several formats")
     fitting = page.locator("optgroup[label='Fits this file'] option").all_text_contents()
@@ -173,8 +173,11 @@ def test_every_problem_works_from_its_card(page, client, problem):
     see(page, ".fields button")
     page.wait_for_selector(".blank", state="detached")
     assert "cannot be drawn" not in see(page, ".look")
+    assert "table" in see(page, ".export select")
+    job = f"/v1{page.url.partition('#')[2]}"
+    assert client.get(f"{job}/pictures", params={"against": job.rpartition("/")[2]}).is_success
     # Every value is listed in a form that can be typed in again.
-    fields = client.get(f"/v1{page.url.partition('#')[2]}/view").json()["fields"]
+    fields = client.get(f"{job}/view").json()["fields"]
     changes = [f"{each['path']}={each['value']}" for each in fields if not each["is_default"]]
     body = {"instance": problem.template(), "changes": changes}
     assert client.post("/v1/check", json=body).json()["findings"] == []

@@ -96,6 +96,7 @@ const Answer = ({ job, view }) => html`<div class="buttons">
     <${Status} job=${job} warnings=${view.explanation.warnings} />
     ${view.on_trust && html`<span class="badge feasible">solver-reported, not verified</span>`}
     ${job.status === "feasible" && view.gap && html`<span class="badge">gap ${view.gap}</span>`}
+    ${view.bound_scope && html`<span class="badge" title="See Proof below">in a restricted search space</span>`}
     ${job.stopped_by && html`<span class="badge">${STOPS[job.stopped_by]}</span>`}
   </div>
   <h2>${words(view.explanation.headline)}</h2>
@@ -110,8 +111,10 @@ function Launch({ path, formats, view }) {
   const [notes, setNotes] = useState([]);
   const given = view.fields.find((each) => /^(job|training)\.framework$/.test(each.path))?.value;
   const name = !given || given === "null" ? "megatron" : given;
-  if (!(name in LAUNCH_FILES) || !formats.some((each) => each.name === name)) return null;
+  if (!(name in LAUNCH_FILES) || !view.plan) return null;
   const { title, suffix } = LAUNCH_FILES[name];
+  if (!formats.some((each) => each.name === name))
+    return html`<p class="below faint">This plan has no ${title} launch file; <code>planner export ${name}</code> says why.</p>`;
   const save = async () => setNotes(await download(`${path}/exports/${name}?suffix=${suffix}`));
   return html`<button class="primary" aria-busy=${!!isBusy} onClick=${() => run(save)}>Download the ${title} launch file</button>
     ${(error || notes.length > 0) && html`<div class="below"><${Trouble} error=${error} /><${Notes} list=${notes} /></div>`}`;
