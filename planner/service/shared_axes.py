@@ -96,4 +96,5 @@ def _quantity(axis: Axis) -> str:
 
 def _extent(axis: Axis) -> tuple[float, str, str]:
     """Return what decides whose ticks are used; the texts only break ties."""
-    return float(abs(axis.get_view_interval()).max()), axis.get_scale(), axis.get_label_text()
+    largest = max(abs(end) for end in axis.get_view_interval())
+    return largest, axis.get_scale(), axis.get_label_text()

@@ -27,12 +27,13 @@ def headline(instance: WanTraining, plan: SchedulePlan, outcome: Outcome) -> Hea
         len(instance.link.sites) <= MOST_SITES and count_variants(instance.choices) <= MOST_VARIANTS
     )
     is_utilisation = outcome.objective == "utilisation"
+    outcome_text = "predicted compute utilisation {}"
+    if not is_utilisation and (target := instance.target_utilisation) is not None:
+        outcome_text = f"predicted {{}} needed for {100 * target:g} % utilisation"
     return Headline(
         decision=f"Train with {_NAMES[plan.schedule]}, synchronising{what} every {every} "
         f"at {plan.bits:g} bits",
-        outcome="predicted compute utilisation {}"
-        if is_utilisation
-        else f"predicted {{}} needed for {100 * instance.target_utilisation:g} % utilisation",
+        outcome=outcome_text,
         is_share=is_utilisation,
         baselines=[
             Baseline(name=_NAMES[name], method=name)
