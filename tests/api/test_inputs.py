@@ -318,3 +318,30 @@ def test_arrays_of_durations_keep_their_unit() -> None:
 def test_other_object_is_no_instance(source: Any) -> None:
     with pytest.raises(pl.InputError, match="is not an instance"):
         pl.solve(source)
+
+
+def site_work(**columns: Any) -> dict[str, Any]:
+    activities = pd.DataFrame({"name": ["dig", "wire", "wall"], "duration": [2, 3, 4], **columns})
+    resources = pd.DataFrame({"name": ["crew"], "capacity": [2]})
+    return {"problem": "rcpsp", "activities": activities, "resources": resources}
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"predecessors": [[], ["dig"], ["dig", "wire"]]},
+        {"Depends On": [None, "dig", "dig, wire"]},
+        {"predecessors": ["", "dig", "dig; wire"], "successors": [["wire"], None, None]},
+    ],
+)
+def test_columns_of_predecessors_and_resources_are_read(columns: dict[str, Any]) -> None:
+    loaded = pl.load(site_work(crew=[1, 2, 1], **columns))
+    fields = {"demand.crew": [1, 2, 1], "successors": [["wire", "wall"], ["wall"], None]}
+    assert loaded.data() == pl.load(site_work(**fields)).data()
+    [note] = loaded.origin.notes
+    assert "`crew` as `demand.crew`" in note
+
+
+def test_an_unknown_predecessor_is_an_error() -> None:
+    with pytest.raises(pl.InputError, match="`digg` in `predecessors` of `wire` names no row"):
+        pl.load(site_work(predecessors=[None, "digg", None]))

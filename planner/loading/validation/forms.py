@@ -165,6 +165,10 @@ class Reading:
         """What was left out, for the note that says so."""
         self.nodes: list[str] = []
         """Names of the topology's nodes, which the labels of a demand matrix may be."""
+        self.resources: list[str] = []
+        """Names of a project's resources, which the columns of its activities may be."""
+        self.renamed: dict[tuple[str, str], None] = {}
+        """Columns that were read as another field, and that field."""
 
     def used_keys(self, keys: Iterable[str], form: Form, what: str) -> set[str]:
         """Return the columns or attributes that are fields, or look like misspelt ones."""

@@ -32,7 +32,8 @@ def respelled(document: Document, model: type[BaseModel]) -> Document:
     if data is document.data:
         return document
     document = replace(document, unused=(*document.unused, *speller.reading.unused))
-    return document.changed(data, findings=tuple(speller.findings), spellings=tuple(speller.read))
+    spellings = (*speller.read, *speller.reading.renamed)
+    return document.changed(data, findings=tuple(speller.findings), spellings=spellings)
 
 
 def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
@@ -139,9 +140,14 @@ class _Speller:
             data = {**data, **words}
         form = form.fitted(data)
         steps = [key for key in data if form.is_free or key in form.deep]
-        if "topology" in steps:  # Demands refer to its nodes.
-            steps.sort(key=lambda key: key != "topology")
-        found = {key: self.value(data[key], form.at(key), (*path, key)) for key in steps}
+        # Demands refer to the topology's nodes, and activities to the resources.
+        steps.sort(key=lambda key: key not in ("topology", "resources"))
+        found = {}
+        for key in steps:
+            found[key] = self.value(data[key], form.at(key), (*path, key))
+            if key == "resources" and isinstance(found[key], list):
+                records = (each for each in found[key] if isinstance(each, dict))
+                self.reading.resources = [str(each.get("name")) for each in records]
         changed = {key: value for key, value in found.items() if value is not data[key]}
         return {**data, **changed} if changed else data
 

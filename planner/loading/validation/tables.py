@@ -7,8 +7,9 @@ unit is `{values: [...], unit: GB}`.
 from typing import Any
 
 from planner.loading.documents.objects import node_name
+from planner.loading.validation import precedences
 from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
-from planner.loading.words import choices
+from planner.loading.words import choices, same_word
 from planner.models.base.quantities import RATE, SIZE, dimension_of
 
 _TABLE_KEYS = {"index", "columns", "data"}
@@ -188,13 +189,31 @@ def _records(
         labels = [each if isinstance(each, list) else [each] for each in table["index"]]
         rows = [[*label, *row] for label, row in zip(labels, rows, strict=True)]
         columns = [*index_names, *columns]
+    columns = [_demand_column(name, columns, form, reading) for name in columns]
     if len(set(columns)) < len(columns) or any(len(row) != len(columns) for row in rows):
         raise ShapeError("the table's columns have no distinct names", "Name each column once.")
     if rows and not any(form.field_for(name.partition(".")[0]) for name in columns):
         fix = f"Name the columns after the fields {choices(form.fields)}."
         raise ShapeError(f"none of the columns {choices(columns, 6)} is a field here", fix)
-    used = reading.used_keys([name.partition(".")[0] for name in columns], form, "column")
-    return [_record(columns, row, used) for row in rows]
+    before = precedences.column_of(columns, form)
+    keys = [name.partition(".")[0] for name in columns if name != before]
+    used = reading.used_keys(keys, form, "column")
+    records = [_record(columns, row, used) for row in rows]
+    if before is not None:
+        cells = [row[columns.index(before)] for row in rows]
+        precedences.add(records, before, cells, form, reading)
+    return records
+
+
+def _demand_column(name: str, columns: list[str], form: Form, reading: Reading) -> str:
+    """Return `demand.crew` for a column that is named after the resource `crew`, else `name`."""
+    if "demand" not in form.fields or form.field_for(name):
+        return name
+    resource = name if name in reading.resources else same_word(name, reading.resources)
+    if resource is None or f"demand.{resource}" in columns:
+        return name
+    reading.renamed[name, f"demand.{resource}"] = None
+    return f"demand.{resource}"
 
 
 def _record(columns: list[str], row: list[Any], used: set[str]) -> dict[str, Any]:
