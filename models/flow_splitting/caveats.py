@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION, LINK_RATE
-from planner.models.base.readable import limit, readable
+from planner.models.base.readable import counted, limit, readable
 from planner.models.flow_splitting.evaluation.loads import Busiest, Loads
 from planner.models.flow_splitting.input.graph import Graph
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -32,6 +32,8 @@ WARNINGS = {
 
 FULL = 1 + 1e-6
 """Utilisation up to which a link counts as exactly full; solvers stop at this gap by default."""
+LISTED = 3
+"""Overloaded links that a warning names."""
 NOTABLE_STARTUP = 0.1
 """Start-up time, as a share of the completion time, above which it is worth a warning."""
 
@@ -50,18 +52,25 @@ def overload_warnings(instance: FlowSplitting, busiest: Busiest) -> Iterator[Pla
     utilisation = load / network.rate
     arc = int(utilisation.argmax())
     peak = float(utilisation[arc])
-    overloaded = int((utilisation > FULL).sum())
-    field = _rate_fields(topology)[arc]
-    needed = float(load[arc])
-    rate = f"{needed:.7g}" if instance.is_normalised else limit(needed, LINK_RATE, upper=False)
-    others = f"; {overloaded:,} directed links are overloaded in all" if overloaded > 1 else ""
+    fields = _rate_fields(topology)
+    # Both directions of a link share one rate, which must carry the larger load.
+    needed: dict[str, float] = {}
+    for at in (-utilisation).argsort(kind="stable")[: int((utilisation > FULL).sum())]:
+        needed.setdefault(fields[at], float(load[at]))
+    changes = [
+        f"`{field}` to "
+        + (f"{rate:.7g}" if instance.is_normalised else limit(rate, LINK_RATE, upper=False))
+        for field, rate in list(needed.items())[:LISTED]
+    ]
+    if len(needed) > LISTED:
+        changes.append(f"the rate of {counted(len(needed) - LISTED, 'more overloaded link')}")
     # The share is that of this plan's paths, so it is also true of a plan that is not optimal.
     message = (
         f"{busiest.link} is at {share_words(peak)}, overloaded: at most {share_words(1 / peak)} "
         "of the demand fits on this plan's paths (all demands scaled alike). "
-        f"Raise `{field}` to {rate} or lower the demands{others}."
+        f"Raise {' and '.join(changes)}, or lower the demands."
     )
-    yield PlanWarning(code="link-overloaded", field=field, message=message)
+    yield PlanWarning(code="link-overloaded", field=fields[arc], message=message)
 
 
 def share_words(share: float) -> str:

@@ -4,6 +4,7 @@ import csv
 import dataclasses
 import itertools
 import random
+import re
 from collections import Counter, defaultdict
 
 import pytest
@@ -276,3 +277,11 @@ def test_time_that_is_left_out_is_a_warning(fields, named):
     flows = [{"from": "host0", "to": "host3", "size": "1 MB"}]
     result = pl.solve({**HEAD, "topology": topology, "workload": {"flows": flows}})
     assert [warning.field for warning in result.warnings] == named
+
+
+def test_the_advised_rates_end_an_overload_of_two_links():
+    data = triangle({"rate": "1000 Gbit/s"}, failed_links=[{"a": "a", "b": "c"}])
+    (warning,) = pl.solve(data).warnings
+    advised = re.findall(r"`(\S+)` to ([\d.]+ \S+/s)", warning.message)
+    assert len(advised) == 2
+    assert not pl.solve(data, overrides=dict(advised)).warnings
