@@ -14,6 +14,9 @@ from planner.studies import views
 if TYPE_CHECKING:
     from planner.studies.run import Entry, Series, StudyRun
 
+NAMED_TIES = 3
+"""Equally good cases of a study with one axis that are all named."""
+
 
 def headline(run: "StudyRun") -> str:
     """Return the best and the worst case with their values, and the counts of the others."""
@@ -61,6 +64,10 @@ def _extremes(run: "StudyRun") -> str:
 def _cases(run: "StudyRun", tied: Sequence["Entry"]) -> str:
     """Return the first of equally good cases by its labels, and the count of the others."""
     first, *others = tied
+    if len(run.axes) == 1 and 1 < len(tied) <= NAMED_TIES:
+        [axis] = run.axes
+        *most, last = (entry.labels[axis] for entry in tied)
+        return f"{axis} = {', '.join(most)} or {last}"
     labels = [f"{axis} = {first.labels[axis]}" for axis in run.axes if axis in first.labels]
     name = ", ".join(labels) or f"case {first.number}"
     return f"{name}; tied with {counted(len(others), 'other')}" if others else name
@@ -70,7 +77,10 @@ def _counts(run: "StudyRun") -> str:
     """Return how many cases are infeasible, failed, unfinished or have warnings."""
     kinds = Counter(_kind(entry) for entry in run if not entry.holds)
     parts = [f"{count:,} {kind}" for kind, count in kinds.most_common()]
-    parts += [f"{run.warned:,} with warnings"] if run.warned else []
+    codes = {warning.code for entry in run for warning in entry.warnings}
+    if run.warned:
+        which = f"the warning `{min(codes)}`" if len(codes) == 1 else "warnings"
+        parts.append(f"{run.warned:,} with {which}")
     return f"Of {counted(len(run), 'case')}: {joined(parts)}." if parts and run.rows else ""
 
 

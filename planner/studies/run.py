@@ -140,6 +140,13 @@ class StudyRun:
     def __getitem__(self, number: int) -> Entry:
         return self._entries[number]
 
+    def __str__(self) -> str:
+        head, lines, left_out = views.view(self).text()
+        widths = [max(map(len, column)) for column in zip(head, *lines, strict=True)]
+        table = ["  ".join(map(str.ljust, line, widths)).rstrip() for line in (head, *lines)]
+        warnings = [f"warning: {each}" for each in self.warnings]
+        return "\n".join([self.headline, *warnings, "", *table, left_out]).rstrip()
+
     def __repr__(self) -> str:
         return f"<StudyRun {self.study.name}: {self.summary}>"
 
