@@ -75,14 +75,15 @@ def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> 
 def _out_of_reach(instance: JobScheduling, mean: float) -> Reason:
     view, where = instance.view, counted(instance.executors, "executor")
     if (paths := totals(view, instance.tasks)[0]) > view.allowed:
-        way = f"; the longest paths take {readable(view.mean(paths), DURATION)} on any number"
+        critical = readable(view.mean(paths), DURATION)
+        way = f"; the critical paths take {critical} with any number of executors"
     else:
         way = f", or `executors` to at least {too_few(instance, instance.tasks) + 1}"
     return Reason(
         code="completion-out-of-reach",
         constraint="limits.mean_completion",
         where=where,
-        message=f"No schedule on {where} has a mean completion time below "
+        message=f"No schedule on {where} has a mean job completion time below "
         f"{readable(mean, DURATION)}. Raise the limit{way}.",
     )
 

@@ -184,7 +184,7 @@ def _evaluate_stages(instance: OperatorSharding, plan: StagePlan) -> Evaluation:
     if stages not in epochs:
         return _void(_incomplete(f"{stages} stages; allowed: {', '.join(map(str, epochs))}"))
     if sum(plan.layers) != layers or max(plan.layers) > math.ceil(layers / stages):
-        return _void(_incomplete(f"the stages do not share {layers} layers evenly"))
+        return _void(_incomplete(f"the stages do not divide {layers} layers evenly"))
     epoch = epochs[stages]
     metrics = {"stages": stages, "graph_parts": epoch.parts, "volume": epoch.volume}
     return Evaluation(objectives=_time(epoch.seconds), metrics=metrics, notes=(_STALE,))

@@ -172,7 +172,10 @@ def _open_cases(view: View, heads: list[int], group: Group) -> list[Case] | None
 
 def always_locks(where: str) -> Reason:
     """Return why there is no plan."""
-    message = "Every order locks. Give one of these robots another path, or room to step aside."
+    message = (
+        "Every passing order deadlocks. "
+        "Give one of these robots another path, or room to step aside."
+    )
     return Reason(code="always-locks", constraint="robots", where=where, message=message)
 
 

@@ -192,8 +192,8 @@ def cycle_reasons(view: View, steps: Sequence[tuple[int, int]], length: int) -> 
             says = f"`{after}` starts at least {weight} after `{before}`"
             mend = f"shorten this by {length}"
         message = (
-            f"{says}; the lags round the cycle add up to {length}, so that each start would be "
-            f"later than itself. To mend it, {mend} or shorten the others together by {length}."
+            f"{says}; the lags around the cycle add up to {length}, so that each start would be "
+            f"later than itself. To fix this, {mend} or shorten the others together by {length}."
         )
         where = f"{before} to {after}"
         found.append(Reason(code="lags-contradict", constraint=field, where=where, message=message))
@@ -213,7 +213,7 @@ def demand_reason(project: Project, activity: int, resource: int) -> Reason:
         constraint=f"activities[{activity}].{field}",
         where=holder,
         message=(
-            f"{who} asks for {asked} of `{name}`, which has {there}. "
+            f"{who} needs {asked} of `{name}`, which has {there}. "
             f"Lower the demand or raise the capacity to {asked}."
         ),
     )
@@ -238,13 +238,13 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
     )
     code = "modes-and-breaks"
     message = (
-        "No choice of modes and starts keeps every limit. "
+        "No choice of modes and start times satisfies all constraints. "
         "Raise budgets, capacities or maximum lags, or shorten breaks."
     )
     named = budgets | np.array([each is not None for each in project.resource_shifts], bool)
     if isinstance(proof, PricesProof) and not proof.arcs.any():
         code, named = "budget-too-small", proof.resources > 0
-        message = "Modes that keep one of these budgets exceed another. Raise one of them."
+        message = "Modes that stay within one of these budgets exceed another. Raise one of them."
     where = ", ".join(names[k] for k in np.flatnonzero(named)) or "all"
     return alone or (Reason(code=code, constraint="resources", where=where, message=message),)
 
@@ -262,7 +262,7 @@ def exhausted_reason(view: View) -> Reason:
         constraint=view.fields[place],
         where=f"{view.names[earlier]} to {view.names[later]}",
         message=(
-            "Every order of the activities that compete for a resource breaks some time lag. "
+            "Every order of the activities that compete for a resource violates a time lag. "
             "Raise the maximum lags, of which this is the tightest, or the capacities."
         ),
     )

@@ -13,6 +13,7 @@ from planner.models.base.evaluation import (
 from planner.results.figures import Figures, is_better, matches
 from planner.results.records import BoundedObjective
 from planner.results.result import Result
+from planner.results.reworded import present_reason, present_wording
 
 CLAIMS = {
     "instance-mismatch": (
@@ -176,11 +177,11 @@ def _same(claimed: Metric, found: Metric, tolerance: float) -> bool:
 
 def _plan(result: Result, evaluation: Evaluation | None, tolerance: float) -> Iterator[Violation]:
     """Yield what the plan breaks, unless the result says so itself, and what it wrongly lists."""
-    listed = {_key(each): each for each in result.violations}
+    listed = {_key(result.problem, each): each for each in result.violations}
     found: dict[tuple[str, str, str], Violation] = {}
     for each in evaluation.violations if evaluation else ():
-        former = each.code, each.constraint, each._formerly or each.where
-        found[former if former in listed else _key(each)] = each
+        former = _key(result.problem, each, each._formerly)
+        found[former if former in listed else _key(result.problem, each)] = each
     if result.status != "violates_limits":
         yield from found.values()
     for key in found.keys() | listed.keys():
@@ -196,8 +197,9 @@ def _plan(result: Result, evaluation: Evaluation | None, tolerance: float) -> It
         yield Violation(code="violations-mismatch", constraint=constraint, where=text)
 
 
-def _key(violation: Violation) -> tuple[str, str, str]:
-    return violation.code, violation.constraint, violation.where
+def _key(problem: str, violation: Violation, where: str | None = None) -> tuple[str, str, str]:
+    text = present_wording(problem, where or violation.where)
+    return violation.code, violation.constraint, text
 
 
 def _same_amount(listed: Violation, found: Violation, tolerance: float) -> bool:
@@ -215,9 +217,12 @@ def _reasons(result: Result, checked: CheckedBound | None) -> Iterator[Violation
     """Yield how `why` differs from the reasons of a proof that there is no plan."""
     if checked is None or not checked.infeasible:
         return
+    # Both sides are reworded, because a name in the instance may contain a former phrase.
+    stored = [present_reason(result.problem, reason) for reason in result.why]
+    proven = [present_reason(result.problem, reason) for reason in checked.reasons]
     for reasons, others, fault in (
-        (checked.reasons, result.why, "is missing"),
-        (result.why, checked.reasons, "does not follow from the certificate"),
+        (proven, stored, "is missing"),
+        (stored, proven, "does not follow from the certificate"),
     ):
         for reason in reasons:
             if reason not in others:

@@ -14,6 +14,7 @@ from planner.results import shown
 from planner.results.gain import gain_words
 from planner.results.instance import known_instance
 from planner.results.result import Result
+from planner.results.reworded import present_reason, present_wording
 from planner.results.warnings import is_outdated, warnings_of
 from planner.results.wording import STOPS, no_plan
 from planner.solvers.headline import Headline, Outcome
@@ -91,7 +92,7 @@ def _infeasible(result: Result) -> str:
     verdict = f"Infeasible: {no_plan(result.bound_scope)} satisfies the constraints."
     if not result.why:
         return verdict
-    cause = result.why[0]
+    cause = present_reason(result.problem, result.why[0])
     sentence = re.split(r"(?<=\.) (?=[A-Z`])", cause.message)[0].removesuffix(".")
     return f"{verdict} First cause (`{cause.constraint}`, {cause.where}): {sentence}."
 
@@ -100,6 +101,5 @@ def _violating(result: Result) -> str:
     first, *others = result.violations
     amount = "" if first.amount is None else f" by {shown.quantity(first.amount, first.unit)}"
     more = f", and has {counted(len(others), 'more violation')}" if others else ""
-    return (
-        f"The plan is not feasible: it violates `{first.constraint}`{amount} ({first.where}){more}."
-    )
+    where = present_wording(result.problem, first.where)
+    return f"The plan is not feasible: it violates `{first.constraint}`{amount} ({where}){more}."

@@ -100,6 +100,6 @@ def _unnamed(view: View, rows: Rows, pools: IntArray) -> Iterator[Violation]:
         mine = np.flatnonzero(rows.held.pool == pool)
         begin, end = rows.held.begin[mine], rows.held.end[mine]
         if name_pool(begin, end, int(view.capacity[pool]), view.hyperperiod) is None:
-            where = f"{view.pools[pool]}: no naming of its qubits repeats with the hyperperiod"
+            where = f"{view.pools[pool]}: no assignment of its qubits repeats with the hyperperiod"
             yield Violation(code="qubits-not-assignable", constraint=pool_field(view, pool),
                             where=where)  # fmt: skip

@@ -55,14 +55,11 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
     zero = one.jitter == 0 and other.jitter == 0
     how = (
         (
-            "Strictly periodic starts always meet on a qubit that both need. Allow jitter "
+            "Strictly periodic starts always collide on a qubit that both need. Allow jitter "
             "(`limits.jitter: windows`)"
         )
         if zero
-        else (
-            "A repetition of one leaves the other a window in which it can start nowhere. "
-            "Change a rate"
-        )
+        else "A repetition of one blocks every start in a window of the other. Change a rate"
     )
     return (
         Reason(
@@ -70,7 +67,7 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
             constraint="limits.jitter" if zero else one.field,
             where=f"{one.name} and {other.name}",
             message=(
-                f"Both are mandatory, and no schedule has both. {how}, or make one optional."
+                f"Both are mandatory, and no schedule contains both. {how}, or make one optional."
                 f"{_hints(view)}"
             ),
         ),
@@ -93,7 +90,7 @@ def overload_reasons(view: View, price: FloatArray) -> tuple[Reason, ...]:
             constraint=pool_field(view, pools[0]),
             where=", ".join(view.pools[q] for q in pools[:_SHOWN]),
             message=(
-                f"The mandatory demands {shown} hold more than these qubits have slots. "
+                f"The mandatory demands {shown} need more slots than these qubits have. "
                 f"Add qubits, lower rates, or make some of them optional.{_hints(view)}"
             ),
         ),
@@ -110,8 +107,8 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
             constraint="limits.jitter",
             where=shown,
             message=(
-                "No starts of these mandatory demands keep windows, jitter and pools together. "
-                "Allow more jitter, lower a rate, add qubits, or make one optional."
+                "No start times of these mandatory demands satisfy all window, jitter and qubit "
+                "limits. Allow more jitter, lower a rate, add qubits, or make one optional."
                 f"{_hints(view)}"
             ),
         ),

@@ -15,8 +15,8 @@ from planner.models.entanglement_scheduling.reasons.relaxations import (
 from planner.models.entanglement_scheduling.view import View
 
 _HINT = (
-    " Protocols that are not offered may do: `protocols.routes`, `protocols.most`, "
-    "`protocols.schemes` and `protocols.distillation` say what is offered."
+    " Other protocols may work: `protocols.routes`, `protocols.most`, "
+    "`protocols.schemes` and `protocols.distillation` select the candidates."
 )
 
 ROUNDS = 5
@@ -41,7 +41,7 @@ def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
             if len(spans) > view.capacity[pool]
         ]
         name = view.pools[pools[0]] if pools else "a pool"
-        told = f"Every protocol that fits into the period holds more of {name} than there is."
+        told = f"Every protocol that fits into the period needs more of {name} than is available."
         return told + offer_hint(view)
     if shapes:
         least = min(shape.length for shape in shapes)
@@ -62,14 +62,14 @@ def _highest_rate(view: View, period: int, round_down: bool) -> float:
 
 
 def offer_hint(view: View) -> str:
-    """Return which fields say what is offered; nothing for tasks of given shape."""
+    """Return which fields select the candidate protocols; nothing for tasks of given shape."""
     return "" if view.is_rigid else _HINT
 
 
 def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
     """Return why no protocol serves a demand in time, and what would change that."""
     if want.source is None or want.target is None or want.min_fidelity is None:
-        return "Nothing is offered to it."
+        return "It has no candidate protocol."
     names = view.network.names[want.source], view.network.names[want.target]
     if not is_connected(view.network, want.source, want.target):
         return f"No links lead from {names[0]} to {names[1]}. Add some to `topology.links`."
@@ -84,10 +84,12 @@ def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
         )
     else:
         best = best_served(view, want)
-        reached = "" if best is None else f"; one that takes any time is found for {best:g}"
+        reached = (
+            "" if best is None else f"; with no limit on duration, a protocol reaches {best:g}"
+        )
         told = (
-            f"No offered protocol {between} reaches a fidelity of {want.min_fidelity:g}{reached}. "
-            "Lower `min_fidelity`, or give better links under `hardware.capabilities`"
+            f"No candidate protocol {between} reaches a fidelity of {want.min_fidelity:g}"
+            f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
         )
     helping = helpful_rules(view, want)
     return told + (f", or write {' or '.join(helping)}." if helping else ".")

@@ -83,7 +83,7 @@ def explain_unreachable(instance: FlowSplitting) -> tuple[Reason, ...]:
     pairs = np.any([unreachable_pairs(view, step) for step in view.steps], axis=0)
     reasons: Iterator[Reason]
     if not pairs.any():
-        labels, message = Labels(instance), "every path has a link or port down; bring one back"
+        labels, message = Labels(instance), "every path has a link or port down; restore one"
         reasons = (
             Reason(
                 code="unreachable",
@@ -138,14 +138,14 @@ def _leaf_reasons(
     concerned = alone & (pairs.any(axis=0) | pairs.any(axis=1))
     for leaf in np.flatnonzero(concerned).tolist():
         link = f"`{leaves[leaf]}`-`{spines[0]}`"
-        message = f"no link of {leaves[leaf]} is up; bring one back, such as {link}"
+        message = f"no link of {leaves[leaf]} is up; restore one, such as {link}"
         yield _reason(_below(topology, fabric, leaf), message)
     for source, target in np.argwhere(pairs & ~alone[:, None] & ~alone[None, :]).tolist():
         where = f"{_below(topology, fabric, source)} to {_below(topology, fabric, target)}"
         leaf, spine = _mending_link(fabric, source, target)
         message = (
             f"{leaves[source]} and {leaves[target]} have no spine in common; "
-            f"bring back a link, such as `{leaves[leaf]}`-`{spines[spine]}`"
+            f"restore a link, such as `{leaves[leaf]}`-`{spines[spine]}`"
         )
         yield _reason(where, message)
 
@@ -171,7 +171,7 @@ def _listed(names: list[str]) -> str:
 def _node_reasons(topology: Graph, pairs: NDArray[np.bool_]) -> Iterator[Reason]:
     names = topology.node_names()
     field, fix = (
-        ("failed_links", "bring back a link") if topology.failed_links else ("links", "add one")
+        ("failed_links", "restore a link") if topology.failed_links else ("links", "add one")
     )
     for source in np.flatnonzero(pairs.any(axis=1)).tolist():
         targets = _listed([names[target] for target in np.flatnonzero(pairs[source]).tolist()])

@@ -168,7 +168,7 @@ def pieces_left(view: View, rate: FloatArray, kept: np.ndarray) -> Iterator[Viol
     """Yield that the edges in use do not join the network."""
     label = components(view.nodes, view.ends[kept & (rate > 0)])
     if label.max() > 0:
-        where = f"the edges in use leave {int(label.max()) + 1} pieces"
+        where = f"the edges in use form {int(label.max()) + 1} connected components"
         yield Violation(code="network-in-pieces", constraint="plan.rate", where=where)
 
 

@@ -54,7 +54,7 @@ def pieces_reason(instance: GossipRates) -> Reason:
         where=" | ".join(pieces),
         message=(
             (
-                f"no edge that may be used joins {' with '.join(pieces)}{more}. "
+                f"no usable edge connects {' with '.join(pieces)}{more}. "
                 "Add an edge between them, or allow one that `max_rate: 0` forbids"
             )
             + ("" if (running == view.usable).all() else FULL)
@@ -62,7 +62,10 @@ def pieces_reason(instance: GossipRates) -> Reason:
     )
 
 
-FULL = ", or lower a `min_rate` that leaves the others of its worker, or all others, no room"
+FULL = (
+    ", or lower a `min_rate` that leaves no budget for the other edges of its worker or of the "
+    "network"
+)
 
 
 def can_run(view: View) -> np.ndarray:
@@ -101,12 +104,12 @@ def least_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
         more = ", ..." if count > SHOWN else ""
         where = ", ".join(names[int(node)] for node in proof.members[:SHOWN]) + more
         asked, given = exchanges_within(view, proof.members), (count - 1) / 2
-        field, what = "budget.matching", f"a round has {given:g} of them at most"
+        field, what = "budget.matching", f"a round allows at most {given:g}"
         asks = f"{asked:.6g} exchanges at a time among these {count} workers"
     elif proof.node is not None and view.concurrency is not None:
         where = f"node {names[proof.node]}"
         field = "budget.matching" if view.is_matching else "budget.node"
-        what = f"it can do {view.concurrency[proof.node]:g}"
+        what = f"the worker's limit is {view.concurrency[proof.node]:g}"
         asks = f"{busy_times(view, view.least)[proof.node]:.6g} exchanges at a time of this worker"
     else:
         where, field, what = "all edges", "budget.total", f"the budget is {view.total:g}"
@@ -115,7 +118,7 @@ def least_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
         code="least-rates-over-budget",
         constraint="topology.edges.min_rate",
         where=where,
-        message=f"`min_rate` alone asks for {asks}, and by `{field}` {what}. Lower `min_rate` here"
+        message=f"`min_rate` alone requires {asks}, and by `{field}` {what}. Lower `min_rate` here"
         + ("" if field == "budget.matching" else f", or raise `{field}`"),
     )
 
@@ -155,12 +158,13 @@ def few_edges_reason(instance: GossipRates) -> Reason:
         code="edges-too-few",
         constraint="budget.edges",
         where=f"{instance.view.count} edges",
-        message=f"joining the network takes {edges_needed(instance.view)}; raise `edges` to that",
+        message=f"connecting the network needs {edges_needed(instance.view)}; "
+        "raise `edges` to that",
     )
 
 
 def check_few(instance: GossipRates) -> CheckedBound:
-    """Return whether fewer edges may be chosen than joining the network takes."""
+    """Return whether fewer edges may be chosen than connecting the network needs."""
     view = instance.view
     if view.count is None or edges_needed(view) <= view.count:
         return refused("certificate-kind", "the edge budget is sufficient")

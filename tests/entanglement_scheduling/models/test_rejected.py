@@ -124,7 +124,7 @@ def test_best_fidelity_counts_every_search(demands):
     view, want = instance.view, instance.view.demands[0]
     best = best_served(view, want)
     assert offers_for(view, want, 1_000_000, best)
-    assert f"is found for {best:g}" in why_unserved(view, 0)
+    assert f"a protocol reaches {best:g}" in why_unserved(view, 0)
     steps = [f / 100 for f in range(50, 97, 5) if published_length(view.network, 0, 3, f / 100)]
     assert best >= max(steps) - 0.01
 
