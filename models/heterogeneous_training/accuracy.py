@@ -22,6 +22,11 @@ WARNINGS = {
         "TP 2 and several stages on nodes with 8 GPUs and 4 NICs",
         "Measure this plan and the best one whose TP groups fill a node.",
     ),
+    "gpu-lacks-bf16": (
+        "The plan uses GPUs without bf16, whose time is predicted from their fp16 peak.",
+        "`V100-32G`",
+        "Train in fp16 and edit the launch file, or leave these GPUs out.",
+    ),
     "even-routing-assumed": (
         "Tokens are assumed to be evenly balanced over experts, as most published benchmarks "
         "enforce.",
@@ -38,6 +43,7 @@ FEWEST_TOKENS = 1024
 FEWEST_CONTEXT_TOKENS = 4096
 """Tokens of a sample on a context rank in the measured run with the fewest."""
 
+_WITHOUT_BF16 = "V100"
 _NEVER_MEASURED = ("sparse_attention", "linear_attention", "mamba")
 
 
@@ -103,6 +109,16 @@ def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
             message=f"The predicted time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
             "Calibrate on a few of your own runs with `planner import training-runs`.",
         )
+    for at in _used_clusters(played):
+        if (name := view.clusters[at].gpu.name).startswith(_WITHOUT_BF16):
+            yield PlanWarning(
+                code="gpu-lacks-bf16",
+                field=f"clusters[{at}].gpu",
+                message=f"`{name}` has no bf16 tensor cores and cannot run FlashAttention 2. The "
+                "time uses its fp16 peak: train the whole job in fp16 and edit the launch file, "
+                "or leave these GPUs out.",
+            )
+            break
     if any(_shares_nics(played, at) for at in borrowing):
         yield PlanWarning(
             code="pipelines-share-nics",

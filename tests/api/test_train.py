@@ -156,3 +156,17 @@ def test_a_cluster_without_nodes_has_no_plan():
     summary = pl.train("gpt2", "H100:1", batch=1, sequence=1024, overrides=down)
     assert summary.result.is_infeasible
     assert "no plan" in str(summary)
+
+
+def test_mixed_gpus_are_compared_with_the_fastest_alone(summary):
+    def on(gpus):
+        few = {"search.interleave": 1, "search.micro_batch": 1, "search.context": 1}
+        return pl.train("gpt2-xl", gpus, batch=64, sequence=1024, overrides=few)
+
+    mixed, alone = on("A100-40G:2,V100-32G:2"), on("A100-40G:2")
+    gain = round(100 * (alone.result.value / mixed.result.value - 1))
+    assert mixed.mixing.startswith(f"{gain} % more throughput")
+    assert mixed.mixing.endswith("the 2 A100-40G alone.")
+    assert summary.mixing is None
+    for run, lacks_bf16 in ((mixed, True), (alone, False)):
+        assert any(each.code == "gpu-lacks-bf16" for each in run.result.warnings) == lacks_bf16

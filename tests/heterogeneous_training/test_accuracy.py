@@ -152,7 +152,11 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
             {"outside-validated-range": "`experts_per_gpu` above 64", "even-routing-assumed": "%"},
         ),
         (EXPERTS, "moe_error", {"even-routing-assumed": "8 to 20 %"}),
-        ({"gpu": "V100-32G"}, None, {"outside-validated-range": "for the GPU `V100-32G`."}),
+        (
+            {"gpu": "V100-32G"},
+            None,
+            {"outside-validated-range": "for the GPU `V100-32G`.", "gpu-lacks-bf16": "fp16"},
+        ),
         ({"framework": "other"}, None, {"outside-validated-range": "`framework: other`"}),
         (
             {"gpu": "A100-80G", "cp": 2},

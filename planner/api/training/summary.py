@@ -49,6 +49,8 @@ class TrainingSummary(Record):
     """Which GPUs the plan leaves out, and a nearby batch that would use them."""
     enough: Enough | None = None
     """If nothing fits: what would."""
+    mixing: str | None = None
+    """If the plan uses several kinds of GPU: what it gains over the fastest kind alone."""
 
     @property
     def days(self) -> float | None:

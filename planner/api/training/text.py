@@ -230,7 +230,8 @@ def _memory(played: Iteration) -> Iterator[Row]:
         )
     if is_tight:
         lines.append(
-            "If it runs out: PYTORCH_CUDA_ALLOC_CONF=expandable_segments:True, or plan with "
+            "The allocation fits, but PyTorch's cache would reserve more than the GPU has. If it "
+            "runs out: PYTORCH_CUDA_ALLOC_CONF=expandable_segments:True, or plan with "
             "--set job.memory_share=0.8."
         )
     yield from _under("memory", lines)
@@ -238,6 +239,8 @@ def _memory(played: Iteration) -> Iterator[Row]:
 
 def _quality(summary: TrainingSummary) -> Iterator[Row]:
     result = summary.result
+    if summary.mixing:
+        yield "mixing", summary.mixing
     if summary.idle:
         yield "idle", summary.idle
     for broken in result.violations:

@@ -30,7 +30,11 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Run
-from planner.solvers.heterogeneous_training.layouts.advice import idle_advice, runners_up
+from planner.solvers.heterogeneous_training.layouts.advice import (
+    alone_words,
+    idle_advice,
+    runners_up,
+)
 from planner.solvers.heterogeneous_training.proof import StoppedError
 
 
@@ -154,6 +158,7 @@ def _advice(
         others = runners_up(instance, plan, seconds, run)
         advice["runners_up"] = tuple(RunnerUp(plan=x.plan, step_time=x.time) for x in others)
         advice["idle"] = idle_advice(instance, plan, seconds, run, field="--batch ")
+        advice["mixing"] = alone_words(instance, plan, seconds, run)
     return advice
 
 

@@ -21,6 +21,8 @@ NEARBY = 0.15
 WORTHWHILE = 0.02
 """The least gain in samples per second for which another batch is suggested."""
 _BATCHES_TRIED = 2
+_ALONE_STEPS = 300_000
+"""Effort of improving the first plan on the fastest GPUs alone."""
 
 
 class Timed(NamedTuple):
@@ -37,12 +39,17 @@ def varied(instance: HeterogeneousTraining, **fields: Any) -> HeterogeneousTrain
     return other
 
 
-def quick_plan(instance: HeterogeneousTraining, run: Run) -> Timed | None:
-    """Return the first plan that the search finds, or `None` if it finds none."""
+def _first_search(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
     search = LayoutSearch(instance, Run(run.budget, elapsed=run.elapsed(), stop=run.stop_event))
     search.tick()
     search.start()
     search.first_plan()
+    return search
+
+
+def quick_plan(instance: HeterogeneousTraining, run: Run) -> Timed | None:
+    """Return the first plan that the search finds, or `None` if it finds none."""
+    search = _first_search(instance, run)
     return Timed(search.time, search.plan) if search.plan else None
 
 
@@ -61,6 +68,35 @@ def runners_up(
         best.setdefault(_kind(degrees), Timed(*found))
     best.pop(_kind(Degrees.of(plan)), None)
     return list(best.values())[:RUNNERS_UP]
+
+
+def alone_words(
+    instance: HeterogeneousTraining, plan: PipelinePlan, seconds: float, run: Run
+) -> str | None:
+    """Return what the slower GPUs of a plan gain over the fastest kind alone; `None` if unmixed."""
+    view = instance.view
+    idle = idle_gpus(instance, plan)
+    pools = [view.clusters[at] for at in view.alive]
+    used = {pool.gpu.name for pool in pools if idle.get(pool.name, 0) < pool.gpus}
+    if len(used) < 2 or not view.has_layouts:
+        return None
+    fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
+    clusters = tuple(
+        pool if pool.gpu.name == fastest else pool.model_copy(update={"nodes": 0, "hosts": ()})
+        for pool in instance.clusters
+    )
+    choices = instance.search.model_copy(update={"every_cluster": False})
+    other = varied(instance, clusters=clusters, search=choices)
+    search = _first_search(other, run)
+    gpus = f"{other.view.gpus:,} {fastest} alone"
+    if search.plan is None:
+        return f"No plan was found on the {gpus}."
+    search.rank()
+    search.explore(search.settings, _ALONE_STEPS)
+    gain = search.time / seconds - 1
+    if gain < 0:
+        return f"The {gpus} give {100 * (seconds / search.time - 1):.0f} % more throughput."
+    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
 
 
 def _nearby_batches(batch: int, gpus: int) -> list[int]:
