@@ -43,10 +43,11 @@ def headline(
     )
     below = outcome.metrics.get("below_fidelity")
     remark = f"After decoherence, {below} of {admitted} will miss the minimum fidelity."
+    decision = f"Admit {admitted:,} of {demands}"
     return Headline(
-        decision=f"Admit {admitted:,} of {demands} in a cycle of {cycle}",
+        decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
         outcome=_OUTCOMES[outcome.objective],
-        baselines=[baseline] if is_small and is_comparable else [],
+        baselines=[baseline] if admitted and is_small and is_comparable else [],
         comparative=LOWER if is_latency else HIGHER,
         failures={"mandatory-missing": "rejects a mandatory demand"},
         remark=remark if below else "",
