@@ -57,7 +57,7 @@ class Headline:
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
     baselines: Sequence[Baseline] = ()
-    """The first that satisfies the constraints is compared with; those before it are named."""
+    """The best feasible one is compared with; the first is also named if it is infeasible."""
     comparative: tuple[str, str] = FASTER
     """The words for a better and for a worse objective."""
     compared: float | None = None
@@ -75,5 +75,7 @@ def joined(words: Sequence[str]) -> str:
 
 def named(names: Sequence[str]) -> str:
     """Return the first of the user's names in backticks, and the count of the others."""
-    more = [f"{len(names) - NAMED:,} more"] if len(names) > NAMED else []
-    return joined([*(f"`{name}`" for name in names[:NAMED]), *more])
+    # One more name is no longer than "and 1 more".
+    listed = names if len(names) <= NAMED + 1 else names[:NAMED]
+    more = [f"{len(names) - NAMED:,} more"] if len(listed) < len(names) else []
+    return joined([*(f"`{name}`" for name in listed), *more])

@@ -37,7 +37,9 @@ METRICS = {
         meaning="Smallest batch size from which the plan always splits.", is_main=True
     ),
     "halves_from": Measure(
-        meaning="Smallest batch size from which dual-batch overlap is faster.", is_main=True
+        meaning="Smallest batch size from which dual-batch overlap is faster.",
+        label="dual-batch overlap from",
+        is_main=True,
     ),
     "busy": Measure(meaning="Utilisation of each resource.", names=lambda it: it.resources),
     "throughput": Measure(meaning="Estimated tokens/s per GPU.", sense="max", is_main=True),

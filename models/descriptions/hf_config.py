@@ -140,7 +140,7 @@ class _Config:
         if value is None:
             return None
         if not isinstance(value, list | tuple) or any(type(each) is not kind for each in value):
-            raise _invalid(key, value, f"a list of {'names' if kind is str else 'whole numbers'}")
+            raise _invalid(key, value, f"a list of {'names' if kind is str else 'integers'}")
         return list(value)
 
 

@@ -36,7 +36,9 @@ METRICS = {
     ),
     "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
     "admitted": Measure(meaning="Number of admitted demands.", sense="max", is_main=True),
-    "offered": Measure(meaning="Number of demands in the workload.", is_main=True),
+    "offered": Measure(
+        meaning="Number of demands in the workload.", label="demands offered", is_main=True
+    ),
     "offered_throughput": Measure(meaning="Requested rate of all demands.", unit="ebit/s"),
     "requested_throughput": Measure(
         meaning="Requested rate of the admitted demands.", sense="max", unit="ebit/s"

@@ -16,6 +16,7 @@ METRICS = {
     "load": Measure(
         meaning="Load (tokens / speed) of each layer's busiest GPU, summed, plus the penalty for "
         "moves.",
+        label="peak GPU load",
         unit="tokens",
     ),
     "activated_experts": Measure(
@@ -24,16 +25,22 @@ METRICS = {
         "active replica per expert.",
         unit="experts",
     ),
-    "affinity": Measure(meaning="Tokens that change GPU between layers, times the distance."),
+    "affinity": Measure(
+        meaning="Tokens that change GPU between layers, times the distance.",
+        label="cross-GPU traffic cost",
+    ),
     "max_link": Measure(
-        meaning="Like `affinity`, for the most expensive GPU pair after each layer."
+        meaning="Like `affinity`, for the most expensive GPU pair after each layer.",
+        label="busiest-link traffic cost",
     ),
     "fan_out": Measure(
         meaning="GPUs that each token reaches in each layer; with `hierarchical`, "
-        "GPUs x `intra_node_cost` + nodes x `inter_node_cost`."
+        "GPUs x `intra_node_cost` + nodes x `inter_node_cost`.",
+        label="dispatch fan-out",
     ),
     "distance": Measure(
-        meaning="Tokens times the distance from attention to expert and on to the next attention."
+        meaning="Tokens times the distance from attention to expert and on to the next attention.",
+        label="token distance",
     ),
     "profile_to_contiguous": Measure(
         meaning="Objective, without moves, relative to the contiguous placement.",
@@ -113,7 +120,9 @@ METRICS = {
     "redundant_experts": Measure(meaning="Extra replicas per layer."),
     "experts_per_gpu": Measure(meaning="Slots of the fullest GPU over all layers."),
     "memory_per_gpu": Measure(meaning="Memory for the experts of the fullest GPU.", unit=SIZE),
-    "moves": Measure(meaning="Replicas that must be copied to a GPU.", is_main=True),
+    "moves": Measure(
+        meaning="Replicas that must be copied to a GPU.", label="replicas moved", is_main=True
+    ),
     "migration_size": Measure(meaning="Size of the moved replicas.", unit=SIZE),
     "migration_time": Measure(
         meaning="Time to copy them sequentially at the lower of the two bandwidths.", unit=DURATION

@@ -40,10 +40,11 @@ METRICS = {
         _time("Load divided by capacity on the busiest link (MLU)."), limit=1.0
     ),
     "parts": Measure(
-        meaning="Subflows (queue pairs) in total; an unsplit or intra-rack flow counts as one."
+        meaning="Subflows (queue pairs) in total; an unsplit or intra-rack flow counts as one.",
+        label="subflows",
     ),
     "split_flows": Measure(meaning="Number of flows that are split."),
-    "max_parts": Measure(meaning="Most subflows of one flow."),
+    "max_parts": Measure(meaning="Most subflows of one flow.", label="most subflows of a flow"),
     "theta": _time("Time that the busiest link needs, summed over steps.", "link time"),
     "nic_time": _time(
         "Time that the busiest NIC or intra-server link needs.",

@@ -27,20 +27,30 @@ def _lasting(meaning: str, label: str | None = None, *, is_main: bool = False) -
     return Measure(meaning=meaning, label=label, unit="s", unit_on=_time, is_main=is_main)
 
 
-def _speed(meaning: str) -> Measure:
-    return replace(_per_time(meaning), sense="max")
+def _speed(meaning: str, label: str | None = None) -> Measure:
+    return replace(_per_time(meaning), sense="max", label=label)
 
 
 METRICS = {
     "fastest_mixing": _speed(
-        "Algebraic connectivity lambda_2: the decay rate of the slowest mode."
+        "Algebraic connectivity lambda_2: the decay rate of the slowest mode.",
+        "algebraic connectivity",
     ),
-    "edge_selection": _speed("Algebraic connectivity of the chosen edges at their maximum rates."),
+    "edge_selection": _speed(
+        "Algebraic connectivity of the chosen edges at their maximum rates.",
+        "algebraic connectivity",
+    ),
     "gradient_rate": _speed("Gradient rounds per unit of time that the exchanges sustain."),
-    "fewest_messages": Measure(meaning="Cost of the exchanges per gradient round."),
+    "fewest_messages": Measure(
+        meaning="Cost of the exchanges per gradient round.", label="communication cost"
+    ),
     "total_resistance": Measure(meaning="Sum of the effective resistances of all pairs."),
-    "fdla": Measure(meaning="Convergence factor per step of synchronous averaging."),
-    "fmmc": Measure(meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain."),
+    "fdla": Measure(
+        meaning="Convergence factor per step of synchronous averaging.", label="convergence factor"
+    ),
+    "fmmc": Measure(
+        meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain.", label="SLEM"
+    ),
     "radius": Measure(meaning="Convergence factor per step."),
     "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
     "lambda_2": _speed("Algebraic connectivity: smallest positive eigenvalue of the Laplacian."),

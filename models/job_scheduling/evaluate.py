@@ -28,12 +28,17 @@ VIOLATIONS = {
 
 METRICS = {
     "mean_completion": Measure(
-        meaning="Mean job completion time (JCT), from arrival to end.", unit=DURATION
+        meaning="Mean job completion time (JCT), from arrival to end.",
+        label="mean job completion time",
+        unit=DURATION,
     ),
     "executors": Measure(meaning="Executors in use."),
     "rule": Measure(meaning="The scheduling rule: which job gets a free core.", is_main=True),
     "p95_completion": Measure(
-        meaning="95th percentile of the job completion time.", unit=DURATION, is_main=True
+        meaning="95th percentile of the job completion time.",
+        label="p95 job completion time",
+        unit=DURATION,
+        is_main=True,
     ),
     "makespan": Measure(meaning="First arrival to last end.", unit=DURATION, is_main=True),
     "makespan_bound": Measure(

@@ -45,7 +45,9 @@ METRICS = {
     "hit_rate": Measure(
         meaning="Fraction of requests that need no model load.", sense="max", is_main=True
     ),
-    "busy": _per_node(meaning="Fraction of time that each node spends running requests."),
+    "busy": _per_node(
+        meaning="Fraction of time that each node spends running requests.", label="utilisation"
+    ),
     "models_per_batch": _per_node(
         meaning="Expected number of distinct models in a batch, per node."
     ),
@@ -65,7 +67,9 @@ METRICS = {
         label="replayed with LRU",
     ),
     "belady_waiting": Measure(
-        meaning="Mean cold-start latency in the replay with Belady's rule.", unit=DURATION
+        meaning="Mean cold-start latency in the replay with Belady's rule.",
+        label="replayed with Belady",
+        unit=DURATION,
     ),
 }
 

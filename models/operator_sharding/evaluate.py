@@ -22,15 +22,19 @@ METRICS = {
     "compute_time": Measure(meaning="Roofline time of the operators.", unit=DURATION, is_main=True),
     "activation_time": Measure(
         meaning="Resharding of activations and their gradients, and collectives inside operators.",
+        label="activation communication",
         unit=DURATION,
         is_main=True,
     ),
     "parameter_time": Measure(
         meaning="Exposed communication of parameters and their gradients.",
+        label="parameter communication",
         unit=DURATION,
         is_main=True,
     ),
-    "unhidden_time": Measure(meaning="Step time without any overlap.", unit=DURATION),
+    "unhidden_time": Measure(
+        meaning="Step time without any overlap.", label="time without overlap", unit=DURATION
+    ),
     "memory": Measure(meaning="Peak memory of a device.", unit=SIZE, is_main=True),
     "memory_parameters": Measure(
         meaning="Stored parameters, and gathered ones that are kept.", unit=SIZE
@@ -51,7 +55,9 @@ METRICS = {
     ),
     "reshardings": Measure(meaning="Reshardings that need communication."),
     "stages": Measure(meaning="Pipeline stages of a GNN.", is_main=True),
-    "graph_parts": Measure(meaning="Graph partitions within a stage.", is_main=True),
+    "graph_parts": Measure(
+        meaning="Graph partitions within a stage.", label="graph partitions", is_main=True
+    ),
     "volume": Measure(meaning="Bytes sent by all devices in an epoch.", unit=SIZE, is_main=True),
 }
 

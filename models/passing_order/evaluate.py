@@ -18,7 +18,9 @@ VIOLATIONS = {
     ),
 }
 METRICS = {
-    "mean_arrival": Measure(meaning="Mean arrival time of the robots.", unit=DURATION),
+    "mean_arrival": Measure(
+        meaning="Mean arrival time of the robots.", label="mean arrival time", unit=DURATION
+    ),
     "makespan": Measure(meaning="Time at which the last robot arrives.", unit=DURATION),
     "mean_wait": Measure(
         meaning="Mean time spent waiting for other robots.", unit=DURATION, is_main=True

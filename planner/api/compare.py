@@ -23,6 +23,7 @@ from planner.results.shown import (
     error_words,
     judged,
     label,
+    label_in,
     percent,
     predicted,
     quantity,
@@ -116,7 +117,7 @@ class Comparison(Record):
         from planner.results.html import lead, table
 
         first = next((row.objective for row in self.rows if row.objective), None)
-        name = "objective" if first is None else label(first.name)
+        name = "objective" if first is None else label_in(self.problem, first.name)
         columns = ("method", "status", name, "gap", "verified", "time", "")
         rows = [
             (

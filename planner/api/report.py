@@ -39,7 +39,7 @@ def result_report(result: Result) -> Report:
     written = unabridged(result.instance.written, result.instance.data)
     later = [
         (
-            shown.label(each.name),
+            shown.label_in(result.problem, each.name),
             shown.quantity(each.value, shown.objective_unit(result.problem, each)),
         )
         for each in result.objectives[1:]
@@ -77,7 +77,7 @@ def _figures(result: Result) -> Iterator[tuple[str, str, str]]:
     yield "status", status, "; ".join(remarks)
     if first is not None:
         value = shown.predicted(first, result.problem, result.metrics)
-        yield shown.label(first.name), value, f"method: {result.method}"
+        yield shown.label_in(result.problem, first.name), value, f"method: {result.method}"
     for place, bound in enumerate(bounds(result)):
         yield "another bound" if place else "bound", bound.value, bound.source
     if result.gap is not None:

@@ -46,7 +46,7 @@ class Problem:
     """`module:function` `(instance) -> float | None`: the optimum by complete enumeration."""
     report: str | None = None
     """`module:function` `(instance, plan) -> mapping`: what `plan-json` adds to a plan for people
-    and programmes that do not know the model; `planner evaluate` skips it."""
+    and programs that do not know the model; `planner evaluate` skips it."""
     scenarios: Mapping[str, str] = field(default_factory=dict)
     """Name -> `module:function` `(instance, **arguments)` that yields (label, {path: value}): the
     variants that a study asks for by `scenario`."""
@@ -55,7 +55,7 @@ class Problem:
     up to names, and a study solves only the first."""
     rename: str | None = None
     """`module:function` `(plan, certificate, old, new) -> (plan, certificate)`: both, from one
-    numbering of `canonical` into another. What it returns is re-checked."""
+    numbering of `canonical` into another. What it returns is verified."""
     timeline: str | None = None
     """`module:function` `(instance, plan) -> Timeline`: the plan as bars in lanes, which brings
     the exports `gantt-csv`, `gantt-svg` and `chrome-trace`."""

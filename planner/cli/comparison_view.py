@@ -32,7 +32,7 @@ def comparison(found: "Comparison") -> None:
     show.wrapped(f"{found.name}: best bound {bound}", indent=2)
     warnings(found.warning_lines())
     show.line()
-    name = "objective" if first is None else shown.label(first.name)
+    name = "objective" if first is None else shown.label_in(found.problem, first.name)
     columns = ("method", "type", "status", name, "vs bound", "verified", "time")
     rows = [_row(row, found.problem) for row in found.rows]
     least_important = [columns.index(each) for each in ("type", "verified", "time", "vs bound")]
@@ -91,7 +91,9 @@ def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
     figures = {}
     for objective in result.objectives[1:]:
         unit = shown.objective_unit(found.problem, objective)
-        figures[shown.label(objective.name)] = shown.quantity(objective.value, unit)
+        figures[shown.label_in(found.problem, objective.name)] = shown.quantity(
+            objective.value, unit
+        )
     left_out = {objective.name for objective in result.objectives}
     left_out |= {f"{name}_{part}" for name in row.metrics for part in STATISTICS}
     for name, value in row.metrics.items():

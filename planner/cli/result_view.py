@@ -78,7 +78,10 @@ def _proof(found: "Result") -> Iterator[tuple[str, str]]:
     """Yield the first objective, the bounds on it, and the gap."""
     first = found.objective
     if first is not None:
-        yield shown.label(first.name), shown.predicted(first, found.problem, found.metrics)
+        yield (
+            shown.label_in(found.problem, first.name),
+            shown.predicted(first, found.problem, found.metrics),
+        )
         if found.bound is None:
             yield "bound", "none known"
     yield from show.under("bound", [f"{each.value} ({each.source})" for each in bounds(found)])
@@ -93,14 +96,14 @@ def _later(found: "Result") -> Iterator[tuple[str, str]]:
         text = shown.quantity(objective.value, unit)
         if objective.bound is not None:
             text += f" (bound {shown.quantity(objective.bound, unit)})"
-        yield shown.label(objective.name), text
+        yield shown.label_in(found.problem, objective.name), text
 
 
 def _spreads(found: "Result") -> Iterator[tuple[str, str]]:
     """Yield the statistics of stochastic baselines."""
     for method, baseline in found.baselines.items():
         for name, text in spreads(baseline.metrics).items():
-            yield f"{method} {shown.label(name)}", text
+            yield f"{method} {shown.label_in(found.problem, name)}", text
 
 
 def _plan(found: "Result", file: Path | None) -> None:

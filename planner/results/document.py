@@ -23,9 +23,9 @@ from planner.results.result import FORMAT, Result, absent_keys
 
 FAULTS = {
     "disk-full": (
-        "There is no room to write the file (exit code 1).",
+        "There is not enough disk space to write the file (exit code 1).",
         "a full disk",
-        "Make room, or choose another place.",
+        "Free some space, or choose another folder.",
     ),
     "result-none": ("The file holds no result.", "a list", "Give a file that planner wrote."),
     "format-unknown": (

@@ -68,21 +68,26 @@ def gain_words(
     own = objective.value if parts.compared is None else parts.compared
     assert own is not None
     failed = ""
+    feasible: dict[str, float] = {}
     for baseline in parts.baselines:
         found = None if baseline.method == method else reached(instance, baseline)
         if found is None:
             continue
-        if found.violation is not None:
+        if found.violation is None and found.value is not None:
+            feasible[baseline.name] = found.value
+        elif found.violation is not None and not (failed or feasible):
             general = f"violates `{found.violation.constraint}`"
-            failed += f"; {baseline.name} {parts.failures.get(found.violation.code, general)}"
-        elif found.value is not None:
-            if math.isclose(own, found.value, rel_tol=CONTINUOUS):
-                return f", the same as {baseline.name}{failed}"
-            is_better = (own < found.value) == (objective.sense == "min")
-            word = parts.comparative[0 if is_better else 1]
-            amount = _amount(own, found.value, is_speed=parts.comparative == FASTER)
-            return f", {amount}{word} than {baseline.name} ({text_of(found.value)}){failed}"
-    return failed
+            failed = f"; {baseline.name} {parts.failures.get(found.violation.code, general)}"
+    if not feasible:
+        return failed
+    best = min if objective.sense == "min" else max
+    name = best(feasible, key=feasible.__getitem__)
+    other = feasible[name]
+    if math.isclose(own, other, rel_tol=CONTINUOUS):
+        return f", the same as {name}{failed}"
+    word = parts.comparative[0 if best(own, other) == own else 1]
+    amount = _amount(own, other, is_speed=parts.comparative == FASTER)
+    return f", {amount}{word} than {name} ({text_of(other)}){failed}"
 
 
 def _amount(own: float, other: float, *, is_speed: bool) -> str:

@@ -48,7 +48,9 @@ def headline(result: Result) -> str:
 
     value = text_of(objective.value) + shown.error_words(result.metrics)
     if instance is None or parts is None:
-        label = "predicted " * (shown.ERROR in result.metrics) + shown.label(objective.name)
+        label = "predicted " * (shown.ERROR in result.metrics) + shown.label_in(
+            result.problem, objective.name
+        )
         return f"The plan of `{result.method}` has {label} {value}."
     gain = gain_words(instance, parts, objective, result.method, text_of)
     return (

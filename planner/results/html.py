@@ -81,7 +81,7 @@ def _figures(result: "Result") -> Iterator[tuple[str | None, ...]]:
         if not place and value is not None:
             value = shown.predicted(found, result.problem, result.metrics)
             bound = bound and shown.judged(found.bound, result.problem, found, result.metrics)
-        yield shown.label(found.name), value, bound, _source(found, result)
+        yield shown.label_in(result.problem, found.name), value, bound, _source(found, result)
     if result.solver_bound is not None:
         bound = shown.judged(result.solver_bound, result.problem, result.objective)
         yield "", None, bound, reported_by(result.solver_bound_by)

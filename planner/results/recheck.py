@@ -61,7 +61,7 @@ def recheck(instance: Instance, answer: Answer, run: Run) -> Findings:
     except MemoryError:
         reason = "memory"
     except BackendError as error:
-        log.warning("the re-check failed: %s", error)
+        log.warning("the verification failed: %s", error)
         reason = "crash"
     if left and reason is None:
         reason = run.stopping() or "time"
@@ -89,7 +89,7 @@ def recompute(
                 checked = room.check_certificate(instance, answer.certificate)
     except (ArithmeticError, ValidationError) as error:
         log.debug("the %s cannot be evaluated", part, exc_info=True)
-        raise AuditError(f"the {part} holds figures nobody can compute with.") from error
+        raise AuditError(f"the {part} contains values that cannot be evaluated.") from error
     return evaluation, checked
 
 

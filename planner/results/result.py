@@ -19,7 +19,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.base.sidecar import SidecarReader
 from planner.results.records import Baseline, BoundedObjective, InstanceRecord, Provenance, Status
-from planner.results.shown import judged, label, predicted
+from planner.results.shown import judged, label_in, predicted
 from planner.results.wording import source_words, status_words
 from planner.solvers.contract import Budget, StopReason
 
@@ -156,7 +156,7 @@ class Result(Record):
         parts = [f"{self.instance.name}: {status_words(self.status, self.bound_scope)}"]
         if self.objective is not None and self.objective.value is not None:
             value = predicted(self.objective, self.problem, self.metrics)
-            parts.append(f"{label(self.objective.name)} {value}")
+            parts.append(f"{label_in(self.problem, self.objective.name)} {value}")
         if self.bound is not None:
             who = source_words(str(self.bound_source), self.bound_scope)
             bound = judged(self.bound, self.problem, self.objective, self.metrics)

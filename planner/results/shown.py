@@ -197,6 +197,11 @@ def label(name: str, measure: Measure | None = None) -> str:
     return (measure.label if measure is not None else None) or name.replace("_", " ")
 
 
+def label_in(problem: str, name: str) -> str:
+    """Return what people call a metric or an objective of a problem."""
+    return label(name, measures_of(problem).get(name))
+
+
 def metrics(result: "Result", *, every: bool = False) -> Iterator[tuple[str, str]]:
     """Yield label and text of the main metrics of a result, or of `every` one.
 

@@ -337,4 +337,4 @@ def _scale(row: Row) -> Scale | None:
     factor, name = 1.0, "" if unit == "1" else str(unit)
     if (dimension := shown.dimension_of(unit)) is not None:
         factor, name = natural_unit(first.value or 0.0, dimension)
-    return Scale(label=shown.label(first.name), unit=name, factor=factor)
+    return Scale(label=shown.label_in(row.problem, first.name), unit=name, factor=factor)

@@ -37,27 +37,27 @@ def plot(
     path: str | Path | None = None,
     data_dir: str | Path | None = None,
 ) -> "Figure":
-    """Return a picture as a matplotlib figure, which notebooks show.
+    """Return a plot as a matplotlib figure, which notebooks show.
 
     Parameters
     ----------
     source
         A result, a study that has run, or the path of the file of either.
     name
-        Which picture; the first if not given.
+        Which plot; the first if not given.
     path
         An `.svg`, `.png` or `.pdf` to write, with title and caption.
     data_dir
-        Folder of the side-cars of a result's instance; beside the result if not given.
+        Folder of the data files of a result's instance; by default that of the result.
 
     Raises
     ------
     InputError
-        For a bad file, missing side-cars, an unknown name, or a `path` that is read.
+        For a bad file, missing data files, an unknown name, or a `path` that is an input.
     AuditError
         For a result file that was edited.
     CapabilityError
-        Where there is no plan to draw or the picture fails, and for a `path` with another ending.
+        If there is no plan or plotting fails, and for a `path` with another ending.
 
     """
     from planner.pictures.picture import KINDS, Undrawn

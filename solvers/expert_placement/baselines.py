@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.certificate import WindowCertificate
 from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.evaluate import broken_rules
@@ -24,11 +25,16 @@ from planner.solvers.expert_placement.traffic.search import drafted
 DRAWS = 20
 
 
+def eplb_placement(view: View) -> IntArray:
+    """Return EPLB's placement [L, G, c]; it knows tokens only: no speeds, distances or moves."""
+    groups, nodes = (view.groups, view.nodes) if view.groups else (1, 1)
+    return greedy.eplb(view.profile.loads, view.gpus, view.slots, groups, nodes)
+
+
 @method
 def eplb(view: View, run: Run) -> Answer:
-    """Return the placement of EPLB, which knows tokens only: no speeds, distances or moves."""
-    groups, nodes = (view.groups, view.nodes) if view.groups else (1, 1)
-    return answer_of(view, greedy.eplb(view.profile.loads, view.gpus, view.slots, groups, nodes))
+    """Return the placement of EPLB."""
+    return answer_of(view, eplb_placement(view))
 
 
 @method

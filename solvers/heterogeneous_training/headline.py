@@ -1,4 +1,4 @@
-"""The headline: the parallelism degrees and the layer split, against an even split."""
+"""The headline: the parallelism degrees and the layer split, against an even split or one pool."""
 
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -9,8 +9,10 @@ MOST_GPUS = 32
 MOST_CLUSTERS = 2
 MOST_SAMPLES = 1_024
 """GPUs, clusters and global batch up to which an even split is given its best degrees."""
-MOST_PASSES = 20_000
-"""Forward passes of a step up to which the plan is simulated again with an even split."""
+MOST_POOLED_GPUS = 256
+MOST_POOLS = 3
+MOST_POOLED_SAMPLES = 2_048
+"""The same up to which each cluster is planned alone."""
 LISTED_STAGES = 8
 
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
@@ -39,7 +41,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     return Headline(
         decision=decision,
         outcome="predicted {} per step",
-        baselines=[] if outcome.method == "uniform" else _baselines(instance, plan, outcome),
+        baselines=_baselines(instance, plan),
         failures={"memory-over-limit": "does not fit in memory"},
     )
 
@@ -63,25 +65,20 @@ def _by_stage(counts: list[int]) -> str:
     return " to ".join(map(str, sorted({min(counts), max(counts)}))) + " per stage"
 
 
-def _baselines(
-    instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
-) -> list[Baseline]:
-    """Return the even split at its best degrees; on larger clusters, at those of the plan."""
+def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Baseline]:
+    """Return what is done without a planner, each at its own best degrees."""
     view = instance.view
+    pools, batch = len(view.alive), view.training.global_batch
     layers = [stage.layers for stage in plan.stages]
+    used = {host.cluster for stage in plan.stages for host in stage.hosts}
     is_even = max(layers) - min(layers) <= 1
-    if is_even and len(view.alive) == 1:
+    if is_even and len(used) == 1:
         return []
-    is_small = view.gpus <= MOST_GPUS and view.training.global_batch <= MOST_SAMPLES
-    if is_small and len(view.alive) <= MOST_CLUSTERS:
-        return [Baseline(name="the best even layer split", method="uniform")]
-    passes = outcome.metrics["micro_batches"] * len(layers) * plan.interleave
-    if is_even or passes > MOST_PASSES:
-        return []
-    each, left_over = divmod(sum(layers), len(layers))
-    stages = tuple(
-        stage.model_copy(update={"layers": each + (at < left_over)})
-        for at, stage in enumerate(plan.stages)
-    )
-    even = plan.model_copy(update={"stages": stages})
-    return [Baseline(name="an even layer split at these degrees", plan=lambda: even)]
+    baselines = []
+    if view.gpus <= MOST_GPUS and pools <= MOST_CLUSTERS and batch <= MOST_SAMPLES:
+        baselines.append(Baseline(name="the best even layer split", method="uniform"))
+    is_small = view.gpus <= MOST_POOLED_GPUS and pools <= MOST_POOLS
+    is_quick = is_small and batch <= MOST_POOLED_SAMPLES and (view.has_layouts or baselines)
+    if is_quick and len(used) > 1 and not instance.search.every_cluster:
+        baselines.append(Baseline(name="the best GPU pool alone", method="single_cluster"))
+    return baselines

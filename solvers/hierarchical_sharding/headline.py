@@ -1,4 +1,4 @@
-"""The headline: the sharding by its usual name, against DDP or else ZeRO-3."""
+"""The headline: the sharding by its usual name, against the best of the usual ones."""
 
 import math
 from functools import partial
@@ -17,6 +17,13 @@ _NAMES = {
     "shard_grad_op": "FSDP without resharding after forward (SHARD_GRAD_OP)",
     "hpz": "ZeRO-3 with a secondary parameter shard (ZeRO++ hpZ)",
     "mics": "hybrid sharding (HSDP, MiCS)",
+}
+_BASELINES = {
+    "ddp": "DDP",
+    "zero1": "ZeRO-1",
+    "zero2": "ZeRO-2",
+    "zero3": "plain ZeRO-3",
+    "mics": "HSDP",
 }
 
 
@@ -44,7 +51,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         else "predicted {} of communication per step",
         baselines=[
             Baseline(name=words, method=method, plan=partial(fitting_plan, instance, method))
-            for method, words in (("ddp", "DDP"), ("zero3", "plain ZeRO-3"))
+            for method, words in _BASELINES.items()
             if shardings != {plan_of(view, method).sharding}
         ],
         failures={"memory-over-limit": "does not fit in memory"},

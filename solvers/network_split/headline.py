@@ -9,16 +9,19 @@ def headline(instance: NetworkSplit, plan: SplitPlan, outcome: Outcome) -> Headl
     """Return the split, and its latency or the time between results."""
     view = instance.view
     local = plan.local(view)
-    baseline = Baseline(name="all on the device", method="device")
+    device = Baseline(name="all on the device", method="device")
+    cloud = Baseline(name="all in the cloud", method="cloud")
+    baselines = [device, cloud]
     if local.all():
         decision = "Run all layers on the device"
-        baseline = Baseline(name="all in the cloud", method="cloud")
+        baselines = [cloud]
     elif not plan.device:
         decision = "Run all layers in the cloud"
+        baselines = [device]
     else:
         decision = f"Split after {named([view.names[at] for at in view.sent(local)])}"
     return Headline(
         decision=decision,
         outcome="latency {}" if outcome.objective == "latency" else "one result every {}",
-        baselines=[baseline],
+        baselines=baselines,
     )

@@ -1,5 +1,6 @@
-"""The headline: the strategy of each mesh dimension, against data parallelism or else FSDP."""
+"""The headline: the strategy of each mesh dimension, against data parallelism and FSDP."""
 
+import math
 from collections import Counter
 
 from planner.models.base.readable import counted
@@ -10,6 +11,7 @@ from planner.models.operator_sharding.step import Sharding
 from planner.models.operator_sharding.strategy import (
     DATA_PARALLEL,
     FSDP,
+    TENSOR_PARALLEL,
     ZERO,
     batch_letters,
     strategy,
@@ -21,6 +23,15 @@ MOST_DIMENSIONS = 2
 """Sizes up to which the cost tables that the baselines need are made."""
 NOTABLE_SHARE = 0.1
 """Share of the parameters from which a strategy is named."""
+
+_NAMES = {
+    DATA_PARALLEL: "DP",
+    ZERO: "ZeRO DP",
+    TENSOR_PARALLEL: "TP",
+    "expert parallel": "expert parallelism",
+    "sequence parallel": "sequence parallelism",
+    "replicated": "replication",
+}
 
 
 def headline(
@@ -35,24 +46,30 @@ def headline(
         )
     view = instance.view
     sharding, _ = read_plan(view, plan)
+    mesh = {at: dimension for at, dimension in enumerate(view.mesh) if dimension.size > 1}
     dimensions: dict[str, list[str]] = {}
-    for at, dimension in enumerate(view.mesh):
-        if dimension.size > 1:
-            words = _prevailing(sharding, at)
-            dimensions.setdefault(words, []).append(f"`{dimension.name}` ({dimension.size})")
-    uses = [f"{words} over {joined(names)}" for words, names in dimensions.items()]
+    for at, dimension in mesh.items():
+        dimensions.setdefault(_prevailing(sharding, at), []).append(f"`{dimension.name}`")
+    sizes = [dimension.size for dimension in mesh.values()]
+    if len(dimensions) > 1:
+        uses = [f"{words} along {joined(names)}" for words, names in dimensions.items()]
+        decision = f"On the {' x '.join(map(str, sizes))} mesh, use {joined(uses)}"
+    elif dimensions:
+        decision = f"Use {next(iter(dimensions))} on {math.prod(sizes):,} devices"
+    else:
+        decision = "Run on one device"
     # The baselines keep pins, so with any they are not pure.
     kind = "{} with the same pins" if view.pins else "pure {}"
     baselines = []
-    if set(dimensions) - {DATA_PARALLEL, ZERO}:
+    if set(dimensions) - {_NAMES[DATA_PARALLEL], _NAMES[ZERO]}:
         baselines.append(Baseline(name=kind.format("data parallelism"), method="data_parallel"))
     if set(dimensions) != {FSDP}:
         baselines.append(Baseline(name=kind.format("FSDP"), method="fully_sharded"))
     is_small = len(view.nodes) <= MOST_OPERATORS and len(view.sizes) <= MOST_DIMENSIONS
     return Headline(
-        decision=f"Use {', '.join(uses)}" if uses else "Run on one device",
+        decision=decision,
         outcome="predicted {} per step",
-        baselines=baselines if uses and is_small else [],
+        baselines=baselines if dimensions and is_small else [],
         failures={"memory-over-limit": "does not fit in memory"},
     )
 
@@ -65,12 +82,10 @@ def _prevailing(sharding: Sharding, dimension: int) -> str:
         words = strategy(sharding, node, batch, dimension)
         words = words.removesuffix(" (column)").removesuffix(" (row)")
         weights = sum(each.size for each in node.operands if each.role == "parameter")
-        sizes["replication" if words == "replicated" else words] += round(
-            weights if view.parameters else node.output.size
-        )
+        sizes[_NAMES.get(words, words)] += round(weights if view.parameters else node.output.size)
     ranked = sizes.most_common()
     notable = [words for words, size in ranked if size >= NOTABLE_SHARE * sizes.total()]
     if len(notable) > 1:
-        return f"a mix of {joined(notable)}"
+        return " + ".join(notable)
     words, size = ranked[0]
     return words if size >= 0.99 * sizes.total() else f"mostly {words}"

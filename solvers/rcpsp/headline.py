@@ -2,11 +2,14 @@
 
 from planner.models.base.readable import counted
 from planner.models.rcpsp.instance import Rcpsp
+from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.solvers.headline import Baseline, Headline, Outcome, named
 
 MOST_ACTIVITIES = 125
 """Activities up to which the priority rules are tried."""
+MOST_RELAXED = 2_000
+"""Activities up to which the makespan without resource limits is computed."""
 
 
 def headline(instance: Rcpsp, plan: RcpspPlan, outcome: Outcome) -> Headline:
@@ -20,4 +23,16 @@ def headline(instance: Rcpsp, plan: RcpspPlan, outcome: Outcome) -> Headline:
         outcome="makespan {}" + (f" (ends {end})" if end else ""),
         baselines=[baseline] if len(plan.start) <= MOST_ACTIVITIES else [],
         comparative=("shorter", "longer"),
+        remark=_without_resources(instance, outcome),
     )
+
+
+def _without_resources(instance: Rcpsp, outcome: Outcome) -> str:
+    """Return a sentence on the makespan that precedences and time lags alone allow."""
+    if not instance.project.is_plain or instance.view.activities > MOST_RELAXED:
+        return ""
+    view = instance.view
+    shortest = int((heads(view).length + view.duration).max(initial=0))
+    if shortest >= outcome.value:
+        return "More resources would not shorten it."
+    return f"With unlimited resources it would take {counted(shortest, 'period')}."

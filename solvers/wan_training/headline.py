@@ -1,4 +1,4 @@
-"""The headline: the synchronisation schedule, against data parallelism or else DiLoCo."""
+"""The headline: the synchronisation schedule, against data parallelism and DiLoCo."""
 
 from planner.models.base.readable import counted
 from planner.models.wan_training.instance import WanTraining

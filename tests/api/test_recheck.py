@@ -36,7 +36,7 @@ def test_faults_are_found_there_too(slow: None, data: dict[str, Any]) -> None:
 
     huge = pl.load({**data, "numbers": [1e308] * 3, "forbidden": []})
     answer = Answer(plan=ExplicitPlan(chosen=np.array([0, 1])))
-    with pytest.raises(pl.AuditError, match="nobody can compute with"):
+    with pytest.raises(pl.AuditError, match="cannot be evaluated"):
         module.recheck(huge, answer, Run())
 
 

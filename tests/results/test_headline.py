@@ -36,7 +36,8 @@ def slow(*values):
         ("batch_overlap/template", "whole"),
         ("checkpoint_resharding/two_to_four", "in_place"),
         slow("entanglement_scheduling/edf_fails", "rcpsp_np_edf"),
-        ("expert_placement/template", "contiguous"),
+        ("expert_placement/template", "eplb"),
+        ("expert_placement/tiny_chain", "contiguous"),
         ("expert_placement/few_moves", "in_force"),
         ("flow_splitting/template", "ecmp"),
         slow("flow_splitting/sndlib_abilene", "ecmp"),
@@ -117,15 +118,38 @@ def test_baseline_that_does_not_fit_says_so():
     assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
 
 
-def test_large_cluster_is_compared_with_an_even_split_at_the_same_degrees(monkeypatch):
-    monkeypatch.setattr("planner.solvers.heterogeneous_training.headline.MOST_GPUS", 0)
-    result = pl.solve(shipped("heterogeneous_training/holmes_30_layers"))
-    stages = tuple(stage.model_copy(update={"layers": 15}) for stage in result.plan.stages)
-    even = pl.evaluate(instance_of(result), result.plan.model_copy(update={"stages": stages}))
-    assert result.headline.endswith(
-        f"{100 * (even.value / result.value - 1):.1f} % faster than an even layer split at these "
-        f"degrees ({even.value:.1f} s)."
+@pytest.mark.parametrize(("sense", "best"), [("min", "B (8)"), ("max", "C (12)")])
+def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
+    found = {"A": 10.0, "B": 8.0, "C": 12.0}
+    monkeypatch.setattr(gain, "reached", lambda _, each: gain.Reached(found[each.name], None))
+    parts = Headline(decision="", outcome="", baselines=[Baseline(name=name) for name in found])
+    objective = Objective(name="cost", value=9.0, unit="1", sense=sense)
+    assert gain.gain_words(None, parts, objective, "own", shown.number).endswith(
+        f" slower than {best}"
     )
+
+
+@pytest.mark.slow
+def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
+    job = {"batch": 1024, "sequence": 8192}
+    mixed = pl.train("llama-3-70b", gpus="H100:64,A100-80G:32", **job).result
+    alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
+    assert mixed.headline.endswith(
+        f"{alone.value / mixed.value:.1f}x faster than the best GPU pool alone "
+        f"({alone.value:.0f} s)."
+    )
+    assert alone.headline.endswith(" per step.")
+
+
+def test_project_is_compared_with_unlimited_resources():
+    """Drain 2, racks 4, cables 3 and test 2 follow each other."""
+    headline = pl.solve(shipped("rcpsp/template")).headline
+    assert headline.endswith("12 periods. With unlimited resources it would take 11 periods.")
+
+
+def test_objective_has_its_label():
+    result = pl.solve(shipped("job_scheduling/template"), method="fifo")
+    assert "mean job completion time 30.9" in result.summary
 
 
 def test_fewest_executors_are_compared_with_fifo():
@@ -180,7 +204,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
 
 def test_operator_table_names_the_strategy():
     stored = pl.Result.load(RELEASED / "4103c48/operator_sharding/two_matrices_sharded.json")
-    assert stored.headline.startswith("Use FSDP over `gpu` (4): predicted ")
+    assert stored.headline.startswith("Use FSDP on 4 devices: predicted ")
     strategies = stored.to_frame()["strategy"].tolist()
     assert strategies == ["FSDP", "data parallel", "FSDP", "data parallel", "data parallel"]
 

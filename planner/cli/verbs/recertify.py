@@ -64,7 +64,7 @@ def _facts(found: "Recertification") -> Iterator[tuple[str, str]]:
     if first is not None:
         before = found.objective_before.value if found.objective_before is not None else None
         now, then = (shown.judged(value, problem, first) for value in (first.value, before))
-        yield shown.label(first.name), f"{now}, was {then}"
+        yield shown.label_in(problem, first.name), f"{now}, was {then}"
     if found.bound is not None:
         values = (found.bound, found.bound_before)
         now, then = (shown.judged(value, problem, first) for value in values)

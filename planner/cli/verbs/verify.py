@@ -80,7 +80,7 @@ def _facts(found: "Verification") -> Iterator[tuple[str, str]]:
     first, problem = found.objective, found.problem or ""
     if first is not None:
         value = shown.judged(first.value, problem, first)
-        yield shown.label(first.name), f"{value}, recomputed from the plan"
+        yield shown.label_in(problem, first.name), f"{value}, recomputed from the plan"
     if found.bound is not None:
         who = bound_source(found.bound_source, scope=found.bound_scope)
         yield "bound", f"{shown.judged(found.bound, problem, first)} ({who})"
