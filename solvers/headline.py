@@ -42,8 +42,10 @@ class Baseline:
     method: str | None = None
     """The method that is run, unless it refuses the instance or has made the result itself."""
     options: Mapping[str, Any] = field(default_factory=dict)
-    plan: Callable[[], Plan] | None = None
+    plan: Callable[[], Plan | None] | None = None
     """Makes the plan in place of the method, which would also spend time on a bound."""
+    exempt: Sequence[str] = ()
+    """Codes of violations that do not keep people from running it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

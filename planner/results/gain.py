@@ -51,7 +51,8 @@ def reached(instance: Instance, baseline: Baseline) -> Reached | None:
         return None
     spread = answer.statistics.get(evaluation.objective.name)
     value = evaluation.objective.value if spread is None else spread.mean
-    return Reached(value, next(iter(evaluation.violations), None))
+    violations = (each for each in evaluation.violations if each.code not in baseline.exempt)
+    return Reached(value, next(violations, None))
 
 
 def gain_words(

@@ -45,7 +45,11 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         is_for_eplb = instance.balances and (view.has_copies or view.width <= view.experts)
         if is_for_eplb and outcome.method != "eplb" and cells <= MOST_CELLS:
             balanced = Placement(experts=eplb_placement(view).reshape(view.layers, -1))
-            baselines.insert(0, Baseline(name="EPLB", method="eplb", plan=lambda: balanced))
+            # EPLB may put two replicas of an expert on one GPU, and engines run it so.
+            eplb = Baseline(
+                name="EPLB", method="eplb", plan=lambda: balanced, exempt=("expert-repeated",)
+            )
+            baselines.insert(0, eplb)
             if view.evaluation is not None:
                 theirs = measure(view, balanced)["evaluation_objective"]
                 remark = _held_out(
@@ -56,7 +60,6 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         outcome=words,
         baselines=baselines if cells <= MOST_CELLS else [],
         comparative=LOWER,
-        failures={"expert-repeated": "puts two replicas of an expert on one GPU"},
         remark=remark,
     )
 

@@ -1,9 +1,14 @@
 """The headline: the synchronisation schedule, against data parallelism and DiLoCo."""
 
+from functools import partial
+
 from planner.models.base.readable import counted
 from planner.models.wan_training.instance import WanTraining
-from planner.models.wan_training.plan import SchedulePlan, count_variants
+from planner.models.wan_training.plan import RingPlan, SchedulePlan, count_variants
+from planner.models.wan_training.ring import evenly, hops
+from planner.solvers.contract import Run
 from planner.solvers.headline import HIGHER, LESS, Baseline, Headline, Outcome
+from planner.solvers.wan_training import exhaustive
 
 MOST_SITES = 8
 MOST_VARIANTS = 500
@@ -36,10 +41,23 @@ def headline(instance: WanTraining, plan: SchedulePlan, outcome: Outcome) -> Hea
         outcome=outcome_text,
         is_share=is_utilisation,
         baselines=[
-            Baseline(name=_NAMES[name], method=name)
+            Baseline(
+                name=_NAMES[name],
+                method=name,
+                plan=partial(_on_ring, instance, plan, name)
+                if isinstance(plan, RingPlan)
+                else None,
+            )
             for name in ("dp", "diloco")
             if is_small and name in instance.choices.schedules and name != plan.schedule
         ],
         comparative=HIGHER if is_utilisation else LESS,
         failures={"target-missed": "misses that target"},
     )
+
+
+def _on_ring(instance: WanTraining, plan: RingPlan, method: str) -> RingPlan | None:
+    """Return a baseline's schedule on the ring of the plan; finding a ring needs a solver."""
+    rate = min(hops(instance.link, plan.ring)[0])
+    found = getattr(exhaustive, method)(evenly(instance, rate), Run()).plan if rate else None
+    return found and RingPlan(**{**dict(found), "kind": "ring", "ring": plan.ring})

@@ -46,7 +46,7 @@ def slow(*values):
         ("gradient_compression/three_layers", "uniform"),
         ("heterogeneous_training/holmes_30_layers", "uniform"),
         slow("heterogeneous_training/template", "uniform"),
-        ("hierarchical_sharding/w5_mixed", "zero3"),
+        ("hierarchical_sharding/w5_mixed", "zero2"),
         ("job_scheduling/template", "fifo"),
         slow("model_placement/template", "lru"),
         ("network_split/template", "device"),
@@ -112,7 +112,8 @@ def test_baseline_is_not_compared_with_itself():
 def test_baseline_that_does_not_fit_says_so():
     stored = pl.Result.load(RELEASED / "0b6399a/hierarchical_sharding/template.json")
     assert stored.headline == (
-        "Use ZeRO-3 (FSDP) on 128 GPUs: predicted 1.44 s per step; DDP does not fit in memory."
+        "Use ZeRO-3 (FSDP) on 128 GPUs: predicted 1.44 s per step, 5 % faster than ZeRO-2 "
+        "(1.51 s); DDP does not fit in memory."
     )
     ddp = pl.solve(instance_of(stored), method="ddp")
     assert ddp.headline.startswith("The plan is not feasible: it violates `limits.memory` by ")
@@ -145,6 +146,12 @@ def test_project_is_compared_with_unlimited_resources():
     """Drain 2, racks 4, cables 3 and test 2 follow each other."""
     headline = pl.solve(shipped("rcpsp/template")).headline
     assert headline.endswith("12 periods. With unlimited resources it would take 11 periods.")
+
+
+def test_eplb_is_the_baseline_even_with_two_replicas_on_one_gpu():
+    file = shipped("expert_placement/duplicate_copy")
+    assert [each.code for each in pl.solve(file, "eplb").violations] == ["expert-repeated"]
+    assert re.search(r"(than|as) EPLB", pl.solve(file).headline)
 
 
 def test_objective_has_its_label():
@@ -231,13 +238,15 @@ def test_study_names_its_best_and_worst_case():
 
 
 @pytest.mark.slow
-def test_headlines_import_no_solver():
+def test_headlines_import_no_solver(tmp_path):
     code = (
         "import sys, planner\n"
         "for file in sys.argv[1:]: planner.Result.load(file).headline\n"
         "print(*{'scipy.optimize', 'ortools', 'highspy', 'pulp', 'cvxpy'} & set(sys.modules))"
     )
     files = [each for each in RELEASED.glob("[047]*/*/*.json") if each.parts[-3] != "01090e9"]
+    files.append(tmp_path / "ring.json")
+    pl.solve(shipped("wan_training/four_sites")).save(files[-1])
     done = subprocess.run(
         [sys.executable, "-c", code, *map(str, files)], capture_output=True, text=True, check=True
     )
