@@ -1,9 +1,15 @@
 """The headline: the parallelism degrees and the layer split, against an even split or one pool."""
 
+from functools import partial
+
+from planner.models.base.artefacts import Plan
 from planner.models.base.readable import counted
+from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
+from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Headline, Outcome
+from planner.solvers.heterogeneous_training.baselines import single_cluster
 
 MOST_GPUS = 32
 MOST_CLUSTERS = 2
@@ -80,5 +86,16 @@ def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Base
     is_small = view.gpus <= MOST_POOLED_GPUS and pools <= MOST_POOLS
     is_quick = is_small and batch <= MOST_POOLED_SAMPLES and (view.has_layouts or baselines)
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
-        baselines.append(Baseline(name="the best GPU pool alone", method="single_cluster"))
+        alone = partial(_in_one_pool, instance)
+        baselines.append(
+            Baseline(name="the best GPU pool alone", method="single_cluster", plan=alone)
+        )
     return baselines
+
+
+def _in_one_pool(instance: HeterogeneousTraining) -> Plan | None:
+    """Return the best plan inside one cluster, if one is feasible."""
+    plan = single_cluster(instance, Run()).plan
+    # Where it finds none, the method returns an arbitrary plan, whose violation says nothing.
+    is_feasible = isinstance(plan, PipelinePlan) and not evaluate(instance, plan).violations
+    return plan if is_feasible else None

@@ -58,6 +58,6 @@ def headline(instance: WanTraining, plan: SchedulePlan, outcome: Outcome) -> Hea
 
 def _on_ring(instance: WanTraining, plan: RingPlan, method: str) -> RingPlan | None:
     """Return a baseline's schedule on the ring of the plan; finding a ring needs a solver."""
-    rate = min(hops(instance.link, plan.ring)[0])
+    rate = min(hops(instance.link, plan.ring))[0]
     found = getattr(exhaustive, method)(evenly(instance, rate), Run()).plan if rate else None
     return found and RingPlan(**{**dict(found), "kind": "ring", "ring": plan.ring})

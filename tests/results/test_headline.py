@@ -54,6 +54,7 @@ def slow(*values):
         ("passing_order/four_agents", "first_come"),
         slow("rcpsp/one_crane", "sgs"),
         ("wan_training/template", "diloco"),
+        slow("wan_training/four_sites", "diloco"),
     ],
 )
 def test_gain_is_that_over_the_baseline_method(name, method):
@@ -150,8 +151,11 @@ def test_project_is_compared_with_unlimited_resources():
 
 def test_eplb_is_the_baseline_even_with_two_replicas_on_one_gpu():
     file = shipped("expert_placement/duplicate_copy")
-    assert [each.code for each in pl.solve(file, "eplb").violations] == ["expert-repeated"]
-    assert re.search(r"(than|as) EPLB", pl.solve(file).headline)
+    eplb, result = pl.solve(file, "eplb"), pl.solve(file)
+    assert [each.code for each in eplb.violations] == ["expert-repeated"]
+    instance = instance_of(result)
+    first = parts_of(result, instance).baselines[0]
+    assert gain.reached(instance, first) == gain.Reached(eplb.objective.value, None)
 
 
 def test_objective_has_its_label():
