@@ -103,10 +103,11 @@ def accuracy_warnings(played: Iteration) -> Iterator[PlanWarning]:
     borrowing = [at for at in _used_clusters(played) if view.constants[at].name == SHIPPED]
     gaps = [*_unmeasured_constants(played, borrowing), *_unmeasured_layout(played)]
     if gaps:
+        cases = ", or for ".join(dict.fromkeys(gaps))
         yield PlanWarning(
             code="outside-validated-range",
             field=f"clusters[{borrowing[0]}].calibration" if borrowing else "model",
-            message=f"The predicted time is not validated for {'; '.join(dict.fromkeys(gaps))}. "
+            message=f"The predicted time is not validated for {cases}. "
             "Calibrate on a few of your own runs with `planner import training-runs`.",
         )
     for at in _used_clusters(played):

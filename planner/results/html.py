@@ -1,5 +1,6 @@
 """Results as HTML tables, for Jupyter."""
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 from typing import TYPE_CHECKING
@@ -36,8 +37,13 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str
 
 def lead(headline: str, warnings: Sequence[object]) -> str:
     """Return a headline with its warnings below it, escaped."""
-    warned = "".join(f"<p><b>Warning.</b> {escape(str(each))}</p>" for each in warnings)
-    return f"<p><b>{escape(headline)}</b></p>{warned}"
+    warned = "".join(f"<p><b>Warning.</b> {_with_code(str(each))}</p>" for each in warnings)
+    return f"<p><b>{_with_code(headline)}</b></p>{warned}"
+
+
+def _with_code(text: str) -> str:
+    """Return a text escaped, with what stands in backticks as code."""
+    return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))
 
 
 def cell_text(value: object) -> str:

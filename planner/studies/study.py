@@ -51,8 +51,8 @@ Where = Callable[[Mapping[str, str]], bool]
 class Study:
     """A study whose cases are numbered and labelled.
 
-    With `sidecars` it reads no file: its instances are inline, and data files come from that
-    argument.
+    If the argument `sidecars` supplies the data files, the study reads no file, and its instances
+    must be inline.
     """
 
     def __init__(

@@ -20,6 +20,7 @@ MOST_POOLS = 3
 MOST_POOLED_SAMPLES = 2_048
 """The same up to which each cluster is planned alone."""
 LISTED_STAGES = 8
+ONE_POOL = "the best pool alone"
 
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
 
@@ -87,9 +88,7 @@ def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Base
     is_quick = is_small and batch <= MOST_POOLED_SAMPLES and (view.has_layouts or baselines)
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
         alone = partial(_in_one_pool, instance)
-        baselines.append(
-            Baseline(name="the best GPU pool alone", method="single_cluster", plan=alone)
-        )
+        baselines.append(Baseline(name=ONE_POOL, method="single_cluster", plan=alone))
     return baselines
 
 

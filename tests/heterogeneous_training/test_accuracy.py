@@ -246,7 +246,7 @@ def test_hybrids_and_several_clusters_are_not_validated(table):
     plan = run.plan.model_dump()
     plan["stages"][1]["hosts"][0]["cluster"] = "other"
     (warning,) = evaluate(pl.load(values), type(run.plan).model_validate(plan)).warnings
-    assert "for Mamba-2 layers; a job across clusters." in warning.message
+    assert "for Mamba-2 layers, or for a job across clusters." in warning.message
 
 
 def test_ideal_constants_have_no_expected_error_and_a_warning(table):

@@ -134,11 +134,12 @@ def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
 @pytest.mark.slow
 def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     job = {"batch": 1024, "sequence": 8192}
-    mixed = pl.train("llama-3-70b", gpus="H100:64,A100-80G:32", **job).result
+    summary = pl.train("llama-3-70b", gpus="H100:64,A100-80G:32", **job)
+    assert str(summary).count(" alone") == 1
+    mixed = summary.result
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
     assert mixed.headline.endswith(
-        f"{alone.value / mixed.value:.1f}x faster than the best GPU pool alone "
-        f"({alone.value:.0f} s)."
+        f"{alone.value / mixed.value:.1f}x faster than the best pool alone ({alone.value:.0f} s)."
     )
     assert alone.headline.endswith(" per step.")
 
@@ -210,7 +211,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
     assert str(told).startswith(headline)
     assert str(told).endswith(told.proof)
     for html in (result._repr_html_(), told._repr_html_()):
-        assert html.startswith(f"<p><b>{escape(headline)}")
+        assert html.startswith(f"<p><b>Split after <code>{escape(name)}</code>: latency 44 ms")
 
 
 def test_operator_table_names_the_strategy():

@@ -18,6 +18,7 @@ from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.results.wording import plans_with
+from planner.solvers.heterogeneous_training.headline import ONE_POOL
 from planner.solvers.heterogeneous_training.layouts.advice import RUNNER_UP_MARGIN
 
 WIDTH = 80
@@ -46,6 +47,9 @@ def text(summary: TrainingSummary) -> str:
     """Return everything that a summary says."""
     result = summary.result
     instance = cast("HeterogeneousTraining", instance_of(result))
+    headline = result.headline
+    if ONE_POOL in headline:
+        summary = summary.model_copy(update={"mixing": None})
     if isinstance(result.plan, PipelinePlan) and result.value is not None:
         played = Iteration(instance.view, result.plan, play=False)
         blocks = [
@@ -56,7 +60,7 @@ def text(summary: TrainingSummary) -> str:
         blocks = [list(_no_plan(summary))]
     blocks.append([*_under("assumed", summary.assumptions), ("to change", _CHANGE)])
     warnings = [_filled(str(each), "warning: ", 2) for each in result.warnings]
-    lead = "\n".join([_filled(result.headline, "", 0), *warnings])
+    lead = "\n".join([_filled(headline, "", 0), *warnings])
     head = "\n".join(_filled(line, "", 2) for line in _head(instance))
     return "\n\n".join([lead, head, *(_rows(block) for block in blocks if block)])
 
@@ -69,7 +73,7 @@ def _filled(line: str, start: str, indent: int) -> str:
     # A figure stays with its unit, and a degree or an option with its value.
     line = _GLUE.join(map(printable, line.split(_GLUE)))
     line = line.replace(" %", f"{_GLUE}%").replace(" x ", f"{_GLUE}x{_GLUE}")
-    line = re.sub(r"(?<=\d) (?=[GT]bit/s|[GT]B)", _GLUE, line)
+    line = re.sub(r"(?<=\d) (?=[GT]bit/s|[GT]B|m?s\b)", _GLUE, line)
     for word in ("--set", "--gpus", "--batch", "--save-instance", "±", "micro-batch", *_DEGREES):
         line = line.replace(f"{word} ", f"{word}{_GLUE}")
     filled = textwrap.fill(
@@ -173,9 +177,6 @@ def _rounded(result: Result, value: float) -> str:
 
 def _speed(summary: TrainingSummary, played: Iteration) -> Iterator[Row]:
     result = summary.result
-    is_known = shown.expected_error(result.metrics) is not None
-    step = shown.predicted(result.objective, result.problem, result.metrics)
-    yield "step time", step + " (expected error)" * is_known
     rate = _figure(result, "tokens_per_second")
     per_gpu = rate / _figure(result, "gpus")
     yield "throughput", f"{_rounded(result, rate)} tokens/s, {_rounded(result, per_gpu)} per GPU"
