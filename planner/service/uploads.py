@@ -89,9 +89,11 @@ def laid_out(files: Files) -> Iterator[None]:
         with contextlib.chdir(_FOLDER):
             for name in files:
                 try:
-                    write_file(Path(name), Sent(files).content(name))
+                    content = Sent(files).content(name)
                 except PydanticCustomError as error:
                     raise refuse(error.type, error.message(), fix_of(error)) from None
+                _refuse_pickle(name, content)
+                write_file(Path(name), content)
             yield
 
 
@@ -99,7 +101,12 @@ def _check_name(name: str) -> None:
     if not _PLAIN_NAME.fullmatch(name) or not name.strip(".") or len(name.encode()) > _LONGEST_NAME:
         fix = f"Send it under a name of at most {_LONGEST_NAME} bytes, without a folder."
         raise refuse("upload-refused", f"{quote(name)} is not a plain file name", fix, "files")
-    if Path(name).suffix.lower() in _PICKLES:
+
+
+def _refuse_pickle(name: str, content: bytes) -> None:
+    # Importers take the ZIP archive that `torch.save` writes under any name.
+    is_torch_archive = content.startswith(b"PK") and b"data.pkl" in content.lower()
+    if is_torch_archive or Path(name).suffix.lower() in _PICKLES:
         message = f"{quote(name)} is a pickle, which the server does not load"
         fix = "Save its content as JSON or `.npz`, or use `planner import` on the command line."
         raise refuse("upload-refused", message, fix, "files")

@@ -3,11 +3,17 @@
 import base64
 import io
 import json
+import os
+import re
+import shutil
+import subprocess
 import tempfile
+import zipfile
 
 import numpy as np
 import pytest
 import yaml
+from pages import BLOCK, ROOT
 from serving import CHAIN, CONFIG, FIRST, GRAPHML, PATTERSON, refused
 
 import planner as pl
@@ -84,6 +90,14 @@ def test_uploads_reach_no_file_of_the_server(client, tmp_path):
     assert refused(imported(client, "json:loads", files)) == (422, "file-format-import")
 
 
+def test_a_torch_archive_is_refused_under_any_name(client):
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w") as archive:
+        archive.writestr("dump/data.pkl", b"")
+    files = {"dump.json": {"base64": base64.b64encode(content.getvalue()).decode()}}
+    assert refused(imported(client, "sglang-recorder", files)) == (422, "upload-refused")
+
+
 def test_an_uploaded_instance_refers_to_no_file_of_the_server(client, tmp_path):
     (tmp_path / "config.json").write_text(json.dumps(CONFIG))
     instance = {
@@ -131,3 +145,14 @@ def test_compared_plots_share_range_unit_and_colours(times):
     assert cells.images[0].get_clim() == (0, 8)
     assert bars.get_xlabel() == key.get_ylabel() == "time (s)"
     assert key.yaxis.get_major_formatter()(4.0, 0) == "4"
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="needs curl and jq")
+def test_the_curl_example_of_the_manual_downloads_a_launch_file(client, tmp_path):
+    page = (ROOT / "docs" / "service.md").read_text(encoding="utf-8")
+    (script,) = (block["body"] for block in BLOCK.finditer(page) if block["language"] == "bash")
+    script, replaced = re.subn(r"(?m)^server=.*", f"server={client.url}", script)
+    assert replaced == 1
+    environment = {**os.environ, "no_proxy": "127.0.0.1"}
+    subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=120)
+    assert "torchrun" in (tmp_path / "launch.sh").read_text(encoding="utf-8")
