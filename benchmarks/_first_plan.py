@@ -5,6 +5,7 @@ from typing import Any
 
 import planner as pl
 from benchmarks.driver import Figure, measure
+from planner.results.wording import plans_with
 
 COLUMNS = "bound", "placements", "first plan s", "CPU s"
 
@@ -22,7 +23,7 @@ def timed_solve(values: dict[str, Any], repeats: int) -> tuple[float | None, tup
 
         result = pl.solve(values, progress=listen)
         first_plans.append(min(reported, default=time.perf_counter()) - begun)
-        return Figure.of(result, result.bound_scope or "all")
+        return Figure.of(result, plans_with(result.bound_scope) if result.bound_scope else "all")
 
     timing = measure(solve, repeats)
     figure = timing.figure

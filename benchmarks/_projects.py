@@ -32,7 +32,7 @@ def draw(
     return {
         "problem": "rcpsp",
         "schema_version": 1,
-        "name": f"drawn {activities}, factor {factor}, strength {strength}{', lags' * lags}",
+        "name": f"random {activities}, factor {factor}, strength {strength}{', lags' * lags}",
         "resources": [{"name": f"r{k}", "capacity": int(c)} for k, c in enumerate(capacity)],
         "activities": [
             {

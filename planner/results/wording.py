@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 STOPS = {
     "time": "the time limit",
     "gap": "the requested gap",
-    "interrupt": "an interrupt",
+    "interrupt": "an interrupt (Ctrl-C or SIGTERM)",
     "memory": "a lack of memory",
     "crash": "a solver crash",
 }

@@ -150,7 +150,7 @@ def test_operator_sharding_notes_what_a_name_loses():
     [
         (lambda: operator.Model(transformer="deepseek-v3"), "latent attention, shared experts"),
         (lambda: expert.Model(name="llama-3-8b"), "has no experts"),
-        (lambda: expert.Model(name="nemotron-3-nano"), "two matrices"),
+        (lambda: expert.Model(name="nemotron-3-nano"), "two weight matrices"),
     ],
 )
 def test_what_a_problem_cannot_express_is_refused(make, words):

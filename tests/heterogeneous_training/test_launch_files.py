@@ -202,7 +202,7 @@ def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
         (["model.gated=false"], "torchtitan", "out.py", "without a gate; export `megatron`"),
         (["training.precision=fp8"], "torchtitan", "out.py", "only `mxfp8` and `nvfp4`"),
         (["training.optimizer_bytes=6"], "megatron", "out.txt", "optimizer_bytes=12"),
-        (["model.window=512", "model.chunked=true"], "megatron", "out.txt", "in chunks"),
+        (["model.window=512", "model.chunked=true"], "megatron", "out.txt", "chunked attention"),
         (["training.gradient_bytes=2"], "holmes", "out.json", "gradient_bytes=4"),
         (["training.precision=fp8"], "flagscale", "out.yaml", "precision=bf16"),
     ],

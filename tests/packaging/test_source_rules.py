@@ -25,6 +25,7 @@ WRITERS = {
     "planner/results/columns.py": 1,  # A member of an open archive.
     "planner/studies/store.py": 1,  # A lock file.
     "planner/cli/failures.py": 1,  # The null device.
+    "planner/formats/expert_placement/maps.py": 1,  # A scratch file that is read back.
     "solvers/engines/cbc.py": 1,  # Scratch files of the solver.
     "solvers/engines/cbc_files.py": 2,
 }

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from planner.formats.registry import formats
 from planner.reference.codes import KINDS, declared
 
 ROOT = Path(__file__).parents[2]
@@ -84,7 +85,7 @@ def raised(tree: ast.AST) -> set[str]:
     or is any other text of words with hyphens.
     """
     found: set[str] = set()
-    spared = set(NOT_CODES)
+    spared = NOT_CODES | {kind.name for kind in formats()}
     for node in nodes(tree):
         if isinstance(node, ast.Assign) and "code" in map(name_of, node.targets):
             found |= set(texts(node.value))

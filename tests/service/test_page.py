@@ -104,6 +104,7 @@ def test_drop_fix_solve_stop_change_study_report(page, tmp_path, width, scheme):
     see(page, "text=Download the table")
     see(page, "figure svg")
     click(page, "Open case 2")
+    page.wait_for_url("**/#/solves/*")  # The study's headline may name the same value.
     see(page, ".answer h2:has-text('6 periods')")
     page.go_back()
     see(page, "text=Download the table")
