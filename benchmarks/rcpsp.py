@@ -4,8 +4,8 @@ Each tool runs once as a whole command, and times are CPU seconds including star
 CP-SAT. Our limit includes loading and verification, PyJobShop's only its search. A tool that has
 closed a project is not run on it again with a longer limit.
 
-"random" projects come from our own generator. `PROJECTS` names a folder with further files of PSPLIB
-(.sm), Patterson (.rcp) and ProGen/max (.sch).
+"random" projects come from our own generator. `PROJECTS` names a folder with further files of
+PSPLIB (.sm), Patterson (.rcp) and ProGen/max (.sch).
 """
 
 import compileall
