@@ -16,7 +16,7 @@ def matrix() -> np.ndarray:
 
 
 def main(folder: Path) -> None:
-    """Write the side-car into a folder."""
+    """Write the data file into a folder."""
     np.savez_compressed(folder / "a2av_1024.npz", matrix=matrix())
 
 

@@ -129,12 +129,16 @@ def table(
     Headings and long texts wrap. If that is not enough, columns are hidden, and a line below the
     table names them. No word, number or unit is ever cut.
 
-    Args:
-        headings: The names of the columns.
-        rows: The cells, one for each column.
-        right: The positions of the columns that are aligned right.
-        drop: The positions of the columns that may be hidden, the least important first. By
-            default all but the first, from the right.
+    Parameters
+    ----------
+    headings, rows
+        The names of the columns, and one cell for each in every row.
+    right
+        The positions of the columns that are aligned right.
+    drop
+        The positions of the columns that may be hidden, the least important first. By default all
+        but the first, from the right.
+
     """
     body = [[plain(cell) for cell in row] for row in rows]
     shown = {place: _Column.of(headings, body, place) for place in range(len(headings))}

@@ -18,7 +18,7 @@ CODE = re.compile(r"[a-z]+(-[a-z0-9]+)*")
 MAKERS = {"fault", "refuse", "name_each", "_bad", "_entry"}
 """Functions whose first argument is a code, be it a single word."""
 NOT_CODES = {
-    *("solver-reported", "runners-up", "micro-batch"),
+    *("re-check", "re-checked", "solver-reported", "runners-up", "micro-batch"),
     *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b"),
 }
 """Words with a hyphen that stand alone in the sources and are no codes."""
