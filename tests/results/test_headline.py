@@ -240,6 +240,8 @@ def test_study_names_its_best_and_worst_case():
         f"Worst: {slowest} (uplink.bandwidth = 1 Mbit/s)."
     )
     assert escape(run.headline) in run._repr_html_()
+    assert str(run).startswith(run.headline)
+    assert all(rate in str(run) for rate in rates)
 
 
 @pytest.mark.slow
