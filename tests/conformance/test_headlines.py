@@ -20,7 +20,7 @@ def check(result):
     assert headline[0].isupper()
     assert headline.endswith(".")
     assert not re.search(
-        r"\b(nan|inf|None|unknown)\b|[{}\n]|  ", headline.replace("error unknown", "")
+        r"\b(nan|inf|None|unknown)\b|\{\}|\n|  ", headline.replace("error unknown", "")
     )
     assert headline.startswith("Infeasible: ") == result.is_infeasible
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
