@@ -161,7 +161,7 @@ def test_dask_gives_the_same_table_although_a_worker_is_killed(write, tmp_path, 
             patch.setitem(cluster.versions(), "highspy", "0.1")
             with pytest.raises(pl.InputError, match=r"has highspy .* here it is 0\.1"):
                 study.run(cluster=address)
-        with pytest.raises(pl.BackendError, match="is lost"):
+        with pytest.raises(pl.BackendError, match="was lost"):
             study.run(cluster=address, fresh=True, progress=lambda tally: scheduler.kill())
 
 
