@@ -85,7 +85,7 @@ def raised(tree: ast.AST) -> set[str]:
     or is any other text of words with hyphens.
     """
     found: set[str] = set()
-    spared = NOT_CODES | {kind.name for kind in formats()}
+    spared = NOT_CODES | ({kind.name for kind in formats()} - set(known()))
     for node in nodes(tree):
         if isinstance(node, ast.Assign) and "code" in map(name_of, node.targets):
             found |= set(texts(node.value))
