@@ -19,8 +19,8 @@ validation:
 
 # Paths start at the root of the repository; see docs/site_hooks.py.
 nav:
-  - Overview: README.md
   - Guides:
+      - Overview: README.md
       - docs/tutorial.md
       - docs/results.md
       - docs/clusters.md
@@ -30,30 +30,31 @@ nav:
       - docs/pictures.md
       - docs/service.md
       - docs/rules-of-thumb.md
-  - Training:
-      - docs/training.md
-      - docs/training_costs.md
-      - docs/training_launch.md
-      - docs/problems/heterogeneous_training.md
-      - docs/problems/hierarchical_sharding.md
-      - docs/problems/operator_sharding.md
-      - docs/problems/wan_training.md
-      - docs/problems/checkpoint_resharding.md
-      - docs/problems/gradient_compression.md
-  - Serving:
-      - docs/problems/expert_placement.md
-      - docs/problems/batch_overlap.md
-      - docs/problems/model_placement.md
-      - docs/problems/network_split.md
-  - Networks:
-      - docs/problems/flow_splitting.md
-      - docs/problems/gossip_rates.md
-      - docs/problems/entanglement_scheduling.md
-  - Scheduling:
-      - docs/problems/rcpsp.md
-      - docs/problems/rcpsp_modes.md
-      - docs/problems/job_scheduling.md
-      - docs/problems/passing_order.md
+  - Problems:
+      - Training:
+          - docs/training.md
+          - docs/training_costs.md
+          - docs/training_launch.md
+          - docs/problems/heterogeneous_training.md
+          - docs/problems/hierarchical_sharding.md
+          - docs/problems/operator_sharding.md
+          - docs/problems/wan_training.md
+          - docs/problems/checkpoint_resharding.md
+          - docs/problems/gradient_compression.md
+      - Serving:
+          - docs/problems/expert_placement.md
+          - docs/problems/batch_overlap.md
+          - docs/problems/model_placement.md
+          - docs/problems/network_split.md
+      - Networks:
+          - docs/problems/flow_splitting.md
+          - docs/problems/gossip_rates.md
+          - docs/problems/entanglement_scheduling.md
+      - Scheduling:
+          - docs/problems/rcpsp.md
+          - docs/problems/rcpsp_modes.md
+          - docs/problems/job_scheduling.md
+          - docs/problems/passing_order.md
   - Reference:
       - docs/cli.md
       - docs/api.md
@@ -77,10 +78,9 @@ nav:
           - passing_order: docs/instances/passing_order.md
           - rcpsp: docs/instances/rcpsp.md
           - wan_training: docs/instances/wan_training.md
-  - Benchmarks:
-      - benchmarks/results.md
-      - Method: benchmarks/README.md
+      - Benchmark results: benchmarks/results.md
   - Development:
+      - benchmarks/README.md
       - docs/architecture.md
       - docs/adding-a-problem.md
       - CONTRIBUTING.md
