@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
@@ -20,16 +21,15 @@ from planner.models.flow_splitting.certificate import (
     StepProof,
 )
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.fabric import compile_fabric
-from planner.models.flow_splitting.grouping import sum_by
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.proofs.counting import end_groups, group_time
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
+from planner.models.topologies.fabrics.arrays import compile_fabric
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 CLOSE = 0.02
 """An argument that leaves out at most this share of the time names the cause."""

@@ -6,9 +6,9 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import counted, limit, readable
 from planner.models.flow_splitting.evaluation.loads import Busiest, Loads
-from planner.models.flow_splitting.input.graph import Graph
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import nic_load
+from planner.models.topologies.fabrics.graph import Graph
 
 WARNINGS = {
     "link-overloaded": (

@@ -15,13 +15,13 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import COMBINATORIAL, lower
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 
 NUMBERS = 8_000_000
 """Most load figures held at a time; larger steps are not enumerated."""

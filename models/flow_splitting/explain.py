@@ -13,12 +13,12 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.bottleneck import Cause, find_cause
 from planner.models.flow_splitting.certificate import BoundsCertificate, UnreachableCertificate
 from planner.models.flow_splitting.evaluate import evaluate
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import AllPairs, Step, host_loads
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 
 def explain(

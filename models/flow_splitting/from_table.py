@@ -9,7 +9,6 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
@@ -22,6 +21,7 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.table import table as table_of
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 _PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")
 _CORE = re.compile(r"/core(\d{1,9})$")

@@ -10,11 +10,11 @@ from planner.models.base.errors import Issue
 from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.faults import find_faults
-from planner.models.flow_splitting.faults.tiers import check_limits
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import FatTree, LeafSpine
+from planner.models.flow_splitting.faults.limits import check_limits
 from planner.models.flow_splitting.input.workload import Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
 class FlowSplitting(Instance):

@@ -16,7 +16,6 @@ from planner.models.flow_splitting.evaluation.wrap_around import (
     locate,
     with_lanes,
 )
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.plan import (
     AggregatedPlan,
     ExplicitPlan,
@@ -34,6 +33,7 @@ from planner.models.flow_splitting.traffic import (
     leaf_demand,
 )
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 
 MISMATCH = 1e-6
 """Largest relative difference between what a pair sends and what the plan gives it."""

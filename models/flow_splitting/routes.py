@@ -7,9 +7,9 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 
 NO_LINK, NO_WAY = 0, 1
 """Two links that are none: of a tier that a path does not reach, and of a path that is none."""

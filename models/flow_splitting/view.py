@@ -8,18 +8,9 @@ from typing import Literal
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by
 from planner.models.base.sidecar import Sidecar
-from planner.models.flow_splitting.fabric import (
-    ArcNetwork,
-    Fabric,
-    compile_fabric,
-    compile_network,
-    host_leaves,
-)
-from planner.models.flow_splitting.grouping import rank_by
 from planner.models.flow_splitting.input.collectives import Phase, distinct, tree_messages
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine, Rails
 from planner.models.flow_splitting.input.sidecars import Rows, read_rows
 from planner.models.flow_splitting.input.workload import (
     Collective,
@@ -30,6 +21,15 @@ from planner.models.flow_splitting.input.workload import (
     Workload,
 )
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
+from planner.models.topologies.fabrics.arrays import (
+    ArcNetwork,
+    Fabric,
+    compile_fabric,
+    compile_network,
+    host_leaves,
+)
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine, Rails
 
 
 @dataclass(frozen=True, eq=False)

@@ -19,19 +19,6 @@ else:
     import planner.api.classes as _input
     import planner.api.descriptions as _shared
     from planner.models.base.sidecar import Sidecar as _Sidecar
-    from planner.models.flow_splitting.input.graph import Arc as _Arc
-    from planner.models.flow_splitting.input.graph import FailedEdge as _FailedEdge
-    from planner.models.flow_splitting.input.graph import Graph as _Graph
-    from planner.models.flow_splitting.input.graph import Link as _Link
-    from planner.models.flow_splitting.input.leaf_spine import FailedCoreLink as _FailedCoreLink
-    from planner.models.flow_splitting.input.leaf_spine import FailedLink as _FailedLink
-    from planner.models.flow_splitting.input.leaf_spine import FailedPort as _FailedPort
-    from planner.models.flow_splitting.input.leaf_spine import FatTree as _FatTree
-    from planner.models.flow_splitting.input.leaf_spine import LeafSpine as _LeafSpine
-    from planner.models.flow_splitting.input.leaf_spine import LinkOverride as _LinkOverride
-    from planner.models.flow_splitting.input.leaf_spine import Planes as _Planes
-    from planner.models.flow_splitting.input.leaf_spine import Rails as _Rails
-    from planner.models.flow_splitting.input.leaf_spine import SpineGroup as _SpineGroup
     from planner.models.flow_splitting.input.workload import Collective as _Collective
     from planner.models.flow_splitting.input.workload import Demand as _Demand
     from planner.models.flow_splitting.input.workload import Demands as _Demands
@@ -47,6 +34,21 @@ else:
     from planner.models.flow_splitting.plan import Rule as _Rule
     from planner.models.flow_splitting.plan import RulePlan as _RulePlan
     from planner.models.flow_splitting.plan import TieredPlan as _TieredPlan
+    from planner.models.topologies.fabrics.forwarding import Forwarding as _Forwarding
+    from planner.models.topologies.fabrics.forwarding import TableFile as _TableFile
+    from planner.models.topologies.fabrics.graph import Arc as _Arc
+    from planner.models.topologies.fabrics.graph import FailedEdge as _FailedEdge
+    from planner.models.topologies.fabrics.graph import Graph as _Graph
+    from planner.models.topologies.fabrics.graph import Link as _Link
+    from planner.models.topologies.fabrics.leaf_spine import FailedCoreLink as _FailedCoreLink
+    from planner.models.topologies.fabrics.leaf_spine import FailedLink as _FailedLink
+    from planner.models.topologies.fabrics.leaf_spine import FailedPort as _FailedPort
+    from planner.models.topologies.fabrics.leaf_spine import FatTree as _FatTree
+    from planner.models.topologies.fabrics.leaf_spine import LeafSpine as _LeafSpine
+    from planner.models.topologies.fabrics.leaf_spine import LinkOverride as _LinkOverride
+    from planner.models.topologies.fabrics.leaf_spine import Planes as _Planes
+    from planner.models.topologies.fabrics.leaf_spine import Rails as _Rails
+    from planner.models.topologies.fabrics.leaf_spine import SpineGroup as _SpineGroup
 
     class FlowSplitting(_FlowSplitting):
         """Split and route the flows of `workload` on `topology`."""
@@ -80,6 +82,7 @@ else:
         failed_links: tuple[FailedLink, ...]
         planes: Planes | None
         rails: Rails | None
+        forwarding: Forwarding | None
 
         def __init__(
             self,
@@ -98,6 +101,9 @@ else:
             failed_links: _abc.Sequence[_FailedLink | _input.Fields] | _input.Array = ...,
             planes: _Planes | _input.Fields | None = ...,
             rails: _Rails | _input.Fields | None = ...,
+            host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
+            servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            forwarding: _Forwarding | _input.Fields | None = ...,
         ) -> None: ...
 
     class SpineGroup(_SpineGroup):
@@ -170,6 +176,29 @@ else:
             forward: bool = ...,
         ) -> None: ...
 
+    class Forwarding(_Forwarding):
+        """Destination-based routing, as in InfiniBand: where each switch sends each target's traffic."""
+
+        def __init__(
+            self,
+            *,
+            switches: _abc.Sequence[str | int] | _input.Array,
+            targets: _abc.Sequence[str | int] | _input.Array,
+            next_hop: _abc.Sequence[_abc.Sequence[int] | _input.Array] | _input.Array | _TableFile | _input.Fields | str,
+            lane: _abc.Sequence[_abc.Sequence[int] | _input.Array] | _input.Array | _TableFile | _input.Fields | str | None = ...,
+        ) -> None: ...
+
+    class TableFile(_TableFile):
+        """An integer matrix in an `.npz` file next to the instance."""
+
+        def __init__(
+            self,
+            *,
+            file: str,
+            unit: str | None = ...,
+            array: str,
+        ) -> None: ...
+
     class FatTree(_FatTree):
         """A three-tier fat-tree."""
 
@@ -178,6 +207,7 @@ else:
         failed_links: tuple[FailedLink, ...]
         planes: Planes | None
         rails: Rails | None
+        forwarding: Forwarding | None
         failed_core_links: tuple[FailedCoreLink, ...]
 
         def __init__(
@@ -197,6 +227,9 @@ else:
             failed_links: _abc.Sequence[_FailedLink | _input.Fields] | _input.Array = ...,
             planes: _Planes | _input.Fields | None = ...,
             rails: _Rails | _input.Fields | None = ...,
+            host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
+            servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            forwarding: _Forwarding | _input.Fields | None = ...,
             pods: int,
             cores_per_spine: int,
             core_rate: _input.Quantity,
@@ -221,6 +254,7 @@ else:
         links: tuple[Link, ...]
         arcs: tuple[Arc, ...]
         failed_links: tuple[FailedEdge, ...]
+        forwarding: Forwarding | None
 
         def __init__(
             self,
@@ -231,6 +265,9 @@ else:
             links: _abc.Sequence[_Link | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             arcs: _abc.Sequence[_Arc | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             failed_links: _abc.Sequence[_FailedEdge | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+            hosts: _abc.Sequence[str | int] | _input.Array = ...,
+            servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            forwarding: _Forwarding | _input.Fields | None = ...,
         ) -> None: ...
 
     class Link(_Link):

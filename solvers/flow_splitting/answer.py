@@ -13,12 +13,12 @@ from planner.models.flow_splitting.certificate import (
     StepProof,
     UnreachableCertificate,
 )
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.proofs.reachability import explain_unreachable, find_unreachable
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import LISTABLE, AllPairs, Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.caching import once
 from planner.solvers.flow_splitting.explicit import (

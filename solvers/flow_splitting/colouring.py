@@ -13,11 +13,11 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import agrees
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import AggregatedPlan, ExplicitPlan
 from planner.models.flow_splitting.timing import crosses_fabric
 from planner.models.flow_splitting.traffic import Step
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import (
     answer_for,

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import AllPairs, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.edges.equitable import Multigraph, colour, take_remainder
 from planner.solvers.flow_splitting.even_spines import Even, find_even
 from planner.solvers.flow_splitting.packing.cutting import split_room

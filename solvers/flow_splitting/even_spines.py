@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
+from planner.models.topologies.fabrics.arrays import Fabric
 
 ALIKE = 1e-12
 """Relative difference of rates that is rounding."""

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
+from planner.models.topologies.fabrics.arrays import Fabric
 
 
 @dataclass(frozen=True, eq=False)

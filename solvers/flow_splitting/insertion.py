@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.explicit import StepParts
 
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.even_spines import ALIKE
 
 

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from planner.models.base.grouping import rank_by
 from planner.models.base.rounding import COMBINATORIAL, agrees
 from planner.models.flow_splitting.certificate import StepProof
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import (
     cannot_list,

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
-from planner.models.flow_splitting.fabric import Fabric
+from planner.models.topologies.fabrics.arrays import Fabric
 
 
 @dataclass(frozen=True, eq=False)

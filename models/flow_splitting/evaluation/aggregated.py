@@ -7,6 +7,7 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
+from planner.models.base.grouping import least_by, sum_by
 from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.loads import busiest_link, shared_loads
 from planner.models.flow_splitting.evaluation.outcome import SERVED, Outcome, Setting, dust
@@ -18,7 +19,6 @@ from planner.models.flow_splitting.evaluation.wrap_around import (
     flow_stretches,
     with_lanes,
 )
-from planner.models.flow_splitting.grouping import least_by, sum_by
 from planner.models.flow_splitting.plan import AggregatedPlan
 from planner.models.flow_splitting.traffic import AllPairs, Traffic, leaf_demand
 

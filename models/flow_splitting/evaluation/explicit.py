@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.loads import Busiest, busiest_link, part_loads
 from planner.models.flow_splitting.evaluation.outcome import Outcome, Setting
@@ -17,7 +18,6 @@ from planner.models.flow_splitting.evaluation.parts import (
     repeated_paths,
     unequal_flows,
 )
-from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.plan import ExplicitPlan, TieredPlan
 from planner.models.flow_splitting.routes import NO_WAY, Routed, Routes
 from planner.models.flow_splitting.traffic import Flows

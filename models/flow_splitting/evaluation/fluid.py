@@ -9,12 +9,12 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
-from planner.models.flow_splitting.grouping import rank_by
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
+from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import list_parts
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, FlowPlan
 from planner.models.flow_splitting.routes import Routes
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 EXACT = 1_000
 """Parts up to which rates are renewed at every end."""

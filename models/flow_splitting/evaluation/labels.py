@@ -7,10 +7,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import AllPairs, Traffic
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 SHOWN = 10
 """Violations of one kind and step that are named one by one."""

@@ -12,8 +12,8 @@ from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.evaluation.labels import Labels, name_each
 from planner.models.flow_splitting.evaluation.loads import Busiest
 from planner.models.flow_splitting.evaluation.parts import Parts
-from planner.models.flow_splitting.fabric import ArcNetwork, Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 SERVED = 1e-9
 """A flow counts as served when its parts sum to its size up to this relative error."""

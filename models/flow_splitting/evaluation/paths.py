@@ -8,11 +8,11 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
+from planner.models.base.grouping import least_by, sum_by
 from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.loads import busiest_arc
 from planner.models.flow_splitting.evaluation.outcome import SERVED, Outcome, Setting, dust
 from planner.models.flow_splitting.evaluation.parts import UNKNOWN, count_parts, unequal_flows
-from planner.models.flow_splitting.grouping import least_by, sum_by
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import Flows
 

@@ -9,11 +9,11 @@ congruent to k among them: the same on every leaf, and never more than one flow 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import Rule
 from planner.models.flow_splitting.timing import crosses_fabric
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 
 
 def why_not(rule: Rule, fabric: Fabric, traffic: Traffic) -> str | None:

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 
 LENGTH = 1 << 62
 """Length of the line of a pair."""

@@ -5,24 +5,18 @@ from dataclasses import replace
 
 from planner.models.base.errors import Issue
 from planner.models.flow_splitting.faults.collective import check_collective
-from planner.models.flow_splitting.faults.graph import check_graph
-from planner.models.flow_splitting.faults.leaf_spine import check_fabric
-from planner.models.flow_splitting.faults.tiers import check_tiers
 from planner.models.flow_splitting.faults.workload import check_workload
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import FatTree, LeafSpine
 from planner.models.flow_splitting.input.workload import Workload
+from planner.models.topologies.fabrics.faults import check_topology
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
 def find_faults(
     topology: LeafSpine | Graph, workload: Workload, *, normalised: bool
 ) -> Iterator[Issue]:
     """Yield every fault of a topology and of what is sent over it."""
-    if isinstance(topology, LeafSpine):
-        yield from check_fabric(topology)
-        yield from check_tiers(topology)
-    else:
-        yield from check_graph(topology)
+    yield from check_topology(topology)
     is_listed = workload.fluid or isinstance(topology, FatTree)
     is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes or topology.rails)
     yield from _check_sent(workload, topology, normalised=normalised, is_listed=is_listed)

@@ -4,14 +4,14 @@ from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue
 from planner.models.base.sidecar import Sidecar
-from planner.models.flow_splitting.faults.links import Loc
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
 from planner.models.flow_splitting.input.sidecars import (
     TableError,
     read_rows,
 )
 from planner.models.flow_splitting.input.workload import Demand, Demands, Flow, Workload
+from planner.models.topologies.fabrics.faults.links import Loc
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.naming import Naming, unknown_node
 
 FAULTS = {

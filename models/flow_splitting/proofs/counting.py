@@ -14,8 +14,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import order_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.grouping import order_by
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.view import View

@@ -5,14 +5,14 @@ from weakref import WeakKeyDictionary
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.fabric import ArcNetwork, Fabric
-from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Step, Traffic, leaf_demand
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 _known: WeakKeyDictionary[View, dict[Step, float]] = WeakKeyDictionary()
 """Bounds on time and on parts ask for the same steps, which may have millions of flows."""

@@ -8,11 +8,11 @@ sum D_ij dist(i, j) / sum c_e l_e (the dual of the flow LP; docs/problems/flow_s
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.fabric import ArcNetwork, Fabric
-from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import Flows, Traffic, leaf_demand
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 SLACK = 1e-12
 """What misses a limit by this relative amount counts as within it."""

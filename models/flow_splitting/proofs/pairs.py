@@ -4,9 +4,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.proofs.counting import ROUNDS, SLACK, group_of, group_time
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Traffic, leaf_demand
+from planner.models.topologies.fabrics.arrays import Fabric
 
 LOOKED_AT = 64
 """How many of the busiest pairs are counted one by one where sizes differ."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from planner.models.flow_splitting.fabric import ArcNetwork
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 MOST_STEPS = 1_000_000
 """Arcs looked at by one search, all its pairs together; about a second."""

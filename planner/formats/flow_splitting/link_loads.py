@@ -65,7 +65,7 @@ def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]
     import numpy as np
 
     from planner.formats.flow_splitting.plans.link_loads import fabric_loads, tier_loads
-    from planner.models.flow_splitting.input.leaf_spine import LeafSpine
+    from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
     fabric, topology = instance.view.fabric, instance.topology
     if fabric is not None and fabric.is_tiered:
@@ -88,7 +88,7 @@ def _arc_rows(
     instance: "FlowSplitting", plan: "ExplicitPathsPlan | AggregatedArcsPlan"
 ) -> Iterator[Row]:
     from planner.formats.flow_splitting.plans.link_loads import arc_loads
-    from planner.models.flow_splitting.input.graph import Graph
+    from planner.models.topologies.fabrics.graph import Graph
 
     loads = arc_loads(instance.view, plan)
     network, topology = instance.view.network, instance.topology

@@ -21,8 +21,8 @@ from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.formats.flow_splitting.plans.rows import PartRow
-    from planner.models.flow_splitting.fabric import Fabric
     from planner.models.flow_splitting.instance import FlowSplitting
+    from planner.models.topologies.fabrics.arrays import Fabric
     from planner.results.result import Result
 
 FORMAT = Format(

@@ -13,14 +13,14 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.flow_splitting.fabric import ArcNetwork, Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import AggregatedArcsPlan
 from planner.models.flow_splitting.proofs.metric import distances
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.contract import Answer, Run, Spread, StopReason
 from planner.solvers.flow_splitting.answer import (
     answer_for,

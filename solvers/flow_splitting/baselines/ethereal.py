@@ -9,10 +9,10 @@ leaf that sends as a whole acts as one host.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import cannot_list, plan_by_step
 from planner.solvers.flow_splitting.explicit import StepParts, listed, no_parts, on_slots

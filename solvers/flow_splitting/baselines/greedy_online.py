@@ -5,10 +5,10 @@ Dong et al., arXiv 2406.04594; its exact rule is not public). No such rule beats
 in the worst case (Ferreira et al., arXiv 2505.03908).
 """
 
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import cannot_list, plan_by_step
 from planner.solvers.flow_splitting.explicit import StepParts, listed, no_parts

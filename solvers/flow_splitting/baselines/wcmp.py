@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import refuse
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
 from planner.models.flow_splitting.plan import AggregatedPlan

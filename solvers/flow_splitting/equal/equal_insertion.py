@@ -19,8 +19,8 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, join, no_parts
 from planner.solvers.flow_splitting.insertion import rounds

@@ -13,11 +13,11 @@ import numpy as np
 
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.bounds import parts_bound
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import (
     cannot_list,

@@ -19,8 +19,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.flow_splitting.exact.integers import Scale, find_scale

@@ -10,8 +10,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.equal.equal_insertion import (
     give_back,

@@ -4,12 +4,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.timing import crosses_fabric
 from planner.models.flow_splitting.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.flow_splitting.answer import cannot_list, completion_time, unreachable_answer
 from planner.solvers.flow_splitting.exact.claims import Claims

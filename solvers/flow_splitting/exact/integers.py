@@ -8,7 +8,7 @@ from fractions import Fraction
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.exact.lots import Lots
 
 LIMIT = 2**40

@@ -6,9 +6,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import order_by
+from planner.models.base.grouping import order_by
 from planner.models.flow_splitting.traffic import Flows, Traffic
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.explicit import StepParts
 from planner.solvers.flow_splitting.pairs import count_pairs
 

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.flow_splitting.graphs.demand import Demand
 from planner.solvers.flow_splitting.graphs.trees import Paths, Trees, join, shortest_trees

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
 @dataclass(frozen=True, eq=False)

@@ -12,9 +12,9 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.bounds import best_simple_proof
 from planner.models.flow_splitting.certificate import EnumerationProof, StepProof
 from planner.models.flow_splitting.enumeration import step_bound
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Part, Run, StopReason
 from planner.solvers.flow_splitting.answer import certificate_for, unreachable_answer
 from planner.solvers.flow_splitting.explicit import listed

@@ -7,10 +7,10 @@ from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.bounds import best_simple_proof
 from planner.models.flow_splitting.certificate import EnumerationProof, StepProof
 from planner.models.flow_splitting.enumeration import step_bound
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.flow_splitting.answer import certificate_for, unreachable_answer
 from planner.solvers.flow_splitting.exact.lots import group

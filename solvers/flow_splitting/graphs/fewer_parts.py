@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
 from planner.solvers.flow_splitting.graphs.path_set import Path, PathSet

@@ -2,10 +2,10 @@
 
 from planner.models.flow_splitting.bounds import arc_metric_bound, best_simple_proof
 from planner.models.flow_splitting.certificate import ArcMetricProof, StepProof
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import certificate_for
 from planner.solvers.flow_splitting.explicit import listed

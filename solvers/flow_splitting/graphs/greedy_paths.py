@@ -4,10 +4,10 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import agrees
 from planner.models.flow_splitting.bounds import arc_metric_bound, best_simple_proof
 from planner.models.flow_splitting.certificate import ArcMetricProof, BoundsCertificate, StepProof
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.flow_splitting.answer import (
     answer_for,

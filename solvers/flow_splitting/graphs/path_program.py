@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.exact.lots import Lots
 from planner.solvers.flow_splitting.graphs.rerouting import Routing
 

@@ -5,9 +5,9 @@ import itertools
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
 from planner.solvers.flow_splitting.graphs.trees import Paths, join
 

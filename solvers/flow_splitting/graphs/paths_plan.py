@@ -3,10 +3,10 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
 from planner.solvers.flow_splitting.graphs.demand import Demand
 from planner.solvers.flow_splitting.graphs.trees import Paths, Trees, join

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.graphs.trees import shortest_trees
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import ArcNetwork
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.proofs.metric import shortest_arcs
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
 @dataclass(frozen=True, eq=False)

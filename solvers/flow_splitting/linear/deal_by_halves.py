@@ -14,7 +14,7 @@ elsewhere some links are overfull in the end, and most of these can be mended (s
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.linear.items import Amounts, Items, path_widths
 from planner.solvers.flow_splitting.linear.place_whole import Room

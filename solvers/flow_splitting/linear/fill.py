@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.linear.items import Items, Parts, cut_flows, join, renumber
 from planner.solvers.flow_splitting.linear.place_whole import (

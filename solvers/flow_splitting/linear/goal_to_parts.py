@@ -11,11 +11,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import AggregatedPlan, ExplicitPlan
 from planner.models.flow_splitting.traffic import Flows, Step, leaf_demand
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, explicit_plan, listed
 from planner.solvers.flow_splitting.insertion import insert

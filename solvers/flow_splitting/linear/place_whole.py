@@ -19,8 +19,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.edges.equitable import Multigraph, colour
 from planner.solvers.flow_splitting.linear.items import Items
 from planner.solvers.flow_splitting.linear.orbits import Classes

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.grouping import sum_by
+from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.edges.shares import DIGITS, take_fraction
 from planner.solvers.flow_splitting.linear.items import Items

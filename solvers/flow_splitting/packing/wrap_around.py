@@ -15,11 +15,11 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.timing import crosses_fabric, nic_time
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible, plan_by_step
 from planner.solvers.flow_splitting.caching import once

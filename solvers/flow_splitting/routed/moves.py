@@ -6,8 +6,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.evaluation.outcome import SERVED
-from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.edges.equitable import Multigraph, colour

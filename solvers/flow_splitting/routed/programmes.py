@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.budgets import budgets
-from planner.models.flow_splitting.grouping import rank_by, sum_by
 from planner.models.flow_splitting.proofs.metric import route_metric
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.view import View

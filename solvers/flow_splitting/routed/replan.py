@@ -7,11 +7,11 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.budgets import overruns
 from planner.models.flow_splitting.certificate import BoundsCertificate
 from planner.models.flow_splitting.changes import SAME
 from planner.models.flow_splitting.evaluation.parts import unequal_flows
-from planner.models.flow_splitting.grouping import sum_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
 from planner.models.flow_splitting.routes import Routed, Routes

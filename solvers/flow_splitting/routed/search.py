@@ -10,10 +10,10 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.bounds import arc_metric_bound, best_simple_proof
 from planner.models.flow_splitting.budgets import budget_bound, budgets, overruns
 from planner.models.flow_splitting.certificate import ArcMetricProof, BudgetProof, StepProof
-from planner.models.flow_splitting.grouping import rank_by
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
 from planner.models.flow_splitting.routes import Routed, Routes

@@ -13,9 +13,9 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Part, Run, StopReason
 from planner.solvers.flow_splitting.answer import (
     cannot_list,

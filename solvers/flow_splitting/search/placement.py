@@ -5,8 +5,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.explicit import StepParts
 
 UP, DOWN = 0, 1

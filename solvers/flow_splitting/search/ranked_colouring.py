@@ -8,8 +8,8 @@ blocks descend in size, two links of a leaf differ by less than its largest flow
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.fabric import Fabric
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.edges.equitable import Multigraph, colour
 from planner.solvers.flow_splitting.even_spines import find_even
 from planner.solvers.flow_splitting.explicit import StepParts, on_slots

@@ -9,8 +9,8 @@ from small_graphs import graph
 import planner as pl
 from planner.api.request import Request
 from planner.api.running import run_method
+from planner.models.base.grouping import order_by
 from planner.models.flow_splitting import Instance, samples
-from planner.models.flow_splitting.grouping import order_by
 from planner.solvers.contract import Answer, Budget, Method, Run
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.caching import once

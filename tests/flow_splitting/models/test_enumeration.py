@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from planner.models.flow_splitting import check_certificate, enumeration
 from planner.models.flow_splitting.certificate import BoundsCertificate, EnumerationProof
 from planner.models.flow_splitting.enumeration import step_bound, step_optimum
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.proofs import simple_paths
 from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
 def network(nodes, ends):

@@ -13,10 +13,10 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.layout import shape_faults
-from planner.models.flow_splitting.fabric import ArcNetwork
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
 from planner.models.flow_splitting.traffic import AllPairs, Flows
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 LEFT_OVER = 1e-6
 """Share of a flow that rounding may leave without a path; it is spread over the others."""

@@ -8,8 +8,6 @@ from planner.formats.flow_splitting.plans.decompose import list_paths
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.fabric import ArcNetwork
-from planner.models.flow_splitting.input.leaf_spine import LeafSpine
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import StepParts, list_parts
 from planner.models.flow_splitting.plan import (
@@ -21,6 +19,8 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import AllPairs, Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 
 class PartRow(NamedTuple):

@@ -8,9 +8,9 @@ from hypothesis import assume
 from hypothesis import strategies as st
 from scipy.optimize import linprog
 
-from planner.models.flow_splitting.fabric import ArcNetwork, Fabric
 from planner.models.flow_splitting.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 SIZES = {
     "equal": st.sampled_from([1.0, 0.3]),

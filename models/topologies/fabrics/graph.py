@@ -1,11 +1,13 @@
 """General networks: nodes, two-way links and one-way arcs."""
 
+from collections.abc import Mapping
 from typing import Literal
 
 from pydantic import Field
 
 from planner.models.base.quantities import Duration, LinkRate
 from planner.models.base.record import Name, Record
+from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.naming import Naming, Nodes
 
 
@@ -59,6 +61,13 @@ class Graph(Record):
     """One-way connections."""
     failed_links: tuple[FailedEdge, ...] = ()
     """Connections that are down."""
+    hosts: tuple[Name, ...] = ()
+    """The nodes that are NIC ports. They never forward traffic, and collectives run on them."""
+    servers: Mapping[Name, tuple[Name, ...]] = {}
+    """The ports of each server, in rail order; a port is a host. A host that is not listed is a
+    server with one port."""
+    forwarding: Forwarding | None = None
+    """The switches' own forwarding tables."""
 
     def node_names(self) -> Naming:
         """Return the names of the nodes."""

@@ -24,7 +24,7 @@ from planner.models.descriptions.routes import (
     links_between,
 )
 from planner.models.descriptions.transformer import Transformer
-from planner.models.flow_splitting.wiring import hosts_by_leaf, nic_on
+from planner.models.topologies.fabrics.wiring import hosts_by_leaf, nic_on
 
 _LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate")
 _RATE = TypeAdapter[float](LinkRate)

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.flow_splitting.faults.links import Loc, check_rates, check_repeats
-from planner.models.flow_splitting.input.graph import Arc, FailedEdge, Graph, Link
+from planner.models.topologies.fabrics.faults.links import Loc, check_rates, check_repeats
+from planner.models.topologies.fabrics.graph import Arc, FailedEdge, Graph, Link
 from planner.models.topologies.naming import Naming
 
 FAULTS = {

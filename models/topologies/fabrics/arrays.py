@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.grouping import rank_by
-from planner.models.flow_splitting.input.graph import Graph
-from planner.models.flow_splitting.input.leaf_spine import FatTree, LeafSpine
+from planner.models.base.grouping import rank_by
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
 @dataclass(frozen=True, eq=False)

@@ -1,9 +1,11 @@
 """Leaf-spine fabrics and fat-trees as a user writes them."""
 
+from collections.abc import Mapping
 from typing import Literal
 
 from planner.models.base.quantities import Duration, LinkRate
 from planner.models.base.record import Count, Index, Name, Record
+from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.naming import Naming, Nodes
 
 
@@ -129,6 +131,13 @@ class LeafSpine(Record):
     """Multi-plane and dual-port fabrics; needs `nic_rate`, and no parallel links."""
     rails: Rails | None = None
     """Rail-optimised fabrics; needs `hosts_per_leaf` or `hosts`."""
+    host_rates: Mapping[Name, LinkRate] = {}
+    """The hosts whose rate differs from `nic_rate`."""
+    servers: Mapping[Name, tuple[Name, ...]] = {}
+    """The ports of each server, in rail order; a port is a host. A host that is not listed is a
+    server with one port."""
+    forwarding: Forwarding | None = None
+    """The switches' own forwarding tables."""
 
     def leaf_names(self) -> Naming:
         """Return the names of the leaves."""

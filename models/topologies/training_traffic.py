@@ -1,0 +1,101 @@
+"""The traffic between the nodes of a training job, phase by phase."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.quantities import AnySize
+from planner.models.base.record import Count, Name, Record
+from planner.models.descriptions.hostlist import Hosts
+
+Pattern = Literal["ring", "all_to_all"]
+StageSizes = AnySize | tuple[AnySize, ...]
+
+
+class Exchange(Record):
+    """A further phase within each pipeline stage, such as a context-parallel ring."""
+
+    name: Name
+    """Name of the phase in results."""
+    pattern: Pattern
+    """`ring`: each node sends to the next of its group. `all_to_all`: to all others, evenly."""
+    group: Count
+    """Nodes in a group."""
+    stride: Count = 1
+    """Distance between the positions of a group's nodes."""
+    size: StageSizes
+    """Bytes that a port sends per training step; one value, or one per stage."""
+
+
+class TrainingTraffic(Record):
+    """A training job. Of n nodes in `pipeline` stages, position i is in stage i div (n / pipeline).
+
+    Tensor groups stay within a node, port k talks to port k, and the phases run one after another.
+    Sizes are bytes that one port sends per training step.
+    """
+
+    hosts: Hosts = ()
+    """The servers, as a list or a range such as `"gpu[01-16]"`; all of them if not given.
+    `flow_splitting` takes them in this order, and `rank_placement` chooses among them."""
+    nodes: Count | None = None
+    """Nodes of the job; all `hosts` if not given."""
+    pipeline: Count = 1
+    """Pipeline stages."""
+    data_size: StageSizes = 0.0
+    """Data-parallel ring: sent to the next node of the stage. One value, or one per stage."""
+    pipeline_size: AnySize = 0.0
+    """Activations sent to the same position of the next stage; as much comes back."""
+    interleaved: bool = False
+    """Whether the last stage also sends to the first, as with virtual pipeline stages."""
+    expert_group: Count = 1
+    """Consecutive nodes that exchange tokens all-to-all."""
+    expert_size: StageSizes = 0.0
+    """Sent to the other nodes of the expert group together. One value, or one per stage."""
+    other: tuple[Exchange, ...] = ()
+    """Further phases."""
+
+
+@dataclass(frozen=True, eq=False)
+class Phase:
+    """Flows that start together, between positions of the rank order; one entry per flow."""
+
+    name: str
+    source: IntArray
+    target: IntArray
+    size: FloatArray
+    """Bytes per port."""
+
+
+def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
+    """Return the phases that send anything, for a job whose groups divide its `nodes`."""
+    width = nodes // traffic.pipeline
+    senders = np.arange(nodes if traffic.interleaved and nodes > width else nodes - width)
+    receivers = (senders + width) % nodes
+    activations = np.full(len(senders), traffic.pipeline_size)
+
+    def within_stages(
+        name: str, pattern: Pattern, group: int, stride: int, size: StageSizes
+    ) -> Phase:
+        shifts = np.arange(1, min(group, 2) if pattern == "ring" else group)
+        source = np.repeat(np.arange(nodes), len(shifts))
+        member = source // stride % group
+        partner = (member + np.tile(shifts, nodes)) % group
+        by_stage = np.broadcast_to(np.asarray(size, dtype=float), traffic.pipeline)
+        per_flow = by_stage[source // width] / max(len(shifts), 1)
+        return Phase(name, source, source + (partner - member) * stride, per_flow)
+
+    found = [
+        within_stages("data", "ring", width, 1, traffic.data_size),
+        Phase("forward", senders, receivers, activations),
+        Phase("backward", receivers, senders, activations),
+        within_stages("experts", "all_to_all", traffic.expert_group, 1, traffic.expert_size),
+        *(within_stages(x.name, x.pattern, x.group, x.stride, x.size) for x in traffic.other),
+    ]
+    return tuple(_sending(phase) for phase in found if phase.size.any())
+
+
+def _sending(phase: Phase) -> Phase:
+    sends = phase.size > 0
+    return Phase(phase.name, phase.source[sends], phase.target[sends], phase.size[sends])
