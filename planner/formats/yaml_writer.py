@@ -14,7 +14,7 @@ import yaml
 from planner.loading.output import Content, write_files
 from planner.loading.words import printable
 
-FIRST = ("problem", "schema_version", "name", "description", "source", "units")
+FIRST = ("kind", "problem", "schema_version", "name", "description", "source", "units")
 LAST = ("topology", "workload", "objective", "limits")
 WIDTH = 90
 """Characters after which lines are wrapped, at the next blank."""

@@ -7,11 +7,11 @@ example `0 256 400Gbps 0.0005ms 0`.
 
 from pathlib import Path
 
-from planner.formats.flow_splitting.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.flow_splitting.fabrics.general import as_graph
-from planner.formats.flow_splitting.fabrics.leaf_spine import NotLeafSpine, recognise
-from planner.formats.flow_splitting.fabrics.units import read_rate, read_time
-from planner.formats.flow_splitting.fabrics.wiring import Cable, Shape, Wiring
+from planner.formats.fabrics.default_workload import OPTIONS, default_workload
+from planner.formats.fabrics.general import as_graph
+from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
+from planner.formats.fabrics.units import read_rate, read_time
+from planner.formats.fabrics.wiring import Cable, Shape, Wiring
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample

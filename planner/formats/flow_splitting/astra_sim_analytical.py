@@ -10,9 +10,9 @@ from pathlib import Path
 
 import yaml
 
-from planner.formats.flow_splitting.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.flow_splitting.fabrics.general import as_graph
-from planner.formats.flow_splitting.fabrics.wiring import Cable, Wiring
+from planner.formats.fabrics.default_workload import OPTIONS, default_workload
+from planner.formats.fabrics.general import as_graph
+from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample

@@ -6,12 +6,12 @@ Two tiers become a leaf-spine fabric, three tiers a graph with the hosts as node
 from fractions import Fraction
 from pathlib import Path
 
-from planner.formats.flow_splitting.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.flow_splitting.fabrics.general import as_graph
+from planner.formats.fabrics.default_workload import OPTIONS, default_workload
+from planner.formats.fabrics.general import as_graph
+from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
+from planner.formats.fabrics.units import size_text
 from planner.formats.flow_splitting.fabrics.htsim_cm import Matrix, read_connections
 from planner.formats.flow_splitting.fabrics.htsim_topo import FatTree, read_topo
-from planner.formats.flow_splitting.fabrics.leaf_spine import NotLeafSpine, recognise
-from planner.formats.flow_splitting.fabrics.units import size_text
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from planner.formats import import_file, write_instance
-from planner.formats.flow_splitting.fabrics.units import (
+from planner.formats.fabrics.units import (
     rate_text,
     read_rate,
     read_time,

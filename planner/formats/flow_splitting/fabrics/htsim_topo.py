@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from planner.formats.flow_splitting.fabrics.wiring import Cable, Wiring
+from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.source import Source, whole
 
 MOST_HOSTS = 100_000

@@ -2,8 +2,8 @@
 
 from fractions import Fraction
 
-from planner.formats.flow_splitting.fabrics.units import size_text
-from planner.formats.flow_splitting.fabrics.wiring import Shape
+from planner.formats.fabrics.units import size_text
+from planner.formats.fabrics.wiring import Shape
 from planner.formats.options import Options
 from planner.models.base.errors import refuse
 from planner.models.base.quantities import SIZE

@@ -6,8 +6,8 @@ from fractions import Fraction
 from itertools import groupby
 from operator import attrgetter
 
-from planner.formats.flow_splitting.fabrics.units import rate_text, time_text
-from planner.formats.flow_splitting.fabrics.wiring import Shape, Wiring
+from planner.formats.fabrics.units import rate_text, time_text
+from planner.formats.fabrics.wiring import Shape, Wiring
 
 
 def as_graph(

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
-from planner.formats.flow_splitting.fabrics.units import rate_text, time_text
-from planner.formats.flow_splitting.fabrics.wiring import Cable, Shape, Wiring, most_common, ranges
+from planner.formats.fabrics.units import rate_text, time_text
+from planner.formats.fabrics.wiring import Cable, Shape, Wiring, most_common, ranges
 
 LEAST_LINKED = Fraction(1, 2)
 """Share of the leaf-spine pairs that must be linked; the others count as failed links."""

@@ -1,0 +1,1 @@
+"""Networks as other programs describe them, turned into the topologies of an instance."""

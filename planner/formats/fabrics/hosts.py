@@ -1,0 +1,106 @@
+"""The servers that the options `hosts` and `hostfile` select, and host lists in Slurm's form."""
+
+import itertools
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+from pydantic_core import PydanticCustomError
+
+from planner.formats.options import Options
+from planner.formats.source import Source
+from planner.loading.words import quote, suggest
+from planner.models.base.faults import fix_of
+from planner.models.descriptions.hostlist import expand_hostlist
+
+HOST_OPTIONS = {
+    "hosts": "the job's servers as a Slurm host list, such as gpu[01-16] (default: all)",
+    "hostfile": "a file with the job's servers in rank order, one per line, instead of `hosts`",
+}
+
+_NUMBERED = re.compile(r"(.*?)([0-9]{1,18})([^0-9]*)")
+
+
+def natural(name: str) -> list[str | int]:
+    """Return a sort key that compares the numbers in a name as numbers: `n2` before `n10`."""
+    parts = re.split(r"([0-9]{1,18})", name)
+    return [int(part) if at % 2 else part for at, part in enumerate(parts)]
+
+
+def hostlist(names: Iterable[str]) -> str:
+    """Return names in Slurm's range notation, in their order: `gpu[01-03,07],login`."""
+
+    def around_number(name: str) -> tuple[str, str | None]:
+        match = _NUMBERED.fullmatch(name)
+        return (match[1], match[3]) if match else (name, None)
+
+    items: list[str] = []
+    for (prefix, suffix), group in itertools.groupby(names, around_number):
+        alike = list(group)
+        if suffix is None or len(alike) == 1:
+            items += alike
+            continue
+        runs: list[list[str]] = []
+        for name in alike:
+            number = name.removeprefix(prefix).removesuffix(suffix)
+            if runs and number == str(int(runs[-1][-1]) + 1).zfill(len(runs[-1][0])):
+                runs[-1].append(number)
+            else:
+                runs.append([number])
+        spans = (run[0] if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
+        items.append(f"{prefix}[{','.join(spans)}]{suffix}")
+    return ",".join(items)
+
+
+def selected_hosts(options: Options, known: Collection[str]) -> dict[str, str]:
+    """Return the user's name of each selected server by its name in `known`, in the user's order.
+
+    It is empty without `hosts` and `hostfile`. Names match regardless of case and domain, unless
+    that is ambiguous. Raises `InputError` (`option-value`).
+    """
+    if "hosts" in options and "hostfile" in options:
+        raise options.refuse("hostfile", "`hosts` is given too", "Keep one of them.")
+    option = "hostfile" if "hostfile" in options else "hosts"
+    if option not in options:
+        return {}
+    by_short_name = defaultdict(list)
+    for name in known:
+        by_short_name[_short(name)].append(name)
+    found: dict[str, str] = {}
+    unknown = []
+    for name in _given(options, option):
+        similar = by_short_name.get(_short(name), [])
+        matches = [name] if name in similar else similar
+        if not matches:
+            unknown.append(name)
+        elif len(matches) > 1:
+            message = f"{quote(name)} can mean {quote(matches[0])} or {quote(matches[1])}"
+            raise options.refuse(option, message, "Write the full name.")
+        elif matches[0] in found:
+            raise options.refuse(option, f"{quote(name)} is listed twice", "List it once.")
+        else:
+            found[matches[0]] = name
+    if unknown:
+        message = f"the file has no server {quote(hostlist(unknown))}"
+        raise options.refuse(option, message, suggest(unknown[0], list(known), "servers"))
+    if not found:
+        raise options.refuse(option, "no server is listed", "List the job's servers.")
+    return found
+
+
+def _short(name: str) -> str:
+    is_address = name.replace(".", "").isdecimal()
+    return name if is_address else name.partition(".")[0].casefold()
+
+
+def _given(options: Options, option: str) -> list[str]:
+    text = options.text(option, "")
+    if option == "hostfile":
+        # Launchers repeat a host for each task, or add `slots=8` or `:8`.
+        hosts = (words[0].partition(":")[0] for _, words in Source(Path(text)).lines())
+        text = ",".join(dict.fromkeys(hosts))
+    try:
+        return expand_hostlist(text)
+    except PydanticCustomError as error:
+        raise options.refuse(option, error.message(), fix_of(error)) from None
