@@ -29,6 +29,10 @@ class Budget:
     1e-4."""
     workers: int | None = None
     """Solver threads; `None` uses the engine's default (CP-SAT: 8, others: 1)."""
+    cutoff: float | None = None
+    """Seconds after which a run is stopped once it has a plan; ten times as many without one.
+    Methods spread their work over `time_limit`, but not over this. `auto` sets it when there is no
+    time limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +63,9 @@ class Method:
     fits: Callable[[Any], str | None] = lambda instance: None
     """Returns why `auto` selects this method for a supported instance, or `None` if a later method
     is better. `auto` tries the methods in order."""
+    follows: Callable[[Any], bool] = lambda instance: False
+    """Whether `auto` continues with it, from the best plan so far, when an earlier method has left
+    a gap and time. Such methods run in order."""
     wins_on: str | None = None
     """Name of the shipped instance on which it beats all other methods; `None` for baselines and
     for the reference formulation."""
@@ -153,6 +160,9 @@ class Progress:
         return abs(self.objective - self.bound) / abs(self.bound)
 
 
+WITHOUT_PLAN = 10
+"""How many times its `cutoff` a run may take while it has no plan."""
+
 _ALIKE = 1e-9
 """Relative difference of two distances from the bound that is rounding."""
 
@@ -206,7 +216,14 @@ class Run:
         """Return why the method should stop now, or `None`."""
         if self.stop_event.is_set():
             return "interrupt"
-        return "time" if self.remaining() == 0.0 else None
+        return "time" if self.remaining() == 0.0 or self._is_cut_off() else None
+
+    def _is_cut_off(self) -> bool:
+        cutoff = self.budget.cutoff
+        if cutoff is None:
+            return False
+        has_plan = self.has_plan or self.previous is not None
+        return self.elapsed() >= cutoff * (1 if has_plan else WITHOUT_PLAN)
 
     @property
     def has_plan(self) -> bool:

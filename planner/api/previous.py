@@ -79,7 +79,7 @@ def prefer_previous(
     if not previous.holds:
         return _replaced(previous, room, answer, findings, "The plan is new", lists=lists)
     evaluation = findings.evaluation
-    if evaluation is not None and _improves(evaluation, previous.evaluation, gap):
+    if evaluation is not None and improves(evaluation, previous.evaluation, gap):
         return _replaced(
             previous, room, answer, findings, "It is replaced by a better one", lists=lists
         )
@@ -120,7 +120,8 @@ def _replaced(
     return Revision(answer=answer, note=note, findings=findings, changed_parts=changed)
 
 
-def _improves(new: Evaluation, old: Evaluation, gap: float) -> bool:
+def improves(new: Evaluation, old: Evaluation, gap: float) -> bool:
+    """Return whether a plan is feasible and lexicographically better by more than `gap`."""
     if new.violations:
         return False
     for ours, theirs in zip(new.objectives, old.objectives, strict=True):

@@ -1,13 +1,14 @@
 """`solve`: find a plan, and say how good it is and who vouches for that."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from planner.api.anytime import OVERTIME, Runner, followers, run_stages
 from planner.api.interrupts import held
 from planner.api.previous import prefer_previous, revisit
 from planner.api.request import AUTO, Request, check_options, choose_method, request
-from planner.api.running import Finished, run_method
+from planner.api.running import run_method
 from planner.api.sources import (
     InstanceSource,
     PlanSource,
@@ -18,13 +19,9 @@ from planner.loading.changes.overrides import Overrides
 from planner.models.base.evaluation import Metric
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
-from planner.results.recheck import recheck
 from planner.results.records import Timing
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Method, Run
-
-OVERTIME = 1.05
-"""Share of the time limit at which a re-check is ended; the whole command has 1.1 and a second."""
 
 
 def solve(
@@ -48,10 +45,12 @@ def solve(
     instance
         An instance, the path of its file, or its data.
     method
-        Name of a method of the problem, or `auto`, which picks one by size and structure.
+        Name of a method of the problem, or `auto`, which picks one by size and structure and
+        continues with others while a gap and time remain.
     time_limit
-        Wall-clock seconds (or a text such as `10 min`) for loading, solving and verifying; no limit
-        if not given. Anything not verified by then is kept, and marked as unverified.
+        Wall-clock seconds (or a text such as `10 min`) for loading, solving and verifying. If not
+        given, `auto` ends after a bounded effort and other methods run to their end.
+        Anything not verified by then is kept, and marked as unverified.
     gap
         Relative gap (or a text such as `1 %`) at which to stop, 1e-6 if not given; a plan is
         reported as optimal only if its gap is also at most 1e-4.
@@ -114,11 +113,13 @@ def solve_loaded(
     previous: PlanSource | None = None,
     load: float | None = None,
     picked: tuple[Method, str | None] | None = None,
-    runner: Callable[..., Finished] = run_method,
+    runner: Runner = run_method,
+    may_continue: bool = True,
 ) -> Result:
     """Solve an instance that is loaded already, with a checked request.
 
-    `picked` is what `choose_method` returned, where the caller has asked it.
+    `picked` is what `choose_method` returned, where the caller has asked it. `may_continue` is
+    whether `auto` runs further methods while a gap remains.
     """
     start = time.perf_counter() - (load or 0.0)
     problem = problem_of(instance)
@@ -127,21 +128,23 @@ def solve_loaded(
     old = revisit(previous, problem, instance) if previous is not None else None
     notes = [choice] if choice is not None else []
     warm = old.plan if old is not None and (old.holds or chosen.replans) else None
-    elapsed = time.perf_counter() - start
-    finished = runner(chosen, instance, asked, previous=warm, elapsed=elapsed)
+    further = followers(problem.solver_room().METHODS, chosen, instance) if method == AUTO else []
+    best = run_stages(
+        [chosen, *further] if may_continue else [chosen],
+        instance,
+        asked,
+        previous=warm,
+        start=start,
+        runner=runner,
+        is_automatic=method == AUTO,
+    )
+    notes += best.notes
     limit = asked.budget.time_limit
     last = None if limit is None else OVERTIME * limit
     rest = Run(Budget(time_limit=last), elapsed=time.perf_counter() - start)
     with held(rest.stop) as presses:
-        answer, metrics = finished.answer, dict[str, Metric]()
-        begun = time.perf_counter()
-        findings = recheck(instance, answer, rest)
-        timing = Timing(
-            load=load,
-            build=finished.build,
-            solve=finished.seconds,
-            evaluate=time.perf_counter() - begun,
-        )
+        answer, findings, metrics = best.answer, best.findings, dict[str, Metric]()
+        timing = Timing(load=load, build=best.build, solve=best.solving, evaluate=best.verifying)
         if old is not None:
             lists = limit is None or (chosen.replans and rest.stopping() is None)
             revision = prefer_previous(
@@ -156,7 +159,7 @@ def solve_loaded(
                     if other.replans and other.refuses(instance) is None
                 ]
             notes.append(revision.note)
-        about = _about(chosen, method, asked, notes, timing, metrics)
+        about = _about(best.method, method, asked, notes, timing, metrics)
         result = judge(instance, answer, about, findings)
     # A plan that was found is not lost to a Ctrl-C that came while it was re-checked.
     if presses and result.stopped_by is None:

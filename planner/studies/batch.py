@@ -157,7 +157,14 @@ def _answer(
     previous = None if earlier is None else earlier.plan
     picked = method, note
     return solve_loaded(
-        instance, task.method, asked, previous=previous, load=load, picked=picked, runner=runner
+        instance,
+        task.method,
+        asked,
+        previous=previous,
+        load=load,
+        picked=picked,
+        runner=runner,
+        may_continue=task.rescued is None,
     ), "solved"
 
 

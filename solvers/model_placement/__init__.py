@@ -22,6 +22,7 @@ METHODS = (
         opening=f"{__name__}.greedy:opening",
         refuses=lambda i: "over 100,000 models x nodes; use `fill`" if _pairs(i) > 1e5 else None,
         fits=lambda instance: "there are few models and nodes" if _is_small(instance) else None,
+        follows=lambda instance: True,
         wins_on="three_models",
     ),
     Method(
