@@ -52,6 +52,66 @@ def draw(
     }
 
 
+def job_shop(jobs: int, machines: int, seed: int) -> dict[str, Any]:
+    """Return a job shop: each job visits all machines in a random order, for 1 to 99 periods."""
+    rng = np.random.default_rng([seed, jobs, machines])
+    activities = [
+        {
+            "name": f"j{job}_{step}",
+            "duration": int(rng.integers(1, 100)),
+            "demand": {f"m{machine}": 1},
+            "successors": [f"j{job}_{step + 1}"] if step + 1 < machines else [],
+        }
+        for job in range(jobs)
+        for step, machine in enumerate(rng.permutation(machines))
+    ]
+    return {
+        "problem": "rcpsp",
+        "schema_version": 1,
+        "name": f"job shop {jobs} x {machines}, seed {seed}",
+        "resources": [{"name": f"m{machine}", "capacity": 1} for machine in range(machines)],
+        "activities": activities,
+    }
+
+
+def building_site(activities: int, seed: int) -> dict[str, Any]:
+    """Return a project with overtime modes, a budget, weekends and maximum lags.
+
+    One activity in six must start within a few periods of what its predecessor allows.
+    """
+    rng = np.random.default_rng([seed, activities])
+    rows: list[dict[str, Any]] = []
+    lags = []
+    for number in range(activities):
+        duration, trade = int(rng.integers(2, 7)), str(rng.choice(["crew", "fitters"]))
+        crane = {"crane": 1} if rng.random() < 0.2 else {}
+        overtime = {trade: 2, "money": int(rng.integers(1, 10))}
+        modes = [
+            {"duration": duration, "demand": {trade: 1, **crane}},
+            {"duration": (duration + 1) // 2, "demand": overtime | crane},
+        ]
+        before = rng.integers(max(0, number - 15), number, rng.integers(1, 3)) if number else []
+        for each in sorted(set(before)):
+            rows[each]["successors"].append(f"a{number}")
+        if number and rng.random() < 1 / 6:
+            longest = rows[before[0]]["modes"][0]["duration"] + int(rng.integers(3, 9))
+            lags.append({"from": f"a{before[0]}", "to": f"a{number}", "max": longest})
+        rows.append({"name": f"a{number}", "modes": modes, "successors": []})
+    resources: list[dict[str, Any]] = [
+        {"name": name, "capacity": units, "breaks": [{"from": days, "to": 7, "every": 7}]}
+        for name, units, days in (("crew", 4, 5), ("fitters", 3, 4), ("crane", 1, 6))
+    ]
+    resources.append({"name": "money", "capacity": 12 * activities // 5, "renewable": False})
+    return {
+        "problem": "rcpsp",
+        "schema_version": 1,
+        "name": f"building site {activities}, seed {seed}",
+        "resources": resources,
+        "activities": rows,
+        "time_lags": lags,
+    }
+
+
 def _network(activities: int, rng: np.random.Generator) -> list[tuple[int, int]]:
     """Return sorted arcs from lower to higher numbers; three activities have no predecessor."""
     arcs: list[tuple[int, int]] = []

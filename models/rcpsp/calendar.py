@@ -23,6 +23,7 @@ LENGTH = re.compile(
     re.IGNORECASE,
 )
 WEEK = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+DAY = re.compile(r"\d{4}-\d\d-\d\d")
 _DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:\s*(?:to|-|/|\.\.)\s*(\d{4}-\d\d-\d\d))?")
 _HOURS = re.compile(r"(\d\d?)(?::([0-5]\d))?\s*(?:-|\u2013|to)\s*(\d\d?)(?::([0-5]\d))?")
 _LONGEST_RANGE = 3660
@@ -36,7 +37,8 @@ def _weekday(text: str) -> str:
     return text[:3].lower()
 
 
-def _date(text: str) -> str:
+def checked_date(text: str) -> str:
+    """Return a date as `2027-03-01`; raises a validation error if it is none."""
     try:
         return date.fromisoformat(text).isoformat()
     except ValueError:
@@ -47,8 +49,8 @@ def _date(text: str) -> str:
 def _dates(text: str) -> str:
     found = _DATES.fullmatch(text)
     if found is None or found[2] is None:
-        return _date(text)
-    first, last = (date.fromisoformat(_date(each)) for each in found.groups())
+        return checked_date(text)
+    first, last = (date.fromisoformat(checked_date(each)) for each in found.groups())
     if not 0 <= (last - first).days <= _LONGEST_RANGE:
         message = f"`{text}` ends before it begins, or more than ten years later"
         raise fault("calendar-value", message, "Write the first day, `to`, and the last day.")
@@ -82,7 +84,7 @@ ONE_OR_MORE = BeforeValidator(lambda value: [value] if isinstance(value, str) el
 class Calendar(Record):
     """The working calendar. Durations and lags count working time only."""
 
-    start: Annotated[_Text, AfterValidator(_date)]
+    start: Annotated[_Text, AfterValidator(checked_date)]
     """Start date, such as `2027-03-01`; period 0 is on the first working day from then on."""
     period: _Text = "1 d"
     """The unit of bare numbers and of the makespan: `1 d`, or a fraction of it such as `1 h` or
@@ -136,6 +138,13 @@ class Calendar(Record):
     def periods(self, length: str) -> Fraction:
         """Return the periods of a text that matches `LENGTH`."""
         return self.minutes(length) * self.per_day / len(self.clock)
+
+    def periods_until(self, day: str, *, inclusive: bool) -> int:
+        """Return the periods before a date, or up to its end; negative before the `start`."""
+        end = np.datetime64(day) + int(inclusive)
+        first = np.datetime64(self.start)
+        days = np.busday_count(min(first, end), max(first, end), busdaycal=self._week())
+        return int(days if end >= first else -days) * self.per_day
 
     def begins(self, times: IntArray) -> NDArray[Any]:
         """Return the date (k,) on which each period begins; with the time where a day has more."""

@@ -1,7 +1,7 @@
 """What proves a least makespan, or that there is no plan; `check` re-adds every one of them.
 
 `docs/problems/rcpsp.md` writes each argument as a formula. Activities and resources are numbered
-as in the instance.
+as in the instance; with time windows, the number after the last activity is the project's start.
 """
 
 from typing import Annotated, Literal
@@ -91,6 +91,27 @@ class TreeProof(Record):
     starts by t."""
 
 
+class TardinessProof(Record):
+    """A Lagrangian bound on the weighted tardiness, optionally raised by a tree.
+
+    Multipliers are in units of 1/4096.
+    """
+
+    proof: Literal["tardiness"] = "tardiness"
+    periods: Integers
+    """Multiplier of each renewable resource in period 0, then of each in period 1, and so on."""
+    horizon: int
+    """Periods that have multipliers. Later starts use no resources."""
+    budgets: Integers
+    """Multiplier of each non-renewable resource."""
+    arcs: Integers
+    """Multiplier of each successor relation, then of each `min` and `max` of the time lags."""
+    kept: Integers
+    """Arcs that are not relaxed. Those that close a cycle, in either direction, are ignored."""
+    branches: IntegerTable | None = None
+    """(k, 3), as in the proof `tree`: no leaf has a plan below the certificate's value."""
+
+
 Proof = Annotated[
     PathProof
     | EnergyProof
@@ -99,13 +120,14 @@ Proof = Annotated[
     | RefutationProof
     | ExhaustiveProof
     | PricesProof
-    | TreeProof,
+    | TreeProof
+    | TardinessProof,
     Field(discriminator="proof"),
 ]
 
 
 class BoundsCertificate(Certificate):
-    """A lower bound on the makespan."""
+    """A lower bound on the objective."""
 
     kind: Literal["bounds"] = "bounds"
     value: float

@@ -5,7 +5,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import refused
-from planner.models.rcpsp import bounds, tree
+from planner.models.rcpsp import bounds, tardiness, tree
 from planner.models.rcpsp.certificate import (
     BoundsCertificate,
     CliqueProof,
@@ -20,6 +20,7 @@ from planner.models.rcpsp.certificate import (
     RcpspCertificate,
     RefutationProof,
     RefutedCertificate,
+    TardinessProof,
     TreeProof,
     WindowProof,
 )
@@ -28,7 +29,7 @@ from planner.models.rcpsp.explain import (
     cycle_reasons,
     demand_reason,
     excluded_reasons,
-    exhausted_reason,
+    exhausted_reasons,
 )
 from planner.models.rcpsp.fields import LONGEST
 from planner.models.rcpsp.instance import Rcpsp
@@ -76,7 +77,7 @@ def _check_searched(view: View, certificate: RcpspCertificate) -> CheckedBound:
     if not found.is_complete or found.start is not None:
         return refused("certificate-kind", "the search ends without showing that there is no plan")
     return CheckedBound(bounds={}, source="enumeration", infeasible=True,
-                        reasons=(exhausted_reason(view),))  # fmt: skip
+                        reasons=exhausted_reasons(view))  # fmt: skip
 
 
 Added = PathProof | EnergyProof | WindowProof | CliqueProof | RefutationProof
@@ -84,9 +85,13 @@ Added = PathProof | EnergyProof | WindowProof | CliqueProof | RefutationProof
 
 
 def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBound:
-    view, proof = project.relaxed, certificate.proof
+    view, proof = project.anchored, certificate.proof
     if bounds.find_impossible(view) is not None:
         return refused("certificate-kind", "lags or a demand exclude every plan already")
+    if isinstance(proof, TardinessProof) != project.minimises_tardiness:
+        return refused("certificate-kind", f"the proof `{proof.proof}` is for another objective")
+    if isinstance(proof, TardinessProof):
+        return _check_tardiness(project, proof, certificate.value)
     if isinstance(proof, ExhaustiveProof):
         return _check_exhaustive(view, certificate.value)
     if isinstance(proof, PricesProof | TreeProof):
@@ -103,6 +108,17 @@ def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBou
     if certificate.value > value:
         return refused("certificate-value", f"{certificate.value:g} claimed, {value} proved")
     return CheckedBound(bounds={"makespan": float(value)})
+
+
+def _check_tardiness(project: Project, proof: TardinessProof, claimed: float) -> CheckedBound:
+    if not tardiness.is_shaped(project, proof):
+        return refused(
+            "certificate-shape", "the multipliers are negative, too large or of the wrong number"
+        )
+    value = tardiness.proved(project, proof, claimed)
+    if claimed > value:
+        return refused("certificate-value", f"{claimed:g} claimed, {value} proved")
+    return CheckedBound(bounds={"weighted_tardiness": float(value)})
 
 
 def _check_modes(project: Project, proof: PricesProof | TreeProof, claimed: float) -> CheckedBound:
@@ -178,7 +194,7 @@ def _check_refuted(view: View, steps: IntArray) -> CheckedBound:
         return refused("certificate-shape", "the steps refer to something that does not exist")
     if refuted_value(view, horizon, steps) is None:
         return refused("certificate-kind", "the steps are invalid, or do not reach a contradiction")
-    return CheckedBound(bounds={}, infeasible=True, reasons=(exhausted_reason(view),))
+    return CheckedBound(bounds={}, infeasible=True, reasons=exhausted_reasons(view))
 
 
 def _check_cycle(view: View, cycle: IntArray) -> CheckedBound:

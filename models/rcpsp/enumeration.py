@@ -1,4 +1,4 @@
-"""The least makespan of a tiny project: every choice of modes, every way to settle conflicts."""
+"""The optimum of a tiny project: every choice of modes, every way to settle conflicts."""
 
 import itertools
 import math
@@ -14,26 +14,27 @@ ACTIVITIES, CHOICES = 6, 1000
 
 
 def optimum(instance: Rcpsp) -> float | None:
-    """Return the least makespan in periods, or `None`: no plan, or too large a project."""
+    """Return the least objective in periods, or `None`: no plan, or too large a project."""
     project = instance.project
     if project.is_plain:
         return search.optimum(instance)
     choices = [project.modes(each) for each in range(len(project.first))]
     if len(choices) > ACTIVITIES or math.prod(map(len, choices)) > CHOICES:
         return None
-    best = project.horizon + 1
+    best = project.worst + 1
     for modes in map(np.array, itertools.product(*choices)):
         if (project.renewable | (project.demand[modes].sum(axis=0) <= project.capacity)).all():
             best = _shortest(project, modes, project.arcs.tolist(), best)
-    return float(best) if best <= project.horizon else None
+    return float(best) if best <= project.worst else None
 
 
 def _shortest(project: Project, modes: IntArray, arcs: list[list[int]], best: int) -> int:
-    ready = [0] * len(modes)
+    ready = project.dates.earliest_start.tolist()
     while True:
         start = list(map(project.next_start, modes, ready))
         end = list(map(project.end, modes, start))
-        if max(end) >= best:
+        is_too_late = max(end) > project.horizon or (end > project.dates.latest_end).any()
+        if is_too_late or project.value(np.array(end)) >= best:
             return best
         ready = start.copy()
         for source, target, lag, from_end in arcs:
@@ -46,4 +47,4 @@ def _shortest(project: Project, modes: IntArray, arcs: list[list[int]], best: in
             for first, second in itertools.permutations(running, 2):
                 best = _shortest(project, modes, [*arcs, [first, second, 0, 1]], best)
             return best
-    return int(max(end))
+    return project.value(np.array(end))

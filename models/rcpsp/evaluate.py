@@ -15,6 +15,11 @@ from planner.models.rcpsp.view import View
 
 METRICS = {
     "makespan": Measure(meaning="End of the last activity.", unit="periods"),
+    "weighted_tardiness": Measure(
+        meaning="Sum of `weight` times the periods by which an activity ends after its `due`.",
+        unit="periods",
+    ),
+    "late_activities": Measure(meaning="Activities that end after their `due`, costliest first."),
     "end_date": Measure(meaning="End date of the project in its `calendar`.", is_main=True),
     "activities": Measure(meaning="Number of activities."),
     "total_completion": Measure(
@@ -46,6 +51,8 @@ VIOLATIONS = {
         "Two starts are closer, or further apart, than a time lag allows.",
         "8 with `max: 6`",
     ),
+    "start-too-early": ("An activity starts before its `earliest_start`.", "2 with a release at 3"),
+    "deadline-missed": ("An activity ends after its `latest_end`.", "9 with `latest_end: 8`"),
     "resource-exceeded": (
         "A resource is used beyond its capacity; the amount is the largest excess.",
         "3 crews of 2",
@@ -63,30 +70,47 @@ LATEST = 2**40
 
 
 def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
-    """Return the makespan (in periods), metrics and violations of a schedule.
+    """Return the objective (in periods), metrics and violations of a schedule.
 
     Violations have the codes `plan-shape`, `start-range` and those of `VIOLATIONS`.
     """
     project = instance.project
-    fault = _shape_fault(instance.view, plan) or _mode_fault(project, plan)
+    fault = _shape_fault(project.relaxed, plan) or _mode_fault(project, plan)
     if fault is not None:
-        return Evaluation(objectives=(_makespan(None),), metrics={}, violations=(fault,))
+        return Evaluation(objectives=(_objective(instance, None),), metrics={}, violations=(fault,))
     view = project.realised(plan)
+    end = plan.start + view.duration
     violations = (
         *_lag_violations(view, plan.start),
         *_resource_violations(view, plan.start),
         *_mode_violations(project, plan),
+        *_window_violations(project, plan.start, end),
     )
-    makespan = int((plan.start + view.duration).max())
+    makespan = int(end.max())
     metrics = _metrics(project, view, plan, makespan)
     if instance.calendar is not None:
         metrics["end_date"] = instance.calendar.ends(np.array([makespan]))[0]
+    notes = _unfit_modes(project)
+    if project.dates.has_dues:
+        metrics["late_activities"] = [view.names[each] for each in late_activities(project, end)]
+        if project.minimises_tardiness:
+            metrics["makespan"] = float(makespan)
+        else:
+            metrics["weighted_tardiness"] = float(project.dates.weighted_tardiness(end))
+            notes += ("`due` affects the schedule only with `objective: weighted_tardiness`.",)
     return Evaluation(
-        objectives=(_makespan(makespan),),
+        objectives=(_objective(instance, project.value(end)),),
         metrics=metrics,
         violations=violations,
-        notes=_unfit_modes(project),
+        notes=notes,
     )
+
+
+def late_activities(project: Project, end: IntArray) -> list[int]:
+    """Return the activities whose ends (n,) are after their due dates, the costliest first."""
+    tardiness = project.dates.tardiness(end)
+    order = np.argsort(-tardiness.astype(float) * project.dates.weight, kind="stable")
+    return [each for each in order.tolist() if tardiness[each]]
 
 
 def _unfit_modes(project: Project) -> tuple[str, ...]:
@@ -107,11 +131,14 @@ def critical(project: Project, plan: RcpspPlan) -> list[int]:
     """Return activities of which each keeps the next from starting earlier, up to the last end.
 
     An activity is kept by an arc without slack, or by another that frees what both need; a break
-    may lie between the two.
+    may lie between the two. If tardiness is minimised, the chain leads to the costliest activity.
     """
     view, start, ready = project.realised(plan), plan.start, project.ready(plan)
     end = start + view.duration
     path = [max(range(view.activities), key=lambda each: (end[each], start[each]))]
+    if project.minimises_tardiness:
+        path = late_activities(project, end)[:1] or path
+    release = project.dates.earliest_start
     source, target, weight = view.arcs.T
     reached = start[source] + weight
     tight = (ready[target] <= reached) & (reached <= start[target])
@@ -123,14 +150,14 @@ def critical(project: Project, plan: RcpspPlan) -> list[int]:
         shares = (view.demand[ended] @ view.demand[last] > 0) & (view.duration[ended] > 0)
         before |= set(ended[shares].tolist())
         earlier = [each for each in before if (start[each], each) < (start[last], last)]
-        if start[last] == 0 or not earlier:
+        if start[last] == release[last] or not earlier:
             return path[::-1]
         path.append(max(earlier, key=lambda each: (int(start[each]), each)))
 
 
-def _makespan(value: int | None) -> Objective:
+def _objective(instance: Rcpsp, value: int | None) -> Objective:
     number = None if value is None else float(value)
-    return Objective(name="makespan", value=number, unit="periods", sense="min")
+    return Objective(name=instance.objective, value=number, unit="periods", sense="min")
 
 
 def _shape_fault(view: View, plan: RcpspPlan) -> Violation | None:
@@ -169,6 +196,21 @@ def _mode_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]:
         if missed:
             yield Violation(code="break-ignored", constraint=f"activities[{at}]",
                             where=view.names[at], amount=float(missed), unit="periods")  # fmt: skip
+
+
+def _window_violations(project: Project, start: IntArray, end: IntArray) -> Iterator[Violation]:
+    for code, field, excess in (
+        ("start-too-early", "earliest_start", project.dates.earliest_start - start),
+        ("deadline-missed", "latest_end", end - project.dates.latest_end),
+    ):
+        for at in np.flatnonzero(excess > 0).tolist():
+            yield Violation(
+                code=code,
+                constraint=f"activities[{at}].{field}",
+                where=project.relaxed.names[at],
+                amount=float(excess[at]),
+                unit="periods",
+            )
 
 
 def _lag_violations(view: View, start: IntArray) -> Iterator[Violation]:

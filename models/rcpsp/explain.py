@@ -6,6 +6,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
+from planner.models.base.readable import counted
 from planner.models.rcpsp.certificate import (
     BoundsCertificate,
     CliqueProof,
@@ -16,8 +17,9 @@ from planner.models.rcpsp.certificate import (
     TreeProof,
     WindowProof,
 )
-from planner.models.rcpsp.evaluate import critical
+from planner.models.rcpsp.evaluate import critical, late_activities
 from planner.models.rcpsp.instance import Rcpsp
+from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.view import View
@@ -31,6 +33,16 @@ REASONS = {
         "Every order of activities that compete for a resource violates a time lag.",
         "two batches of 4 within 3 in one oven",
     ),
+    "window-too-short": (
+        "A chain of releases, durations and lags ends after a `latest_end`.",
+        "`earliest_start: 2`, `duration: 3` and `latest_end: 4`",
+    ),
+    "deadlines-conflict": (
+        "Resources, budgets or breaks keep the activities from all meeting their `latest_end`.",
+        "two lifts of 3 with one crane, both with `latest_end: 5`",
+    ),
+    "binding-release": ("The critical chain waits for an `earliest_start`.", "`delivery`"),
+    "binding-due": ("An activity ends after its `due`.", "`test`"),
     "demand-exceeds-capacity": ("An activity's demand exceeds a resource's capacity.", "6 of 5"),
     "budget-too-small": ("Even the cheapest modes exceed the budgets.", "12 of 10"),
     "modes-and-breaks": (
@@ -89,7 +101,30 @@ def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | No
         binding = _refutation(view, bound)
     elif isinstance(bound, PricesProof | TreeProof):
         binding = _modes(view, bound)
-    return [chain, *([binding] if binding else []), *_hindrances(project, plan, path)]
+    hindrances = [*_hindrances(project, plan, path), *_dates(project, plan, path[0])]
+    return [chain, *([binding] if binding else []), *hindrances]
+
+
+def _dates(project: Project, plan: RcpspPlan, first: int) -> Iterator[Reason]:
+    """Yield the release that the `first` activity of the chain waits for, and the late ones."""
+    names, dates = project.relaxed.names, project.dates
+    release = dates.earliest_start[first]
+    if release and project.ready(plan)[first] <= release:
+        yield Reason(
+            code="binding-release",
+            constraint=f"activities[{first}].earliest_start",
+            where=names[first],
+            message=f"The critical chain cannot start before period {release}.",
+        )
+    end = project.ends(plan)
+    for each in late_activities(project, end)[:_SHOWN] if project.minimises_tardiness else ():
+        cost = int(end[each] - dates.due[each]) * int(dates.weight[each])
+        yield Reason(
+            code="binding-due",
+            constraint=f"activities[{each}].due",
+            where=names[each],
+            message=f"It is due at {dates.due[each]} and ends at {end[each]}, which costs {cost}.",
+        )
 
 
 def _modes(view: View, proof: PricesProof | TreeProof) -> Reason | None:
@@ -171,6 +206,8 @@ def _most_named(steps: IntArray) -> list[int]:
 
 
 def _names(view: View, numbers: list[int]) -> str:
+    if view.has_origin:
+        numbers = [each for each in numbers if each != view.activities - 1]
     shown = ", ".join(view.names[each] for each in numbers[:_SHOWN])
     return shown + (f" and {len(numbers) - _SHOWN} more" if len(numbers) > _SHOWN else "")
 
@@ -181,6 +218,8 @@ def cycle_reasons(view: View, steps: Sequence[tuple[int, int]], length: int) -> 
     `steps` are the pairs of activities along the cycle, `length` the sum of their lags.
     """
     arcs = view.heaviest()
+    if any(arcs[step][1].endswith(".latest_end") for step in steps):
+        return _window_reasons(view, steps, length)
     found = []
     for source, target in steps:
         weight, field = arcs[source, target]
@@ -198,6 +237,58 @@ def cycle_reasons(view: View, steps: Sequence[tuple[int, int]], length: int) -> 
         where = f"{before} to {after}"
         found.append(Reason(code="lags-contradict", constraint=field, where=where, message=message))
     return tuple(sorted(found, key=lambda reason: not reason.constraint.endswith(".max")))
+
+
+def _window_reasons(
+    view: View, steps: Sequence[tuple[int, int]], length: int
+) -> tuple[Reason, ...]:
+    """Return the deadline on a cycle through the origin, then the fields that lead up to it."""
+    arcs = view.heaviest()
+    at = next(k for k, step in enumerate(steps) if arcs[step][1].endswith(".latest_end"))
+    chain = [*steps[at + 1 :], *steps[:at]]
+    last = steps[at][0]
+    weight, field = arcs[steps[at]]
+    deadline = int(view.duration[last]) - weight
+    message = (
+        f"`{view.names[last]}` must end by period {deadline}, but cannot end before "
+        f"{deadline + length}, even with unlimited resources. Move `latest_end` at least "
+        f"{counted(length, 'period')} later, or shorten this chain by as much."
+    )
+    where = _names(view, [target for _, target in chain])
+    found = [Reason(code="window-too-short", constraint=field, where=where, message=message)]
+    for source, target in chain:
+        weight, field = arcs[source, target]
+        before, after = view.names[source], view.names[target]
+        message = f"`{after}` starts at least {weight} after `{before}`."
+        if field.endswith(".max"):
+            message = f"`{before}` starts at most {-weight} after `{after}`."
+        elif field.endswith(".earliest_start"):
+            message = f"`{after}` has its `earliest_start` in period {weight}."
+        if field:
+            found.append(
+                Reason(code="window-too-short", constraint=field, where=after, message=message)
+            )
+    return tuple(found)
+
+
+def _deadline_reasons(view: View) -> tuple[Reason, ...]:
+    """Return a reason that names the deadlines, the one with least slack first; or none."""
+    arcs = [k for k, field in enumerate(view.fields) if field.endswith(".latest_end")]
+    if not arcs:
+        return ()
+    early = heads(view).length
+    arcs.sort(key=lambda arc: -view.arcs[arc, 2] - early[view.arcs[arc, 0]])
+    reason = Reason(
+        code="deadlines-conflict",
+        constraint=view.fields[arcs[0]],
+        where=_names(view, view.arcs[arcs, 0].tolist()),
+        message=(
+            "No schedule meets the `latest_end` of these activities and all other constraints; the "
+            "first has the least slack. Move a `latest_end`, add resources, or write `due` instead "
+            "and set `objective: weighted_tardiness` to get the least late schedule."
+        ),
+    )
+    return (reason,)
 
 
 def demand_reason(project: Project, activity: int, resource: int) -> Reason:
@@ -246,10 +337,26 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
         code, named = "budget-too-small", proof.resources > 0
         message = "Modes that stay within one of these budgets exceed another. Raise one of them."
     where = ", ".join(names[k] for k in np.flatnonzero(named)) or "all"
-    return alone or (Reason(code=code, constraint="resources", where=where, message=message),)
+    together = (Reason(code=code, constraint="resources", where=where, message=message),)
+    if code == "modes-and-breaks" and project.dates.has_deadlines:
+        has_other_causes = named.any() or (project.arcs[:, 2] < 0).any()
+        together = _deadline_reasons(project.anchored) + (together if has_other_causes else ())
+    return alone or together
 
 
-def exhausted_reason(view: View) -> Reason:
+def exhausted_reasons(view: View) -> tuple[Reason, ...]:
+    """Return the reasons where resources conflict with deadlines or maximum lags."""
+    if not view.has_origin:
+        return (_lag_reason(view),)
+    deadlines = _deadline_reasons(view)
+    lags = view.among(np.arange(view.activities - 1))
+    has_maximum = any(field.endswith(".max") for field in lags.fields)
+    if deadlines and not has_maximum:
+        return deadlines
+    return (*deadlines, _lag_reason(lags))
+
+
+def _lag_reason(view: View) -> Reason:
     """Return the reason where resources and maximum lags exclude each other.
 
     Names the tightest lag that limits how late a start may be; without one there is a plan.

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue, repeated
 from planner.models.rcpsp.breaks import Shifts, extent
+from planner.models.rcpsp.calendar import DAY
 from planner.models.rcpsp.fields import LONGEST, Activity, Fields, TimeLag
 
 FAULTS = {
@@ -38,13 +39,18 @@ FAULTS = {
         "`{name: a}`",
         "Give one of the two.",
     ),
+    "due-missing": (
+        "A `weight`, or the objective `weighted_tardiness`, has no `due` to refer to.",
+        "`{name: a, duration: 2, weight: 3}`",
+        "Add `due` to the activity.",
+    ),
     "calendar-value": (
         "A date, a day of the week, hours or a length of time cannot be read.",
         "`start: 1/3/27`",
         "Write it as the message shows.",
     ),
     "calendar-missing": (
-        "A duration with a unit, or a day off, is used without a `calendar`.",
+        "A duration with a unit, a date or a day off is used without a `calendar`.",
         "`duration: 3 d`",
         "Add `calendar: {start: 2027-03-01}`.",
     ),
@@ -84,8 +90,28 @@ def find_faults(instance: Fields) -> Iterator[Issue]:
                 yield _unknown("activity", at, name, activities)
     for place, lag in enumerate(instance.time_lags):
         yield from _lag_faults(place, lag, known, activities)
+    yield from _due_faults(instance)
     of_time = [*_length_faults(instance), *_break_faults(instance)]
     yield from of_time or (*_crossed(instance), *_shift_faults(instance))
+
+
+def _due_faults(instance: Fields) -> Iterator[Issue]:
+    for place, activity in enumerate(instance.activities):
+        if activity.due is None and activity.weight > 1:
+            yield Issue(
+                code="due-missing",
+                loc=("activities", place, "weight"),
+                message=f"`{activity.name}` has a `weight` but no `due`",
+                fix="Add `due`, or remove `weight`. `due: 0` weights its completion time.",
+            )
+    has_due = any(activity.due is not None for activity in instance.activities)
+    if instance.objective == "weighted_tardiness" and not has_due:
+        yield Issue(
+            code="due-missing",
+            loc=("objective",),
+            message="the objective is `weighted_tardiness`, but no activity has a `due`",
+            fix="Add `due` to the activities that should end on time.",
+        )
 
 
 def _mode_faults(loc: Loc, activity: Activity, resources: Sequence[str]) -> Iterator[Issue]:
@@ -105,6 +131,9 @@ def _mode_faults(loc: Loc, activity: Activity, resources: Sequence[str]) -> Iter
 def _lengths(instance: Fields) -> Iterator[tuple[Loc, int | str | None]]:
     for place, activity in enumerate(instance.activities):
         yield ("activities", place, "duration"), activity.duration
+        yield ("activities", place, "earliest_start"), activity.earliest_start
+        yield ("activities", place, "latest_end"), activity.latest_end
+        yield ("activities", place, "due"), activity.due
         for number, mode in enumerate(activity.modes):
             yield ("activities", place, "modes", number, "duration"), mode.duration
     for place, lag in enumerate(instance.time_lags):
@@ -125,12 +154,16 @@ def _length_faults(instance: Fields) -> Iterator[Issue]:
             yield Issue(code="calendar-missing", loc=loc, message=message, fix=fix)
         return
     for loc, text in texts:
-        least = 0 if loc[-1] == "duration" else -LONGEST
-        if not least <= calendar.periods(text) <= LONGEST:
+        is_date = DAY.fullmatch(text)
+        is_signed = is_date or loc[-1] in ("min", "max", "due")
+        least = -LONGEST if is_signed else 0
+        periods = instance.moment(text, is_end=True) if is_date else calendar.periods(text)
+        if not least <= periods <= LONGEST:
             message = f"`{text}` is not within {least:,} to {LONGEST:,} periods"
             yield Issue(
                 code="out-of-range", loc=loc, message=message, fix="Use a value in this range."
             )
+    texts = [(loc, text) for loc, text in texts if not DAY.fullmatch(text)]
     for loc, text in [each for each in texts if calendar.periods(each[1]) % 1][:1]:
         minutes = [calendar.minutes(each) for _, each in texts]
         common = math.gcd(60, len(calendar.clock), *map(int, minutes))

@@ -11,7 +11,7 @@ from planner.models.base.faults import fault
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import WHOLE
 from planner.models.base.record import Name, Record
-from planner.models.rcpsp.calendar import LENGTH, ONE_OR_MORE, Calendar, DayOff
+from planner.models.rcpsp.calendar import DAY, LENGTH, ONE_OR_MORE, Calendar, DayOff, checked_date
 
 LONGEST = 1_000_000
 """Periods; the longest duration and the longest lag."""
@@ -56,8 +56,23 @@ class _OrLength:
         return {**handler(schema), "type": ["integer", "string"]}
 
 
+class _OrDate(_OrLength):
+    """Marks a point in time: periods or a length since the project's start, or a date."""
+
+    @staticmethod
+    def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
+        if isinstance(value, str) and DAY.fullmatch(value.strip()):
+            return checked_date(value.strip())
+        if isinstance(value, str) and re.match(r"\s*\d+[-/.]\d+[-/.]\d", value):
+            fix = "Write a day as `2027-03-01`, or the working time since the start: `12 h`."
+            raise fault("calendar-value", f"`{value[:40]}` is not a date without a time", fix)
+        return _OrLength._read(value, number)
+
+
 Length = Annotated[int | str, _OrLength(Periods)]
 Distance = Annotated[int | str, _OrLength(Lag)]
+Moment = Annotated[int | str, _OrDate(Periods)]
+Due = Annotated[int | str, _OrDate(Lag)]
 
 
 class Break(Record):
@@ -120,6 +135,16 @@ class Activity(Record):
     pauses: Annotated[bool, Field(strict=True)] = True
     """Whether it may pause during a break of its resources; if not, it must fit between two
     breaks."""
+    earliest_start: Moment | None = None
+    """Release time: it may not start earlier. In periods since the project's start, or with a
+    `calendar` also `2 weeks` or a date (the start of that day)."""
+    latest_end: Moment | None = None
+    """Hard deadline: it must have ended by then. A date means the end of that day."""
+    due: Due | None = None
+    """Soft deadline: each period by which it ends later adds `weight` to the weighted tardiness.
+    A date means the end of that day."""
+    weight: Units = 1
+    """Cost of each period after `due`."""
 
     def ways(self) -> list[tuple[str | None, int | str, dict[str, int]]]:
         """Return name, duration and the demands above zero of each mode, or of the only way."""
@@ -163,6 +188,16 @@ class Fields(Instance):
     """Minimum and maximum start-to-start lags."""
     calendar: Calendar | None = None
     """Start date, working days and hours: gives dates, and lets durations and lags have units."""
+    objective: Literal["makespan", "weighted_tardiness"] = "makespan"
+    """What to minimise: the end of the last activity, or the sum of `weight` times the periods by
+    which an activity ends after its `due`."""
+
+    def moment(self, time: int | str, *, is_end: bool) -> int:
+        """Return a valid point in time in periods; a date is the start or the end of its day."""
+        if isinstance(time, str) and DAY.fullmatch(time):
+            assert self.calendar is not None
+            return self.calendar.periods_until(time, inclusive=is_end)
+        return self.periods(time)
 
     def periods(self, length: int | str) -> int:
         """Return a duration or a lag without faults in periods."""

@@ -12,7 +12,7 @@ from planner.models.rcpsp.view import View
 
 
 class Rcpsp(Fields):
-    """Schedule the activities to minimise the makespan.
+    """Schedule the activities to minimise the makespan or the weighted tardiness.
 
     Time is counted from 0 in integer periods of any length.
     """
@@ -24,8 +24,11 @@ class Rcpsp(Fields):
 
     @property
     def view(self) -> View:
-        """The arrays of a plain project; with modes, budgets or breaks, those of a relaxation."""
-        return self.project.relaxed
+        """The arrays of a plain project; with modes, budgets or breaks, those of a relaxation.
+
+        Time windows add an activity; see `View.has_origin`.
+        """
+        return self.project.anchored
 
     def summary(self) -> str:
         """Return one line that counts activities, resources and lags."""

@@ -37,6 +37,16 @@ def tails(view: View) -> Paths:
     return Paths(found.length, found.before, found.cycle[::-1])
 
 
+def earliest_starts(view: View, release: IntArray) -> IntArray:
+    """Return the starts (n,) that the lags allow if none is before its `release` (n,)."""
+    return _longest(view.arcs, release).length
+
+
+def latest_starts(view: View, deadline: IntArray) -> IntArray:
+    """Return the starts (n,) that the lags allow if no end is after its `deadline` (n,)."""
+    return -_longest(view.arcs[:, [1, 0, 2]], view.duration - deadline).length
+
+
 def critical_path(view: View) -> list[int]:
     """Return the activities of a longest path from time 0 to the end of the project."""
     found = heads(view)

@@ -1,8 +1,8 @@
 """Arcs, ends, work and budgets added up with prices: one inequality on the choice of modes.
 
 Every plan that ends by T keeps S_j >= S_i + w (+ d_i), T >= S_i + d_i and sum_i load_ik <=
-room_k(T). Where no more price enters an activity than leaves it, the starts drop out of the
-weighted sum. All arithmetic is in Python's whole numbers.
+room_k(T). Where no more price enters an activity than leaves it, its start can be replaced by its
+release time. All arithmetic is in Python's whole numbers.
 """
 
 import bisect
@@ -20,6 +20,12 @@ def are_shaped(project: Project, prices: PricesProof) -> bool:
     return [len(part) for part in parts] == sizes and all((part >= 0).all() for part in parts)
 
 
+def no_prices(project: Project) -> PricesProof:
+    """Return prices of zero, which exclude nothing."""
+    arcs = np.zeros(len(project.arcs), np.int64)
+    return PricesProof(arcs=arcs, ends=0 * project.first, resources=0 * project.capacity)
+
+
 class Priced:
     """The chosen modes of a plan that ends by T together `cost` no more than `limit(T)`."""
 
@@ -31,6 +37,7 @@ class Priced:
         np.subtract.at(surplus, source, flow)
         through = np.maximum(prices.ends.astype(object), surplus)
         self._ends, self._lags = int(through.sum()), int((flow * lag).sum())
+        self._lags += int(((through - surplus) * project.dates.earliest_start).sum())
         np.add.at(through, source, flow * from_end)
         self.cost = through[project.owner] * project.duration
         self.cost += (project.load * self._resources).sum(axis=1)

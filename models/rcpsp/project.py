@@ -10,7 +10,9 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.breaks import Shifts
+from planner.models.rcpsp.dates import Dates
 from planner.models.rcpsp.fields import Fields
+from planner.models.rcpsp.lags import earliest_starts
 from planner.models.rcpsp.plan import ModesPlan, RcpspPlan, SchedulePlan
 from planner.models.rcpsp.view import View
 
@@ -65,8 +67,11 @@ class Project:
         self.has_modes = any(each.modes for each in activities)
         self.has_breaks = any(self.shifts)
         is_paid = bool(np.all(self.renewable | (self.demand.sum(axis=0) <= self.capacity)))
-        self.is_plain = is_paid and not (self.has_modes or self.has_breaks)
-        """Whether `relaxed` leaves out nothing that matters."""
+        self.dates = Dates(instance)
+        self.minimises_tardiness = instance.objective == "weighted_tardiness"
+        is_special = self.has_modes or self.has_breaks or self.minimises_tardiness
+        self.is_plain = is_paid and not is_special
+        """Whether `anchored` leaves out nothing that matters."""
         self.arcs, fields = _arcs(instance)
         """(arcs, 4): (i, j, w, e) says S_j >= S_i + w, or with e = 1 that j follows i's end."""
         is_open = self.usable | ~self.most(self.usable)[self.owner]
@@ -82,6 +87,8 @@ class Project:
             fields=fields,
         )
         """Least durations and demands, no budgets, no breaks: the starts of any plan suit it."""
+        self.anchored = self.dates.anchored(self.relaxed)
+        """`relaxed` with the time windows, if there are any, as lags of one more activity."""
 
     def least(self, values: Any) -> Any:
         """Return the least (n, ...) of values (M, ...) over the modes of each activity."""
@@ -131,9 +138,10 @@ class Project:
 
     @functools.cached_property
     def horizon(self) -> int:
-        """A makespan that suffices if there is any plan.
+        """A makespan that suffices for a best plan, if there is any plan.
 
-        Once breaks repeat, a whole cycle that no activity and no minimum lag covers can be cut out.
+        Once breaks repeat and all activities are released, a whole cycle that no activity and no
+        minimum lag covers can be cut out.
         """
         span, regular, cycle = self.duration.copy(), 0, 1
         for mode, shift in enumerate(self.shifts):
@@ -142,7 +150,40 @@ class Project:
                 span[mode] = -(-span[mode] // shift.per_cycle) * cycle if shift.per_cycle else 0
         step = self.most(span)
         np.maximum.at(step, self.arcs[:, 0], self.arcs[:, 2])
-        return regular + int((step + cycle - 1).sum())
+        return max(regular, int(self.dates.earliest_start.max())) + int((step + cycle - 1).sum())
+
+    @functools.cached_property
+    def worst(self) -> int:
+        """An objective value that suffices if there is any plan."""
+        return self.value(np.full(len(self.first), self.horizon))
+
+    @functools.cached_property
+    def early(self) -> IntArray:
+        """(n,): times before which no plan starts an activity, by releases, lags and breaks."""
+        early = earliest_starts(self.relaxed, self.dates.earliest_start)
+        if not self.has_breaks:
+            return early
+        leaving: list[list[list[int]]] = [[] for _ in self.first]
+        for source, *arc in self.arcs.tolist():
+            leaving[source].append(arc)
+        # One pass: around a cycle of lags, breaks could put starts off for ever.
+        for activity in np.argsort(early, kind="stable").tolist():
+            modes = self.modes(activity)
+            starts = [self.next_start(mode, int(early[activity])) for mode in modes]
+            start = min([*starts, self.horizon])
+            end = min([*map(self.end, modes, starts), self.horizon])
+            early[activity] = start
+            for target, lag, from_end in leaving[activity]:
+                early[target] = max(early[target], (end if from_end else start) + lag)
+        return early
+
+    def value(self, end: IntArray) -> int:
+        """Return the objective of a plan with these ends (n,)."""
+        return self.dates.weighted_tardiness(end) if self.minimises_tardiness else int(end.max())
+
+    def ends(self, plan: RcpspPlan) -> IntArray:
+        """Return the ends (n,) of the activities in a plan."""
+        return plan.start + self.realised(plan).duration
 
     def plan(self, start: IntArray, modes: IntArray) -> RcpspPlan:
         """Return the plan of starts (n,) and of modes (n,) that count through all M."""

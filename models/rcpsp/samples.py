@@ -32,8 +32,26 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
 
 
 def draw_any(rng: np.random.Generator) -> dict[str, Any]:
-    """Return a project of `draw` or, one time in three, of `draw_modes`."""
-    return draw_modes(rng) if rng.random() < 1 / 3 else draw(rng)
+    """Return a project of `draw` or, one time in three, of `draw_modes`; some have dates."""
+    data = draw_modes(rng) if rng.random() < 1 / 3 else draw(rng)
+    return with_dates(data, rng) if len(data["activities"]) <= 5 and rng.random() < 0.4 else data
+
+
+def with_dates(data: dict[str, Any], rng: np.random.Generator) -> dict[str, Any]:
+    """Add time windows to a project and, every other time, the objective `weighted_tardiness`."""
+    activities = data["activities"]
+    for activity in activities:
+        if rng.random() < 0.4:
+            activity["earliest_start"] = int(rng.integers(0, 7))
+        if rng.random() < 0.3:
+            activity["latest_end"] = activity.get("earliest_start", 0) + int(rng.integers(4, 16))
+    if rng.random() < 0.5:
+        data["objective"] = "weighted_tardiness"
+        for activity in activities:
+            if activity is activities[-1] or rng.random() < 0.7:
+                activity["due"] = int(rng.integers(0, 9))
+                activity["weight"] = int(rng.integers(0, 5))
+    return data
 
 
 def draw_modes(rng: np.random.Generator) -> dict[str, Any]:

@@ -6,11 +6,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.measures import Unit
 from planner.models.base.table import Column, Table, pick
 from planner.models.base.timeline import Timeline
+from planner.models.rcpsp.dates import OPEN, Dates
 from planner.models.rcpsp.evaluate import critical
 from planner.models.rcpsp.instance import Rcpsp
-from planner.models.rcpsp.lags import tails
+from planner.models.rcpsp.lags import latest_starts
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
 
@@ -30,6 +32,7 @@ def table(instance: Rcpsp, plan: RcpspPlan) -> Table:
             Column("start", start, "periods"),
             Column("end", end, "periods"),
             *([Column("paused", paused, "periods")] if project.has_breaks else []),
+            *_date_columns(project.dates, at, end),
             *(Column(*each) for each in _texts(instance, modes[at], start, end).items()),
             *(Column(name, demand[:, k]) for k, name in enumerate(view.resource_names)),
         ]
@@ -40,7 +43,7 @@ def table(instance: Rcpsp, plan: RcpspPlan) -> Table:
 def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
     """Return a lane per activity in the order of starts, with a bar per stretch of work.
 
-    Group 1 is the critical path. The slack of an activity is how much later the lags alone allow
+    Group 1 is the critical path. The slack of an activity is how much later lags and dates allow
     it to start; it is left out where breaks make durations depend on starts.
     """
     project, calendar = instance.project, instance.calendar
@@ -54,8 +57,13 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
     lane, start, end = np.array(bars, np.int64).T
     at = order[lane]
     details = {"duration": end - start}
+    dates, ends = project.dates, plan.start + view.duration
     if not project.has_breaks:
-        details["slack"] = end.max() - tails(view).length[at] - start
+        deadline = np.minimum(dates.latest_end, ends.max())
+        if project.minimises_tardiness:
+            deadline = np.minimum(deadline, np.maximum(dates.due, ends))
+        details["slack"] = latest_starts(view, deadline)[at] - start
+    details |= {each.name: each.values for each in _date_columns(dates, at, ends[at])}
     details |= _texts(instance, modes[at], start, end)
     for k, name in enumerate(view.resource_names):
         # A budget is charged with the first stretch, so that its column adds up.
@@ -73,6 +81,27 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
         dates=None if calendar is None else (calendar.per_day, calendar.begins),
         details=details,
     )
+
+
+def _date_columns(dates: Dates, at: IntArray, end: IntArray) -> list[Column]:
+    """Return those dates of activities `at` (k,) that the project uses, and the tardiness."""
+
+    def column(name: str, values: IntArray, is_given: NDArray[np.bool_], unit: Unit) -> Column:
+        return Column(name, np.where(is_given[at], values.astype(object), np.array(None)), unit)
+
+    found = []
+    is_released, has_deadline = dates.earliest_start > 0, dates.latest_end < OPEN
+    has_due = dates.due < OPEN
+    if is_released.any():
+        found.append(column("earliest_start", dates.earliest_start[at], is_released, "periods"))
+    if has_deadline.any():
+        found.append(column("latest_end", dates.latest_end[at], has_deadline, "periods"))
+    if has_due.any():
+        found.append(column("due", dates.due[at], has_due, "periods"))
+        if (dates.weight[has_due] != 1).any():
+            found.append(column("weight", dates.weight[at], has_due, "1"))
+        found.append(column("tardiness", np.maximum(end - dates.due[at], 0), has_due, "periods"))
+    return found
 
 
 def _stretches(project: Project, mode: int, start: int) -> list[tuple[int, int]]:

@@ -21,6 +21,9 @@ activities:                     # durations in integer periods of any length
   - {name: leak_check, duration: 1, demand: {crew: 1}, successors: [test]}
   - {name: test, duration: 2}   # uses no resources
   # - {name: paint, modes: [{duration: 6}, {duration: 2, demand: {money: 4}}]}
+  # - {name: audit, duration: 1, earliest_start: 4, latest_end: 12, due: 8, weight: 3}
+
+# objective: weighted_tardiness # minimise weight x periods after `due`, instead of the makespan
 
 time_lags:                      # from start to start; leave the list out if there are none
   - {from: chiller, to: leak_check, min: 4, max: 10}

@@ -58,6 +58,8 @@ class Rules:
         end = np.array([project.end(mode, self._times) for mode in self._modes.tolist()])
         missed = np.array([project.missed(mode, self._times) for mode in self._modes.tolist()])
         self.root: Case = (end <= horizon) & (missed == 0) & project.usable[:, None]
+        self.root &= self._times >= project.dates.earliest_start[project.owner, None]
+        self.root &= end <= project.dates.latest_end[project.owner, None]
         self._end = np.minimum(end, horizon)
         self._end_cell = self._end + (horizon + 1) * self._modes[:, None]
         self._from_start = distances(project.relaxed)

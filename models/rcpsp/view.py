@@ -27,6 +27,9 @@ class View:
     """(arcs, 3): from, to, weight in periods."""
     fields: tuple[str, ...]
     """Field of the instance that each arc comes from."""
+    has_origin: bool = False
+    """Whether the last activity is a milestone that stands for time 0 and precedes all others.
+    Time windows are then lags to and from it."""
 
     @property
     def activities(self) -> int:
@@ -69,7 +72,16 @@ class View:
             demand=self.demand[members],
             arcs=np.column_stack([place[self.arcs[kept, :2]], self.arcs[kept, 2]]),
             fields=tuple(self.fields[each] for each in kept),
+            has_origin=self.has_origin and bool(place[-1] == len(members) - 1),
         )
+
+    def with_origin(self, start: IntArray) -> IntArray:
+        """Return the starts (n,) in this view from those of a plan."""
+        return np.append(start, 0) if self.has_origin else start
+
+    def without_origin(self, start: IntArray) -> IntArray:
+        """Return the starts of a plan from those (n,) in this view."""
+        return start[:-1] - start[-1] if self.has_origin else start
 
     def heaviest(self) -> dict[tuple[int, int], tuple[int, str]]:
         """Return the greatest weight from one activity to another, and its field."""

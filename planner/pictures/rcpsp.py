@@ -4,9 +4,10 @@ from dataclasses import replace
 from typing import cast
 
 import numpy as np
+from matplotlib.axes import Axes
 
 from planner.models.base.readable import counted
-from planner.models.base.timeline import packed
+from planner.models.base.timeline import Timeline, packed
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.table import table, timeline
@@ -45,7 +46,8 @@ def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
         bars = replace(bars, lanes=[""] * (int(lane.max()) + 1), lane=lane, labels=labels)
     figure, (axes,) = canvas(rows=min(len(bars.lanes), MOST_LANES))
     gantt(axes, bars)
-    if bound is not None:
+    _mark_dates(axes, bars)
+    if bound is not None and not instance.project.minimises_tardiness:
         charts.limit(axes, bound, f"lower bound {text(bound)}", "x")
     start, end = (list(map(text, rows[key])) for key in ("start", "end"))
     when = f"after {text(bars.end.max(), 'periods')}"
@@ -56,11 +58,26 @@ def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
         f"The project ends {when}; its critical path has "
         f"{counted(int(critical.sum()), 'activity', 'activities')}."
     )
+    if instance.project.dates.has_dues:
+        late = np.count_nonzero(instance.project.dates.tardiness(instance.project.ends(plan)))
+        caption += f" {counted(int(late), 'activity is', 'activities are')} late."
     chain = [
         {"critical": names[each], "start": start[each], "end": end[each]}
         for each in np.flatnonzero(critical)[:MOST_ROWS].tolist()
     ]
     return Picture("schedule", "Schedule", caption, figure, chain)
+
+
+def _mark_dates(axes: Axes, bars: Timeline) -> None:
+    """Mark releases, deadlines and due dates in the lanes, where each activity has its own."""
+    if bars.labels is not None:
+        return
+    for name, marker in (("earliest_start", ">"), ("latest_end", "<"), ("due", "d")):
+        times = np.array(bars.details.get(name, ()), float)
+        shown = np.flatnonzero((times >= 0) & (times <= axes.get_xlim()[1]))
+        if len(shown):
+            lanes = bars.lane[shown]
+            axes.plot(times[shown], lanes, marker, mfc="white", mec="k", clip_on=False, label=name)
 
 
 @guarded

@@ -23,9 +23,12 @@ def answer_for(
     certificate = None
     if proved is not None:
         certificate = BoundsCertificate(value=float(proved[0]), proof=proved[1])
+    if start is None:
+        return Answer(certificate=certificate, **more)
+    start = view.without_origin(start)
     return Answer(
-        plan=None if start is None else SchedulePlan(start=start),
-        objective=None if start is None else float((start + view.duration).max()),
+        plan=SchedulePlan(start=start),
+        objective=float((view.with_origin(start) + view.duration).max()),
         certificate=certificate,
         **more,
     )

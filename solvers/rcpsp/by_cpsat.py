@@ -38,7 +38,7 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
         return none
     best = _first(instance, run, generates=True)
     if best.start is not None:
-        run.previous = SchedulePlan(start=best.start)
+        run.previous = SchedulePlan(start=view.without_origin(best.start))
     if view.activities > (LARGEST if best.start is None else _OPENING):
         return best.answer() if best.is_closed else None
     best.shave(lambda: run.stopping() is not None, is_deep=False)
@@ -54,7 +54,7 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if best.start is None:
         return None
     _certify(best, probes)
-    run.previous = SchedulePlan(start=best.start)
+    run.previous = SchedulePlan(start=view.without_origin(best.start))
     return _answer(best) if best.is_closed else None
 
 
@@ -89,7 +89,7 @@ def _first(instance: Rcpsp, run: Run, *, generates: bool) -> Incumbent:
     view = instance.view
     best = Incumbent(view, run)
     if isinstance(run.previous, SchedulePlan):
-        best.offer("schedules", run.previous.start)
+        best.offer("schedules", view.with_origin(run.previous.start))
     if generates and not has_cycle(view):
         best.offer("schedules", serial(network(view), sgs.priorities(view, "lft")))
     if best.start is None:

@@ -15,6 +15,8 @@ MOST_RELAXED = 2_000
 def headline(instance: Rcpsp, plan: RcpspPlan, outcome: Outcome) -> Headline:
     """Return the critical path, the makespan and the end date."""
     activities = counted(len(plan.start), "activity", "activities")
+    if instance.project.minimises_tardiness:
+        return _tardiness(activities, outcome)
     path = named(outcome.metrics["critical_path"])
     end = outcome.metrics.get("end_date")
     baseline = Baseline(name="the best priority rule", method="sgs", options={"samples": 0})
@@ -27,8 +29,20 @@ def headline(instance: Rcpsp, plan: RcpspPlan, outcome: Outcome) -> Headline:
     )
 
 
+def _tardiness(activities: str, outcome: Outcome) -> Headline:
+    """Return the late activities, the weighted tardiness and the end of the project."""
+    late = outcome.metrics["late_activities"]
+    end = outcome.metrics.get("end_date")
+    when = f"on {end}" if end else f"after {counted(int(outcome.metrics['makespan']), 'period')}"
+    return Headline(
+        decision=f"Schedule {activities} with {named(late) if late else 'none'} late",
+        outcome="weighted tardiness {}",
+        remark=f"The project ends {when}.",
+    )
+
+
 def _without_resources(instance: Rcpsp, outcome: Outcome) -> str:
-    """Return a sentence on the makespan that precedences and time lags alone allow."""
+    """Return a sentence on the makespan that precedences, lags and releases alone allow."""
     if not instance.project.is_plain or instance.view.activities > MOST_RELAXED:
         return ""
     view = instance.view

@@ -58,6 +58,7 @@ class Incumbent:
         """Keep a schedule (n,) if it is the shortest so far."""
         # Rounding down keeps every order and lag, which are multiples of the period.
         start = np.asarray(start - start % self.view.period)
+        start = self.view.with_origin(self.view.without_origin(start))
         with self._lock:
             if self.start is None or makespan(self.view, start) < self.ceiling:
                 self.start, self.ceiling = start, makespan(self.view, start)

@@ -4,6 +4,7 @@ import importlib
 from typing import Any
 
 from planner.models.rcpsp.instance import Rcpsp
+from planner.models.rcpsp.tardiness import EXACT
 from planner.solvers.contract import Answer, Method, Run
 from planner.solvers.rcpsp import branching, sgs
 from planner.solvers.rcpsp.shaving import PROBES
@@ -16,12 +17,20 @@ _BREAK_HORIZON = 5_000_000
 def _unless_plain(instance: Rcpsp) -> str | None:
     if instance.project.is_plain:
         return None
+    if instance.project.minimises_tardiness:
+        return "it only minimises the makespan; use `cpsat`"
     return "it does not support modes, budgets or breaks; use `cpsat`"
 
 
 def _too_long(instance: Rcpsp) -> str | None:
     if instance.project.has_breaks and instance.project.horizon > _BREAK_HORIZON:
         return f"with breaks it handles at most {_BREAK_HORIZON:,} periods; use longer periods"
+    project = instance.project
+    if (
+        project.minimises_tardiness
+        and project.dates.weighted_tardiness(2 * project.horizon) > EXACT
+    ):
+        return "the weighted tardiness could exceed 10^15; use smaller weights or longer periods"
     return None
 
 

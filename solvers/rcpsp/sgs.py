@@ -28,6 +28,8 @@ def refuses(instance: Rcpsp) -> str | None:
     """Say why an instance is not for this method, or return `None`."""
     if instance.view.activities > LARGEST:
         return f"it handles up to {LARGEST:,} activities; use `cpsat`"
+    if instance.project.dates.has_deadlines:
+        return "meeting a `latest_end` needs search; use `cpsat`"
     if has_cycle(instance.view):
         return "maximum lags form a cycle, which needs search; use `cpsat`"
     return None

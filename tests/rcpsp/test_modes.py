@@ -4,6 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from project_brute_force import has_plan
 from repeats import repeated
 
 import planner as pl
@@ -49,58 +50,6 @@ RESOURCEAVAILABILITIES:
     3    6
 """
 MMLIB = MM.replace("RESOURCEAVAILABILITIES:", "\n RESOURCE AVAILABILITIES ").replace("  ", "\t")
-
-
-def placements(data, activity, horizon):
-    """Yield start, end and demand of every way to run an activity within a horizon."""
-    for mode in activity.get("modes", [activity]):
-        demand = activity["demand"] | mode["demand"]
-        off = {
-            time + shift
-            for resource in data["resources"]
-            for each in (resource.get("breaks", []) if demand.get(resource["name"]) else [])
-            for time in range(each["from"], each["to"])
-            for shift in range(0, 200, each.get("every", 200))
-        }
-        for start in range(horizon + 1):
-            work = [time for time in range(start, 200) if time not in off][: mode["duration"]]
-            end = work[-1] + 1 if work else start
-            is_whole = activity.get("pauses", True) or end - start == len(work)
-            if end <= horizon and is_whole and not (work and start in off):
-                yield start, end, demand
-
-
-def keeps(data, placed):
-    for each in data["activities"]:
-        for later in each["successors"]:
-            if later in placed and placed[later][0] < placed[each["name"]][1]:
-                return False
-    for lag in (each for each in data["time_lags"] if each["to"] in placed):
-        apart = placed[lag["to"]][0] - placed[lag["from"]][0]
-        if not lag.get("min", apart) <= apart <= lag.get("max", apart):
-            return False
-    return all(
-        each["capacity"]
-        >= sum(
-            demand.get(each["name"], 0)
-            for start, end, demand in placed.values()
-            if "renewable" in each or start <= time < end
-        )
-        for each in data["resources"]
-        for time, _, _ in placed.values()
-    )
-
-
-def has_plan(data, horizon):
-    ways = [(each["name"], list(placements(data, each, horizon))) for each in data["activities"]]
-
-    def extend(placed):
-        if len(placed) == len(ways):
-            return True
-        name, options = ways[len(placed)]
-        return any(keeps(data, more := placed | {name: way}) and extend(more) for way in options)
-
-    return extend({})
 
 
 @repeated("seed", range(400), quick=10)

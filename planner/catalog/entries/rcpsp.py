@@ -5,7 +5,7 @@ from planner.catalog.problem import Problem
 PROBLEM = Problem(
     name="rcpsp",
     title="Project scheduling (RCPSP)",
-    summary="Schedule activities with precedences and limited resources for the least makespan.",
+    summary="Schedule activities with limited resources for the least makespan or tardiness.",
     task="scheduling",
     models="planner.models.rcpsp",
     solvers="planner.solvers.rcpsp",

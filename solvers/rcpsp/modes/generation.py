@@ -1,21 +1,20 @@
 """Schedules without a solver: modes that keep the budgets, then serial generation."""
 
-import bisect
-import heapq
-import itertools
-from array import array
 from collections.abc import Callable, Iterator
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.rcpsp.lags import tails
+from planner.models.rcpsp.lags import Paths, latest_starts, tails
 from planner.models.rcpsp.plan import RcpspPlan
-from planner.models.rcpsp.project import NO_START, Project
+from planner.models.rcpsp.project import Project
+from planner.solvers.rcpsp.modes.serial import Placed, Serial
 
 _FRESH = 15
-_MANY = 30
-"""Ends of full stretches from which it pays to drop all gaps that are too short at once."""
+_RETRIES = 100
+"""Failures before the first schedule that do not count as samples; at most one per activity."""
+_BLAME = 0.5
+"""What a failure adds to the cost of a mode involved, per mean duration that another would save."""
 
 
 def improving(
@@ -25,11 +24,12 @@ def improving(
     samples: int,
     stop: Callable[[], bool],
 ) -> Iterator[RcpspPlan]:
-    """Yield ever shorter plans with modes of low `cost` (M,); none where lags run in a circle.
+    """Yield ever better plans with modes of low `cost` (M,).
 
-    The first samples place long tails first. Later ones change a few modes and the order of the
-    plan at hand, and replace it unless they are much worse (threshold accepting). Each is pushed
-    to the end and back (Valls, Ballestin, Quintanilla 2005), unless breaks tie it to its dates.
+    The first samples place urgent activities first. Later ones change a few modes and the order of
+    the plan at hand, and replace it unless they are much worse (threshold accepting). Each is
+    pushed to the end and back (Valls, Ballestin, Quintanilla 2005), unless it is tied to its dates.
+    Slow modes that break a maximum lag or a deadline become more expensive.
     """
     # A mode that fits only before the recurring breaks begin may find no start: avoid it if we can.
     always_fits = project.usable & np.isinf(project.last_start)
@@ -37,10 +37,16 @@ def improving(
     cost = np.where(allowed, cost / (cost.mean() or 1), np.inf)
     count, spread = len(project.first), project.duration.mean()
     extra = cost - project.least(cost)[project.owner]
+    slowness = (project.duration - project.relaxed.duration[project.owner]) / (spread or 1)
+    forward = Serial(project)
+    justifying = [Serial(project, backwards=True), forward] if forward.is_reversible else []
+    tolerance = 0.05 * spread * (project.dates.weight.max() if project.minimises_tardiness else 1)
     best = score = np.inf
     kept: RcpspPlan | None = None
-    for sample in itertools.takewhile(lambda _: not stop(), range(samples)):
+    sample, retries = 0, min(_RETRIES, count)
+    while sample < samples and not stop():
         old = None if sample < _FRESH else kept
+        sample += 1
         wish = cost + rng.random(len(cost)) * rng.choice([0.02, 0.1, 0.3]) * min(1, 100 / count)
         modes = np.lexsort((wish, project.owner))[project.first]
         if old is not None:
@@ -53,41 +59,64 @@ def improving(
             continue
         tail = _tails(project, modes)
         noise = rng.normal(0, spread, count) * (rng.random(count) < 3 / count)
-        priority = noise + (-tail if old is None else old.start)
-        directions = (project.arcs, project.arcs[:, [1, 0, 2, 3]], project.arcs)
-        for arcs in directions[: 1 if project.has_breaks or kept is None else 3]:
-            if (placed := _serial(project, modes, arcs, priority.tolist(), stop)) is None:
-                return
-            start, end = placed
-            priority = -1.0 * end
-        if end.max() >= NO_START:
+        placed = Placed(blamed=list(tail.cycle))
+        if not tail.cycle:
+            priority = _urgency(project, modes, tail.length, rng) if old is None else old.start
+            placed = forward.place(modes, (priority + noise).tolist(), stop)
+        for scheme in justifying if kept is not None else ():
+            placed = scheme.reversed(modes, placed, stop)
+        if placed.start is None or placed.end is None:
+            is_blamed = np.isin(project.owner, placed.blamed)
+            cost = cost + _BLAME * slowness * is_blamed
+            if kept is None and retries:
+                sample -= 1
+                retries -= 1
             continue
-        # The mean tells apart the many plans of one makespan.
-        new = end.max() + (start + tail).mean()
-        if new <= score + 0.05 * spread * rng.random():
-            score, kept = new, project.plan(start, modes)
-        if end.max() < best:
-            best = end.max()
-            yield project.plan(start, modes)
+        value = project.value(placed.end)
+        # The mean tells apart the many plans of one value.
+        new = value + (placed.start + tail.length).mean()
+        if new <= score + tolerance * rng.random():
+            score, kept = new, project.plan(placed.start, modes)
+        if value < best:
+            best = value
+            yield project.plan(placed.start, modes)
 
 
 def path_of_cheapest(project: Project, cost: FloatArray) -> int:
     """Return about how long the critical path is with the modes of least `cost` (M,)."""
     modes = np.lexsort((cost, ~project.usable, project.owner))[project.first]
-    return int(_tails(project, modes).max())
+    return int(_tails(project, modes).length.max())
 
 
-def _tails(project: Project, modes: IntArray) -> IntArray:
-    return tails(project.realised(project.plan(0 * modes, modes))).length
+def _tails(project: Project, modes: IntArray) -> Paths:
+    return tails(project.realised(project.plan(0 * modes, modes)))
+
+
+def _urgency(
+    project: Project, modes: IntArray, tail: IntArray, rng: np.random.Generator
+) -> IntArray:
+    """Return priorities (n,): the latest starts that meet the dates and a likely makespan."""
+    dates = project.dates
+    if not (dates.has_deadlines or project.minimises_tardiness):
+        return -tail
+    view = project.realised(project.plan(0 * modes, modes))
+    busiest = (view.energy.sum(axis=0) // np.maximum(view.capacity, 1)).max(initial=0)
+    makespan = max(int((project.early + tail).max()), int(busiest))
+    target = np.full(len(modes), makespan)
+    if project.minimises_tardiness:
+        # If not all can be on time, those that cost little per period of work should wait.
+        periods_per_cost = (view.duration + 1) / np.maximum(dates.weight, 1)
+        patience = rng.random() * makespan * periods_per_cost / periods_per_cost.max()
+        due = np.maximum(dates.due, 0) + patience.astype(np.int64)
+        target = np.where(dates.weight > 0, due, due[dates.weight > 0].max(initial=0) + makespan)
+    return latest_starts(view, np.minimum(target, dates.latest_end))
 
 
 def left_shifted(project: Project, plan: RcpspPlan) -> RcpspPlan:
     """Return a plan in which nothing waits without cause, unless lags stand in the way."""
     modes = project.chosen(plan)
-    placed = _serial(project, modes, project.arcs, plan.start.tolist(), lambda: False)
-    if placed is None or (placed[0] > plan.start).any():
-        return plan
-    return project.plan(placed[0], modes)
+    start = Serial(project).place(modes, plan.start.tolist(), lambda: False).start
+    return plan if start is None or (start > plan.start).any() else project.plan(start, modes)
 
 
 def _make_affordable(
@@ -113,64 +142,3 @@ def _make_affordable(
         else:
             weight[over <= 0] /= 1.5
     return False
-
-
-def _serial(
-    project: Project,
-    modes: IntArray,
-    arcs: IntArray,
-    priority: list[float],
-    stop: Callable[[], bool],
-) -> IntArray | None:
-    """Return starts and ends (2, n); `None` where time is up or the arcs run in a circle."""
-    count, ends = len(modes), [0] * len(modes)
-    leaving: list[list[list[int]]] = [[] for _ in modes]
-    for source, *arc in arcs.tolist():
-        leaving[source].append(arc)
-    waiting = np.bincount(arcs[:, 1], minlength=count).tolist()
-    ready = sorted((priority[each], each) for each in range(count) if not waiting[each])
-    start, times = [0] * count, array("q", [0])
-    free = np.asfortranarray(np.tile(project.capacity, (2 * count + 1, 1)))
-    for _ in modes:
-        if not ready or stop():
-            return None
-        _, activity = heapq.heappop(ready)
-        begin, end = _place(project, modes[activity], start[activity], times, free)
-        start[activity], ends[activity] = begin, end
-        for target, lag, from_end in leaving[activity]:
-            start[target] = max(start[target], (end if from_end else begin) + lag)
-            waiting[target] -= 1
-            if not waiting[target]:
-                heapq.heappush(ready, (priority[target], target))
-    return np.array([start, ends], np.int64)
-
-
-def _place(
-    project: Project, mode: int, begin: int, times: "array[int]", free: IntArray
-) -> tuple[int, int]:
-    """Book the first stretch from `begin` on that has room; `free[k]` holds from `times[k]` on."""
-    held, since = project.held[mode], bisect.bisect(times, begin) - 1
-    duration = int(project.duration[mode])
-    is_full = np.zeros(len(times) - since + 1, bool)
-    for resource in held.nonzero()[0].tolist():
-        is_full[1:] |= free[since : len(times), resource] < held[resource]
-    edges = np.frombuffer(times, np.int64)[since:][is_full[1:] != is_full[:-1]]
-    if len(edges) > _MANY:
-        is_kept = np.ones(len(edges), bool)
-        is_kept[1:-1] = (edges[2::2] - edges[1:-1:2] >= duration).repeat(2)
-        edges = edges[is_kept]
-    for full, past in edges.reshape(-1, 2).tolist():
-        if full >= begin + duration:
-            begin = project.next_start(mode, begin)
-            if full >= project.end(mode, begin):
-                break
-        begin = max(begin, past)
-    begin = project.next_start(mode, begin)
-    end = int(project.end(mode, begin))
-    for time in (begin, end):
-        at = bisect.bisect(times, time)
-        if times[at - 1] < time:
-            free[at : len(times) + 1] = free[at - 1 : len(times)]
-            times.insert(at, time)
-    free[bisect.bisect_left(times, begin) : bisect.bisect_left(times, end)] -= held
-    return begin, end

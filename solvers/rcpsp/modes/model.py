@@ -10,8 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
-from planner.models.rcpsp.lags import heads, tails
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.rcpsp.lags import earliest_starts, latest_starts
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
 from planner.solvers.engines.cp_model import load_cp_model
@@ -27,8 +27,9 @@ def breaks_met(project: Project, ceiling: int) -> int:
 
 
 class Programme:
-    """The shortest plan with a makespan from `floor` to `ceiling`, no less than any path.
+    """The best plan with an objective from `floor` to `ceiling`, which the lags alone allow.
 
+    A `horizon` limits the makespan further.
     Raises `TimeoutError` if `stop` says so while it is built.
     """
 
@@ -39,6 +40,7 @@ class Programme:
         ceiling: int,
         hint: RcpspPlan | None,
         stop: Callable[[], bool],
+        horizon: int | None = None,
     ) -> None:
         self._project, self._cp, self._stop = project, load_cp_model(), stop
         self.model = model = self._cp.CpModel()
@@ -46,10 +48,20 @@ class Programme:
         self._chosen: dict[int, Any] = {}
         known = hint or project.plan(0 * project.first, project.first)
         self._hint = np.c_[project.chosen(known), known.start, project.realised(known).duration]
-        windows = np.c_[heads(view).length, ceiling - tails(view).length].tolist()
+        dates = project.dates
+        deadline = dates.deadlines(ceiling) if project.minimises_tardiness else dates.latest_end
+        if horizon is None:
+            horizon = project.horizon if project.minimises_tardiness else ceiling
+        early = earliest_starts(view, dates.earliest_start)
+        late = latest_starts(view, np.minimum(deadline, horizon))
+        windows = np.c_[early, late].tolist()
         spans = [self._activity(at, *window) for at, window in enumerate(windows)]
         self._starts, ends = [each[0] for each in spans], [each[2] for each in spans]
-        makespan = self._variable([[floor, ceiling]], self._hint[:, 1:].sum(axis=1).max())
+        hinted_ends = self._hint[:, 1:].sum(axis=1)
+        shortest = 0 if project.minimises_tardiness else floor
+        makespan = self._variable([[shortest, horizon]], hinted_ends.max())
+        for each in np.flatnonzero(deadline < horizon).tolist():
+            model.add(ends[each] <= int(deadline[each]))
         for source, target, lag, from_end in project.arcs.tolist():
             model.add(self._starts[target] >= (ends if from_end else self._starts)[source] + lag)
         for last in np.setdiff1d(project.owner, project.arcs[project.arcs[:, 3] == 1, 0]):
@@ -57,13 +69,28 @@ class Programme:
         intervals = [model.new_interval_var(*each, "") for each in spans]
         for resource in range(view.resources):
             self._resource(resource, intervals, makespan)
-        model.minimize(makespan)
+        if project.minimises_tardiness:
+            tardiness = self._tardiness(ends, hinted_ends)
+            model.add_linear_constraint(tardiness, floor, ceiling)
+            model.minimize(tardiness)
+        else:
+            model.minimize(makespan)
 
     def plan(self, values: FloatArray) -> RcpspPlan:
         """Return the plan from the values of the variables."""
         start = np.rint(values[[each.index for each in self._starts]]).astype(np.int64)
         modes = [mode for mode, chosen in self._chosen.items() if values[chosen.index]]
         return self._project.plan(start, np.array(modes, np.int64))
+
+    def _tardiness(self, ends: list[Any], hinted_ends: IntArray) -> Any:
+        """Return the weighted tardiness as an expression."""
+        dates = self._project.dates
+        most, hinted = dates.tardiness(self._project.horizon), dates.tardiness(hinted_ends)
+        weighted = np.flatnonzero(dates.weight).tolist()
+        periods = [self._variable([[0, int(most[each])]], hinted[each]) for each in weighted]
+        for each, late in zip(weighted, periods, strict=True):
+            self.model.add_max_equality(late, [0, ends[each] - int(dates.due[each])])
+        return self._cp.LinearExpr.weighted_sum(periods, dates.weight[weighted].tolist())
 
     def _variable(self, ranges: list[list[int]], hint: int) -> Any:
         made = self.model.new_int_var_from_domain(self._cp.Domain.from_intervals(ranges), "")

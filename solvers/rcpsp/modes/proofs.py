@@ -81,7 +81,10 @@ def _duals(project: Project, blocks: object, least: FloatArray, run: Run) -> Flo
     cost, most = np.zeros(matrix.shape[1]), np.full(matrix.shape[1], np.inf)
     cost[-1], most[np.flatnonzero(~project.usable)] = 1, 0
     rows = np.r_[ones, least], np.r_[ones, least + np.inf]
-    duals = solve_lp(cost, matrix, *rows, 0 * cost, most, run=run).duals
+    lowest = np.zeros(len(cost))
+    if len(cost) > len(project.owner) + 1:  # The programme has starts.
+        lowest[len(project.owner) : -1] = project.dates.earliest_start
+    duals = solve_lp(cost, matrix, *rows, lowest, most, run=run).duals
     return None if duals is None else np.maximum(duals[len(ones) :], 0)
 
 
@@ -119,13 +122,14 @@ class Trees:
             return None
         rules = tree.Rules(self._project, horizon, self._prices)
         effort = tree.effort(self._project, horizon)
-        branches = self._search(rules, min(work, tree.WORK) // effort)
+        branches = self.search(rules, min(work, tree.WORK) // effort)
         self._spent += rules.passes * effort
         if branches is None:
             return None
         return TreeProof(horizon=horizon, prices=self._prices, branches=branches)
 
-    def _search(self, rules: tree.Rules, passes: int) -> IntArray | None:
+    def search(self, rules: tree.Rules, passes: int) -> IntArray | None:
+        """Return branches (k, 3) after which the rules leave nothing, if found within `passes`."""
         cases, branches = [rules.narrowed(rules.root)], []
         while cases:
             if (case := cases.pop()) is None:

@@ -1,4 +1,4 @@
-"""The least makespan with modes, budgets or breaks: prices, sampled schedules, CP-SAT, trees.
+"""Modes, budgets, breaks or tardiness: prices, sampled schedules, CP-SAT, trees.
 
 What only CP-SAT proves is its word, unless a tree of cases proves it again.
 """
@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.bounds import best_bound
 from planner.models.rcpsp.certificate import (
     BoundsCertificate,
@@ -22,13 +22,14 @@ from planner.models.rcpsp.certificate import (
     Proof,
 )
 from planner.models.rcpsp.instance import Rcpsp
-from planner.models.rcpsp.plan import RcpspPlan
-from planner.models.rcpsp.prices import Priced
+from planner.models.rcpsp.plan import ModesPlan, RcpspPlan, SchedulePlan
+from planner.models.rcpsp.prices import Priced, no_prices
 from planner.models.rcpsp.project import Project
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
 from planner.solvers.rcpsp.answers import impossible
+from planner.solvers.rcpsp.modes import multipliers
 from planner.solvers.rcpsp.modes.generation import improving, left_shifted, path_of_cheapest
 from planner.solvers.rcpsp.modes.model import Programme, breaks_met
 from planner.solvers.rcpsp.modes.proofs import Trees, best_prices, resource_prices
@@ -36,6 +37,8 @@ from planner.solvers.rcpsp.modes.proofs import Trees, best_prices, resource_pric
 _NAME = "CP-SAT"
 _TREES = 40_000_000
 """Work on trees, in `tree.effort`: about half a second."""
+_WORK_PER_STEP = 100_000
+"""Work on trees for each subgradient step that precedes them."""
 _SMALL = 15
 """Activities up to which a short tree is tried first; it saves loading the solvers."""
 _LARGE = 400
@@ -66,13 +69,13 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
         return none
     search.sample(5 if is_small else 1, 1.0)
     if is_small:
-        arcs, ends, resources = 0 * project.arcs[:, 0], 0 * project.first, 0 * project.capacity
-        search.certify(PricesProof(arcs=arcs, ends=ends, resources=resources), 0.2, _TREES // 40)
+        search.certify(no_prices(project), 0.2, _TREES // 40)
+    run.previous = search.plan
     return search.answer() if search.is_closed() else None
 
 
 def solve(instance: Rcpsp, run: Run) -> Answer:
-    """Return the best schedule and the strongest proof of its makespan."""
+    """Return the best schedule and the strongest proof of its objective."""
     project = instance.project
     if (none := _impossible(project)) is not None:
         return none
@@ -91,15 +94,16 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         note = f"The modes overlap too many breaks for {_NAME}; schedules were only sampled."
         answer = replace(search.answer(), notes=(note,))
         return answer if search.is_closed() else replace(answer, stopped_by=run.stopping())
+    search.find_first()
     if not is_large or search.plan is None:
         search.improve(0.25, **_SINGLE)
     if not search.is_closed():
         search.sample(6 * len(project.first), 0.2)
-        search.certify(prices, 0.06)
+        search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
         workers = run.budget.workers or min(8, max(2, os.cpu_count() or 2))
         few = {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
         search.improve(1.0, num_workers=workers, **few)
-    if search.floor > project.horizon:
+    if search.floor > project.worst:
         proof = Trees(project, prices, search.until(0.4)).refute(project.horizon, _TREES)
         if proof is None:
             return Answer(infeasible=True, solver=_NAME, backends=search.backends)
@@ -114,7 +118,7 @@ def _impossible(project: Project) -> Answer | None:
         resource = int(np.argmax(project.held[project.first[activity]] > project.capacity))
         certificate = DemandCertificate(activity=activity, resource=resource)
         return Answer(certificate=certificate, infeasible=True)
-    return impossible(project.relaxed)
+    return impossible(project.anchored)
 
 
 class _Search:
@@ -123,11 +127,17 @@ class _Search:
     def __init__(self, project: Project, run: Run) -> None:
         self._project, self._run = project, run
         self.plan: RcpspPlan | None = None
-        self._proved = best_bound(project.relaxed, 0)
-        self.floor, self._ceiling = self._proved[0], project.horizon + 1
+        self._proved: tuple[int, Proof] = (
+            multipliers.without_resources(project)
+            if project.minimises_tardiness
+            else best_bound(project.anchored, 0)
+        )
+        self.floor, self._ceiling = self._proved[0], project.worst + 1
         self._cost: FloatArray = project.duration.astype(float)
         self.deterministic = True
         self.backends: dict[str, str] = {}
+        if isinstance(run.previous, SchedulePlan | ModesPlan):
+            self._take("schedules", run.previous)
 
     def is_closed(self) -> bool:
         """Return whether the gap that was asked for is reached, or there is no plan."""
@@ -149,7 +159,9 @@ class _Search:
         """Return whether there is a plan, and the programme to improve it would be too large."""
         if self.plan is None or self.is_closed():
             return False
-        return breaks_met(self._project, self._ceiling) > _BREAKS
+        project = self._project
+        horizon = project.horizon if project.minimises_tardiness else self._ceiling
+        return breaks_met(project, horizon) > _BREAKS
 
     def price(self, prices: PricesProof, *, knows_paths: bool = False) -> Answer | None:
         """Take the bound and the costs of modes from prices; answer if they exclude every plan.
@@ -162,7 +174,8 @@ class _Search:
         cost = priced.cost.astype(float)
         if cost.any() and (knows_paths or path_of_cheapest(self._project, cost) < 1.25 * value):
             self._cost = cost
-        self.prove(value, prices)
+        if not self._project.minimises_tardiness:
+            self.prove(value, prices)
         return None
 
     def sample(self, samples: int, share: float) -> None:
@@ -173,13 +186,24 @@ class _Search:
             if self.is_closed():
                 return
 
-    def improve(self, share: float, **options: Any) -> None:
-        """Let CP-SAT go on from the best plan."""
+    def find_first(self) -> None:
+        """Without a plan, let CP-SAT try short horizons: the one that always suffices is slow."""
+        project = self._project
+        horizon = 2 * best_bound(project.anchored, 0)[0] + 1
+        horizon = max(horizon, 0 if project.minimises_tardiness else 2 * self.floor)
+        while self.plan is None and horizon < project.horizon:
+            self.improve(0.3, horizon, **_SINGLE, stop_after_first_solution=True)
+            horizon *= 2
+
+    def improve(self, share: float, horizon: int | None = None, **options: Any) -> None:
+        """Let CP-SAT go on from the best plan; with a `horizon`, only to find a plan within it."""
         if self.is_closed() or self._run.stopping() is not None:
             return
-        is_over, latest = self.until(0.9 * share), min(self._ceiling, self._project.horizon)
+        is_over, latest = self.until(0.9 * share), min(self._ceiling, self._project.worst)
         try:
-            built = Programme(self._project, self.floor, latest, self.plan, self.until(1.0))
+            built = Programme(
+                self._project, self.floor, latest, self.plan, self.until(1.0), horizon
+            )
         except TimeoutError:
             return
         outcome = solve_cpsat(
@@ -192,6 +216,8 @@ class _Search:
         self.deterministic &= options["num_workers"] == 1 and not is_over()
         if outcome.values is not None:
             self._take(_NAME, left_shifted(self._project, built.plan(outcome.values)))
+        if horizon is not None:
+            return
         if outcome.status is Status.INFEASIBLE and self.plan is None:
             self.floor = self._ceiling
         elif outcome.bound is not None:
@@ -202,11 +228,22 @@ class _Search:
         if self.plan is None:
             return
         is_over = self.until(share)
+        if self._project.minimises_tardiness:
+            self._certify_tardiness(self._project.ends(self.plan), work, is_over)
+            return
         trees = Trees(self._project, prices, is_over)
         for proof in trees.raised(self._proved[0], self._ceiling, work, self.is_closed()):
             self.prove(proof.horizon + 1, proof)
         if self._proved[0] < self._ceiling and not is_over():
-            self.prove(*best_bound(self._project.relaxed, self._ceiling))
+            self.prove(*best_bound(self._project.anchored, self._ceiling))
+
+    def _certify_tardiness(self, end: IntArray, work: int, is_over: Callable[[], bool]) -> None:
+        if self._proved[0] >= self._ceiling:
+            return
+        known = multipliers.lagrangian(self._project, end, work // _WORK_PER_STEP, is_over)
+        self.prove(*known)
+        for proved in multipliers.by_trees(self._project, known, self._ceiling, work, is_over):
+            self.prove(*proved)
 
     def prove(self, value: int, proof: Proof) -> None:
         """Keep a proof if it is the strongest."""
@@ -219,6 +256,8 @@ class _Search:
         answer = replace(self._found(), deterministic=self.deterministic, backends=self.backends)
         if self.floor > self._proved[0]:
             says = f"{_NAME} reports that no plan is shorter than {self.floor} periods."
+            if self._project.minimises_tardiness:
+                says = f"{_NAME} reports that no plan has a weighted tardiness below {self.floor}."
             answer = replace(answer, solver_bound=float(self.floor), solver=_NAME, notes=(says,))
         if self.is_closed():
             return replace(answer, stopped_by="gap" if self.floor < self._ceiling else None)
@@ -233,9 +272,9 @@ class _Search:
         return share * min(math.inf if left is None else left, 120 if share < 1 else math.inf)
 
     def _take(self, phase: str, plan: RcpspPlan) -> None:
-        makespan = int((plan.start + self._project.realised(plan).duration).max())
-        if makespan <= self._ceiling:
-            self.plan, self._ceiling = plan, makespan
+        value = self._project.value(self._project.ends(plan))
+        if value <= self._ceiling:
+            self.plan, self._ceiling = plan, value
             self._run.report(phase, answer=self._found(), bound=float(self.floor))
 
     def _found(self) -> Answer:

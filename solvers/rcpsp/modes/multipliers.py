@@ -1,0 +1,130 @@
+"""Proofs for the weighted tardiness: Lagrange multipliers by subgradient steps, then trees."""
+
+import math
+from collections.abc import Callable, Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.rcpsp import tardiness, tree
+from planner.models.rcpsp.certificate import TardinessProof
+from planner.models.rcpsp.prices import no_prices
+from planner.models.rcpsp.project import Project
+from planner.models.rcpsp.tardiness import SCALE, Multipliers, Relaxation
+from planner.solvers.rcpsp.modes.proofs import Trees
+
+Proved = tuple[int, TardinessProof]
+
+_MEMORY = 0.7
+"""Share of the last direction in the next one; it damps the zigzag of subgradients."""
+_PATIENCE = 15
+"""Steps without a better bound after which the step length shrinks."""
+
+
+def without_resources(project: Project) -> Proved:
+    """Return the weighted tardiness if every activity ends as early as lags and breaks allow."""
+    none = np.zeros(0, np.int64)
+    proof = TardinessProof(
+        periods=none,
+        horizon=0,
+        budgets=0 * project.capacity[~project.renewable],
+        arcs=0 * project.arcs[:, 0],
+        kept=none,
+    )
+    return tardiness.proved(project, proof, 0), proof
+
+
+def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], bool]) -> Proved:
+    """Return the best bound within some `steps`, which aim at a plan with the ends `end` (n,)."""
+    target = project.value(end)
+    horizon = min(int(end.max()), tardiness.longest_horizon(project))
+    kept = _tightest_forest(project)
+    relaxation = Relaxation(project, horizon, kept)
+    capacity = np.maximum(project.capacity, 1)
+    renewable = project.renewable
+    # Each constraint is divided by a typical violation, so that one step length suits all.
+    size = np.r_[
+        np.tile(capacity[renewable], horizon),
+        capacity[~renewable] / math.sqrt(len(end)),
+        np.full(len(project.arcs), 2 * project.duration.mean() + 1),
+    ]
+    cuts = [horizon * int(renewable.sum()), len(size) - len(project.arcs)]
+    prices = best_prices = direction = np.zeros(len(size))
+    best, length, stalled = -math.inf, 0.5, 0
+    for _ in range(steps):
+        periods, budgets, arcs = np.split(prices, cuts)
+        by_period = periods.reshape(horizon, int(renewable.sum()))
+        cost, offset = relaxation.priced(Multipliers(by_period, budgets, arcs))
+        value = relaxation.least(cost) + offset
+        stalled += 1
+        if value > best:
+            best, best_prices, stalled = value, prices, 0
+        elif stalled % _PATIENCE == 0:
+            length *= 0.6
+        if best > target - 0.9 or length < 1e-3 or stop():
+            break
+        excess = _excess(project, relaxation, cost, horizon) / size
+        direction = _MEMORY * direction + (1 - _MEMORY) * excess
+        direction[(prices == 0) & (direction < 0)] = 0
+        if not direction.any():
+            break
+        step = length * (target - value) / float(np.square(direction).sum())
+        prices = np.maximum(prices + (1 - _MEMORY) * step * direction / size, 0)
+    periods, budgets, arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
+    proof = TardinessProof(periods=periods, horizon=horizon, budgets=budgets, arcs=arcs, kept=kept)
+    if not tardiness.is_shaped(project, proof):
+        return without_resources(project)
+    return tardiness.proved(project, proof, 0), proof
+
+
+def by_trees(
+    project: Project, known: Proved, ceiling: int, work: int, stop: Callable[[], bool]
+) -> Iterator[Proved]:
+    """Yield ever better bounds up to `ceiling`, which is tried first, within `work` of effort."""
+    if not tree.fits(project, project.horizon):
+        return
+    floor, proof = known
+    trees = Trees(project, no_prices(project), stop)
+    passes = min(work, tree.WORK) // tree.effort(project, project.horizon)
+    goal = ceiling
+    while floor < goal and passes > 0 and not stop():
+        rules = tardiness.Rules(project, proof, goal - 1)
+        branches = trees.search(rules, passes * 2 // 3)
+        passes -= rules.passes + 1
+        if branches is None:
+            ceiling = goal - 1
+        else:
+            floor = goal
+            yield floor, proof.model_copy(update={"branches": branches})
+        goal = floor + math.ceil((ceiling - floor) / 3)
+
+
+def _excess(project: Project, relaxation: Relaxation, cost: FloatArray, horizon: int) -> FloatArray:
+    """Return by how much the relaxation's solution violates each constraint with a multiplier."""
+    own_mode, start = relaxation.cheapest(cost)
+    modes = project.first + own_mode
+    change = np.zeros((horizon + 1, len(project.capacity)))
+    np.add.at(change, start, project.held[modes])
+    np.subtract.at(change, relaxation.end[modes, start], project.held[modes])
+    overload = (change.cumsum(axis=0)[:-1] - project.capacity)[:, project.renewable]
+    overspent = (project.demand[modes].sum(axis=0) - project.capacity)[~project.renewable]
+    too_early = [
+        reach[own_mode[source], start[source]] - start[target]
+        for reach, (source, target) in zip(
+            relaxation.reach, project.arcs[:, :2].tolist(), strict=True
+        )
+    ]
+    return np.concatenate([overload.ravel(), overspent, too_early])
+
+
+def _tightest_forest(project: Project) -> IntArray:
+    """Return the arcs of a spanning forest with little slack at the earliest starts (Kruskal)."""
+    source, target, weight = project.relaxed.arcs.T
+    slack = project.early[target] - project.early[source] - weight
+    component = np.arange(len(project.first))
+    kept = []
+    for arc in np.argsort(slack, kind="stable").tolist():
+        if component[source[arc]] != component[target[arc]]:
+            component[component == component[source[arc]]] = component[target[arc]]
+            kept.append(arc)
+    return np.array(kept, np.int64)
