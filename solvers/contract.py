@@ -12,6 +12,7 @@ from typing import Any, Literal
 import numpy as np
 
 from planner.models.base.artefacts import Certificate, Plan
+from planner.models.base.errors import StoppedError
 from planner.models.base.evaluation import Reason
 
 Proves = Literal["exact", "bounded", "heuristic", "baseline"]
@@ -166,6 +167,9 @@ WITHOUT_PLAN = 10
 _ALIKE = 1e-9
 """Relative difference of two distances from the bound that is rounding."""
 
+_NOTICED = 0.2
+"""Processor seconds after which the pace of the machine is known."""
+
 Listener = Callable[[Progress, Answer | None], None]
 
 
@@ -217,6 +221,30 @@ class Run:
         if self.stop_event.is_set():
             return "interrupt"
         return "time" if self.remaining() == 0.0 or self._is_cut_off() else None
+
+    def check(self) -> None:
+        """Raise `StoppedError` if the method should stop now: for leaving a deep search."""
+        if self.stopping() is not None:
+            raise StoppedError
+
+    def part(
+        self, share: float = 1.0, seconds: float | None = None, *, recheck: float = 0.0
+    ) -> "Part":
+        """Return a run for one step of a method, which ends with this run at the latest.
+
+        Parameters
+        ----------
+        share
+            Its share of the time left; no limit where this run has none.
+        seconds
+            The most that it may take, with or without a time limit.
+        recheck
+            Processor seconds before the time limit that it leaves for the re-check.
+        """
+        left = self.remaining()
+        if left is not None:
+            seconds = share * left if seconds is None else min(seconds, share * left)
+        return Part(self, seconds, recheck)
 
     def _is_cut_off(self) -> bool:
         cutoff = self.budget.cutoff
@@ -294,14 +322,58 @@ class Run:
 
 
 class Part(Run):
-    """A run that ends with another one, or after its own `seconds`; its reports go nowhere."""
+    """A share of a run, as `Run.part` returns it. It never outlasts the whole.
 
-    def __init__(self, whole: Run, seconds: float | None) -> None:
+    It has the seed, the stop event and the cutoff of the whole. Its reports go nowhere.
+    """
+
+    def __init__(self, whole: Run, seconds: float | None, recheck: float = 0.0) -> None:
         spent = whole.elapsed()
-        limit = None if seconds is None else spent + seconds
-        super().__init__(replace(whole.budget, time_limit=limit), seed=whole.seed, elapsed=spent)
+        times = [each for each in (seconds, whole.remaining()) if each is not None]
+        budget = replace(whole.budget, time_limit=spent + min(times) if times else None)
+        super().__init__(budget, seed=whole.seed, elapsed=spent, stop=whole.stop_event)
+        self.ended_by: StopReason | None = None
+        """Why `stopping` or `lacks` told it, or a part of it, to end; `None` if they did not."""
         self._whole = whole
+        self._recheck = recheck
+        self._step_began = spent
+        self._began = time.monotonic(), time.process_time()
+
+    def remaining(self) -> float | None:
+        """Return the seconds left (never below zero), or `None` without a time limit."""
+        own = super().remaining()
+        left = self._whole.remaining()
+        if own is None or left is None:
+            return own
+        # The whole may already keep back time for the re-check.
+        kept = max(0.0, self._recheck * self._pace() - self._whole.reserve)
+        return max(0.0, min(own, left - kept))
+
+    def _pace(self) -> float:
+        """Return the wall-clock seconds per processor second: more than one on a busy machine."""
+        passed = time.monotonic() - self._began[0]
+        busy = time.process_time() - self._began[1]
+        return max(1.0, passed / busy) if busy > _NOTICED else 1.0
 
     def stopping(self) -> StopReason | None:
-        """Return why one of the two should stop."""
-        return self._whole.stopping() or super().stopping()
+        """Return why it or the whole should stop now, or `None`."""
+        return self._ends(self._whole.stopping() or ("time" if self.remaining() == 0.0 else None))
+
+    def lacks(self, seconds: float) -> bool:
+        """Return whether it should stop, or has no time for a step of so many seconds."""
+        left = self.remaining()
+        is_short = left is not None and left < seconds
+        return (self.stopping() or self._ends("time" if is_short else None)) is not None
+
+    def is_late(self) -> bool:
+        """Return whether it `lacks` the time that has passed since the last call."""
+        began = self._step_began
+        self._step_began = self.elapsed()
+        return self.lacks(self._step_began - began)
+
+    def _ends(self, reason: StopReason | None) -> StopReason | None:
+        if reason is not None:
+            self.ended_by = reason
+            if isinstance(self._whole, Part):
+                self._whole._ends(reason)
+        return reason

@@ -118,3 +118,14 @@ def repeated(loc: tuple[str | int, ...], names: Iterable[str]) -> Iterator[Issue
             message = f"`{name}` is the name of two of the {loc[-1]}"
             fix = "Give each a unique name."
             yield Issue(code="name-repeated", loc=(*loc, at, "name"), message=message, fix=fix)
+
+
+class StoppedError(Exception):
+    """Leaves a search whose run is over. Whoever started the search catches it."""
+
+
+class SpentError(Exception):
+    """Leaves a search that has used up its steps. Whoever gave it the steps catches it.
+
+    Unlike after `StoppedError`, the method goes on, and the outcome does not depend on a clock.
+    """

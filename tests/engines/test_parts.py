@@ -1,0 +1,60 @@
+"""Parts of a run: their time, and what ends them."""
+
+import pytest
+
+from planner.models.base.artefacts import Plan
+from planner.models.base.errors import StoppedError
+from planner.solvers.contract import Answer, Budget, Part, Run
+
+
+def half_spent():
+    return Run(Budget(time_limit=100.0), elapsed=50.0)
+
+
+def test_a_part_takes_a_share_but_never_more_than_the_whole_has():
+    """Seconds are a cap, and time that the whole keeps back later is lost to the part, too."""
+    run = half_spent()
+    assert run.part(0.2).remaining() == pytest.approx(10.0, abs=1.0)
+    assert run.part(0.2, 3.0).remaining() == pytest.approx(3.0, abs=1.0)
+    assert run.part(seconds=80.0).remaining() == pytest.approx(50.0, abs=1.0)
+    assert Part(run, None).remaining() == pytest.approx(50.0, abs=1.0)
+    assert Run().part(0.2).remaining() is None
+    assert Run().part(0.2, 3.0).remaining() == pytest.approx(3.0, abs=1.0)
+    part = run.part()
+    run.reserve = 45.0
+    assert part.remaining() == pytest.approx(5.0, abs=1.0)
+
+
+def test_a_part_leaves_time_for_the_recheck_and_tells_the_whole_of_its_end():
+    """What the run keeps back already is not kept back twice."""
+    run = half_spent()
+    run.reserve = 4.0
+    end = run.part(recheck=10.0)
+    assert end.remaining() == pytest.approx(40.0, abs=1.0)
+    assert end.stopping() is None
+    assert end.part(0.25).lacks(20.0)
+    assert end.ended_by == "time"
+
+
+def test_a_step_like_the_last_one_must_fit(monkeypatch):
+    """A step is late if the one before took longer than what is left."""
+    part, free = half_spent().part(), Run().part()
+    monkeypatch.setattr(Run, "elapsed", lambda run: 70.0)
+    assert not part.is_late()
+    monkeypatch.setattr(Run, "elapsed", lambda run: 90.0)
+    assert part.is_late()
+    assert not free.is_late()
+
+
+def test_a_part_ends_with_an_interrupt_and_with_the_cutoff():
+    """The cutoff waits for a plan of the whole, not of the part."""
+    run = Run(Budget(cutoff=1.0), elapsed=2.0)
+    part = run.part().part(seconds=60.0)
+    part.check()
+    run.report("first", answer=Answer(plan=Plan.model_construct()))
+    assert part.stopping() == "time"
+    run.stop()
+    assert part.stop_event.is_set()
+    assert part.stopping() == "interrupt"
+    with pytest.raises(StoppedError):
+        part.check()
