@@ -3,6 +3,7 @@
 from typing import Literal
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, Floats, IntArray
 from planner.models.base.artefacts import Certificate
@@ -83,12 +84,37 @@ def relaxation(view: View) -> Knapsack:
     whole = np.c_[np.zeros((len(model), kinds)), view.cold[model]]
     allowed = (uses <= limits)[:, :, :TIME].all(axis=2) & np.isfinite(whole)
     allowed[allowed[:, :kinds] @ count < view.replicas[model]] = False
+    charged_to = np.tile(np.arange(4 * kinds).reshape(kinds, 4), (2, 1))
+    is_limited = np.isfinite(limits)
+    if view.pins.any():
+        # A model's first pieces are its pinned copies: memory and slot are charged to their node.
+        # Their time stays with the cheapest kind, as another copy might serve the requests.
+        pinned, node = np.nonzero(view.pins)
+        nth_pin = np.arange(len(pinned)) - np.searchsorted(pinned, pinned)
+        piece = np.searchsorted(model, pinned) + nth_pin
+        kind = view.kind[node]
+        charged_to = np.tile(charged_to, (len(model), 1, 1))
+        charged_to[piece, :, :HOST] = 4 * kind[:, None, None] + np.array([MEMORY, SLOTS])
+        is_limited = np.isfinite(each).ravel()[charged_to]
+        allowed[piece[_overfilled(view).any(axis=1)[node]]] = False
     return Knapsack(
         cost=np.where(allowed, np.nan_to_num(whole) * share[:, None], np.inf),
-        uses=uses * np.isfinite(limits),
+        uses=uses * is_limited,
         budgets=np.nan_to_num(each * count[:, None], posinf=0).ravel(),
-        charged_to=np.tile(np.arange(4 * kinds).reshape(kinds, 4), (2, 1)),
+        charged_to=charged_to,
     )
+
+
+def _pinned_use(view: View) -> FloatArray:
+    """Return the memory and slots that `pin` takes, N x 2."""
+    model, node = np.nonzero(view.pins)
+    taken = [np.bincount(node, each, len(view.nodes)) for each in (view.size[model], None)]
+    return np.column_stack(taken)
+
+
+def _overfilled(view: View) -> NDArray[np.bool_]:
+    """Return whether `pin` alone exceeds the memory and the slots of each node, N x 2."""
+    return _pinned_use(view) > view.capacity[:, :HOST] * SLACK
 
 
 def fewest_nodes(view: View) -> int:
@@ -97,7 +123,8 @@ def fewest_nodes(view: View) -> int:
     need = view.uses(model, share, 1)
     need[view.cold[model].min(axis=1) == 0, :TIME] = 0
     pooled = np.sort(view.capacity * SLACK, axis=0)[::-1].cumsum(axis=0)
-    return int(max((pooled < need.sum(axis=0)).any(axis=1).sum() + 1, view.replicas.max()))
+    by_capacity = (pooled < need.sum(axis=0)).any(axis=1).sum() + 1
+    return int(max(by_capacity, view.replicas.max(), view.pins.any(axis=0).sum()))
 
 
 def check_certificate(instance: ModelPlacement, certificate: Proof) -> CheckedBound:
@@ -126,6 +153,8 @@ def check_certificate(instance: ModelPlacement, certificate: Proof) -> CheckedBo
 
 def shortage(view: View) -> Reason:
     """Return the plainest reason why an instance without a plan has none."""
+    if len(overfilled := np.argwhere(_overfilled(view))):
+        return _pins_do_not_fit(view, *overfilled[0])
     model, _ = pieces(view)
     size, pinned = view.size[model], view.replicas[model] > 0
     have, field, where = view.capacity.sum(axis=0), "nodes", "all nodes"
@@ -143,7 +172,23 @@ def shortage(view: View) -> Reason:
         message = (
             f"{who} need {a} of `{field}`; all nodes together have {b}. Raise it, or add nodes."
         )
+    elif view.pins.any():
+        field = "pin"
+        message = "No placement fits around the models in `pin`. Change it, or add nodes or memory."
     return Reason(code="models-without-room", constraint=field, where=where, message=message)
+
+
+def _pins_do_not_fit(view: View, node: int, resource: int) -> Reason:
+    need, have = (
+        readable(amount, SIZE) if resource == MEMORY else f"{amount:g}"
+        for amount in (_pinned_use(view)[node, resource], view.capacity[node, resource])
+    )
+    where = view.nodes[node]
+    message = (
+        f"The models that `pin` puts on `{where}` need {need} of `{LIMITS[resource]}`; it has "
+        f"{have} for resident models. Pin fewer models there, or raise it."
+    )
+    return Reason(code="models-without-room", constraint="pin", where=where, message=message)
 
 
 def explain(instance: ModelPlacement, plan: Placement, certificate: Proof | None) -> list[Reason]:
@@ -193,5 +238,6 @@ def _choices(view: View, node: int) -> tuple[IntArray, FloatArray]:
     hot, cold = state == HOT, state == COLD
     used = np.column_stack([hot @ view.size, hot.sum(axis=1), cold @ view.size])
     fits = (used <= view.capacity[node, :TIME] * SLACK).all(axis=1)
+    fits &= hot[:, view.pins[:, node]].all(axis=1)
     cost = np.choose(state[fits], [view.cold[:, view.kind[node]], 0.0, np.inf])
     return hot[fits].astype(int), cost

@@ -27,6 +27,7 @@ VIOLATIONS = {
     "node-busy": ("A node's utilisation exceeds `limits.busy`.", "0.9 with `busy: 0.8`"),
     "share-without-copy": ("The request shares of a model's copies do not add up to 1.", "no copy"),
     "replicas-missing": ("A model is resident on too few nodes.", "1 with `replicas: 2`"),
+    "pin-not-resident": ("A model is not resident on a node of its `pin`.", "`chat` on `gpu0`"),
     "not-loadable": (
         "An on-demand model is pinned, or fits only on other nodes.",
         "70 GB on 24 GB",
@@ -141,6 +142,13 @@ def exceeded(view: View, plan: Placement) -> Iterator[Violation]:
         )
     for at in np.flatnonzero(np.bincount(plan.model, plan.resident) < view.replicas):
         yield Violation(code="replicas-missing", constraint="models", where=view.models[at])
+    is_met = view.pins[plan.model, plan.node] & (plan.resident == 1)
+    if is_met.sum() < np.count_nonzero(view.pins):
+        missing = view.pins.copy()
+        missing[plan.model[is_met], plan.node[is_met]] = False
+        for model, node in np.argwhere(missing):
+            where = f"{view.models[model]} on {view.nodes[node]}"
+            yield Violation(code="pin-not-resident", constraint="pin", where=where)
     for at in np.flatnonzero(np.isinf(view.cold[plan.model, view.kind[plan.node]]) > plan.resident):
         where = f"{view.models[plan.model[at]]} on {view.nodes[plan.node[at]]}"
         yield Violation(code="not-loadable", constraint="models", where=where)

@@ -1,11 +1,12 @@
 """The instance of model placement: as a user writes it, its faults, and as arrays."""
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal
 
 import numpy as np
+from numpy.typing import NDArray
 from pydantic import Field
 from pydantic_core import PydanticCustomError
 
@@ -25,6 +26,7 @@ from planner.models.base.readable import counted
 from planner.models.base.record import Count, Index, Name, Record, Text
 from planner.models.base.rows import OR_FILE, RowError
 from planner.models.base.sidecar import Sidecar
+from planner.models.model_placement.pins import pin_matrix, unknown_names
 from planner.models.model_placement.trace import read_trace
 
 MOST_NODES, MOST_OPTIONS = 1_024, 200_000
@@ -103,6 +105,9 @@ class ModelPlacement(Instance):
     or numbers in the unit of the header (`time_ms`), else in `unit`, else in seconds."""
     batch: Count = 8
     """Requests per batch, for the metric `models_per_batch`."""
+    pin: Annotated[Mapping[Name, Name | tuple[Name, ...]], Field(max_length=20_000)] = {}
+    """Keeps a model resident on a node, or on each node of a list; it may have further resident
+    copies. Model names may contain `*`."""
 
     def node_names(self) -> list[str]:
         """Return the name of every single node."""
@@ -121,7 +126,7 @@ class ModelPlacement(Instance):
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the faults of models, nodes and trace."""
-        yield from (issues := [*_models(self), *_nodes(self)])
+        yield from (issues := [*_models(self), *_nodes(self)] or list(_pins(self)))
         try:
             if not issues and not self.view.rate.any():
                 yield _issue(
@@ -178,6 +183,19 @@ def _nodes(fields: ModelPlacement) -> Iterator[Issue]:
         yield from (replace(e, loc=("nodes",)) for e in repeated(("nodes",), fields.node_names()))
 
 
+def _pins(fields: ModelPlacement) -> Iterator[Issue]:
+    if not fields.pin:
+        return
+    names = [each.name for each in fields.models], fields.node_names()
+    yield from (issues := list(unknown_names(fields.pin, *names)))
+    if not issues:
+        pinned = pin_matrix(fields.pin, *names).sum(axis=1)
+        copies = np.maximum(pinned, [each.replicas or 1 for each in fields.models]).sum()
+        if copies * len({*map(figures, fields.nodes)}) > MOST_OPTIONS:
+            fix = f"Pin fewer: the limit is {MOST_OPTIONS:,} copies x node kinds."
+            yield _issue("out-of-range", f"{copies:,} copies are too many", fix, "pin")
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class View:
     """M models on N nodes of K kinds, in bytes and seconds; what does not limit is infinite."""
@@ -189,7 +207,7 @@ class View:
     work: FloatArray
     """M: the nodes' worth of time that a model takes."""
     replicas: IntArray
-    """M: at least one for pinned models."""
+    """M: at least one for pinned models, and at least the nodes that `pin` names."""
     kind: IntArray
     """N."""
     capacity: FloatArray
@@ -202,6 +220,8 @@ class View:
     """M x K: what the mean waiting grows by if all requests load there; infinite if forbidden."""
     trace: IntArray | None
     """The model of each request, in the order of time."""
+    pins: NDArray[np.bool_]
+    """M x N: where `pin` requires a resident copy."""
 
     def uses(self, model: IntArray, share: FloatArray, resident: IntArray | int) -> FloatArray:
         """Return what copies take of the four resources, copies x 4."""
@@ -231,12 +251,15 @@ def compile_view(fields: ModelPlacement) -> View:
     capacity = np.column_stack([room - nodes[:, 2:4], nodes[:, 4], busy])
     load = np.where(np.isnan(measured)[:, None], size[:, None] / kinds[:, 5], measured[:, None])
     replicas = np.array([max(each.replicas, int(each.pinned)) for each in models])
+    node_names = fields.node_names()
+    pins = pin_matrix(fields.pin, names, node_names)
+    replicas = np.maximum(replicas, pins.sum(axis=1))
     fits = size[:, None] <= kinds[:, 0] * SLACK
     fits[~fits.any(axis=1)] = True  # It has to be streamed, which any node can do.
     fits[replicas > 0] = False
     cold = np.where(fits, rate[:, None] * load / (rate.sum() or 1.0), np.inf)
     of_models = size, rate, rate * run_time, replicas
-    return View(names, fields.node_names(), *of_models, kind, capacity, room, load, cold, trace)
+    return View(names, node_names, *of_models, kind, capacity, room, load, cold, trace, pins)
 
 
 def _requests(trace: Sidecar, names: list[str], rate: FloatArray) -> tuple[IntArray, FloatArray]:

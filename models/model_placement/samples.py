@@ -21,4 +21,5 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         for at in range(count)
     ]
     head = {"problem": "model_placement", "schema_version": 1, "name": "random"}
-    return {**head, "models": models, "nodes": nodes}
+    pin = {f"m{at}": f"n{rng.integers(count)}" for at in range(2) if rng.random() < 0.2}
+    return {**head, "models": models, "nodes": nodes, "pin": pin}

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.prices import Knapsack
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
@@ -14,7 +14,13 @@ from planner.models.model_placement.plan import Placement
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.engines.prices import best_prices
-from planner.solvers.model_placement.greedy import NOISE, by_popularity, complete, rank
+from planner.solvers.model_placement.greedy import (
+    NOISE,
+    by_popularity,
+    complete,
+    pinned_copies,
+    rank,
+)
 
 CUTS = (0.95, 1.0, 0.9, 0.8)
 """Most of a node's time for one copy: fewer copies save memory, but leave no time to use it."""
@@ -33,6 +39,7 @@ def solve(instance: ModelPlacement, run: Run, rounds: int | None = None) -> Answ
         return replace(answer, infeasible=True)
     bound, prices, best = pooled.bound(relaxed.prices), relaxed.prices.reshape(-1, 4), (np.inf, 0)
     on_demand = _time_on_demand(view, pooled, relaxed.shares)
+    is_all_pinned = not _further_copies(view, pinned_copies(view), np.inf)[0].any()
 
     def offer(plan: Placement) -> float:
         nonlocal answer, best
@@ -43,7 +50,8 @@ def solve(instance: ModelPlacement, run: Run, rounds: int | None = None) -> Answ
 
     def pack(nodes: int, turn: int) -> float:
         capacity = view.capacity.copy()
-        capacity[np.lexsort(-capacity.T[::-1])[nodes:]] = 0
+        pinned_then_largest = np.lexsort([*-capacity.T[::-1], ~view.pins.any(axis=0)])
+        capacity[pinned_then_largest[nodes:]] = 0
         time = capacity[:, TIME]
         time = (time - MARGINS[turn % len(MARGINS)] * on_demand).clip(0.1 * time)
         packing = Packing(replace(view, capacity=capacity), prices, time, CUTS[turn % len(CUTS)])
@@ -57,7 +65,8 @@ def solve(instance: ModelPlacement, run: Run, rounds: int | None = None) -> Answ
     offer(by_popularity(view))
     # A packing is lost unless the swaps leave time to route it, twice.
     run.reserve += 2 * (run.elapsed() - begun)
-    for turn in range(rounds or max(2, min(24, 4_000 // len(view.models)))):
+    rounds = rounds or max(2, min(24, 4_000 // len(view.models)))
+    for turn in range(0 if is_all_pinned else rounds):
         if (turn and run.stopping()) or is_closed(best[0], bound, run.budget.gap):
             break
         pack(len(view.nodes), turn)
@@ -85,23 +94,38 @@ def _time_on_demand(view: View, pooled: Knapsack, shares: FloatArray | None) -> 
     return np.asarray((work / count)[view.kind])
 
 
+def _further_copies(view: View, pinned: Placement, most: float) -> tuple[IntArray, FloatArray]:
+    """Return each model's number of copies besides the `pinned` ones, and their total share.
+
+    `most` is the busy share of a node that one copy may take.
+    """
+    have = np.bincount(pinned.model, minlength=len(view.models))
+    left = (1.0 - np.bincount(pinned.model, pinned.share, len(view.models))).clip(0)
+    count = np.ceil(view.work * left / most - NOISE).astype(int)
+    count = np.maximum(count, view.replicas - have).clip(left > NOISE, len(view.nodes) - have)
+    return count, left
+
+
 class Packing:
     """Equal copies of the models, each on a node or outside, which is one more node.
 
     Every node also holds a blank copy that takes nothing, so that a move is a swap with it.
-    `time` is the busy share of each node that its residents may take.
+    `time` is the busy share of each node that its residents may take. The copies that `pin`
+    requires are not among them; they only reduce the capacity.
     """
 
     def __init__(self, view: View, prices: FloatArray, time: FloatArray, cut: float) -> None:
         self.view, self.outside = view, len(view.nodes)
-        count = np.ceil(view.work / (cut * time.max()) - NOISE).astype(int)
-        self.count = count = np.maximum(count, view.replicas).clip(1, self.outside)
+        self.pinned = pinned_copies(view, cut * time.max())
+        count, left = _further_copies(view, self.pinned, cut * time.max())
+        self.share = left / count.clip(1)
         model, blanks = np.repeat(np.arange(len(count)), count), self.outside + 1
-        need = view.uses(model, 1 / count[model], 1)
+        need = view.uses(model, self.share[model], 1)
         self.cold = view.cold + np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
         saved = (self.cold.min(axis=1) - view.work * prices[:, TIME].min())[model] / count[model]
         saved[np.isinf(saved)] = 2 * saved[np.isfinite(saved)].sum() or 1.0
-        capacity = np.c_[view.capacity[:, :TIME], time].clip(0, need.sum(axis=0) + 1) * (1 + NOISE)
+        capacity = np.c_[view.capacity[:, :TIME], time] - self.pinned.used(view)
+        capacity = capacity.clip(0, need.sum(axis=0) + 1) * (1 + NOISE)
         pressure = (prices[view.kind] * capacity).sum(axis=0)[:2]
         if not pressure.any():
             pressure = need.sum(axis=0)[:2] / capacity.sum(axis=0)[:2].clip(NOISE)
@@ -132,6 +156,7 @@ class Packing:
         for copy in chosen[np.lexsort((-bulk, self.view.replicas[self.model[chosen]] == 0))]:
             fits = (self.free >= need[:, [copy]]).all(axis=0)
             fits[self.node[self.model == self.model[copy]]] = False
+            fits[:-1] &= ~self.view.pins[self.model[copy]]
             if fits.any():
                 self._move(copy, int(np.where(fits[:-1], need[:, copy] @ free, -1).argmax()))
 
@@ -177,7 +202,9 @@ class Packing:
 
     def _may_go(self, copy: int, node: int) -> bool:
         model = self.model[copy]
-        return model < 0 or node == self.outside or model not in self.model[self.node == node]
+        if model < 0 or node == self.outside:
+            return True
+        return not self.view.pins[model, node] and model not in self.model[self.node == node]
 
     def _move(self, copy: int, node: int) -> None:
         if self.model[copy] >= 0:
@@ -188,9 +215,10 @@ class Packing:
     def plans(self) -> list[Placement]:
         """Return these residents with the rest routed: dearest time first, and largest first."""
         view, inside = self.view, (self.model >= 0) & (self.node < self.outside)
-        model, node = self.model[inside], self.node[inside]
-        ones = np.ones_like(model)
-        start = Placement(model=model, node=node, resident=ones, share=1 / self.count[model])
+        model = np.r_[self.pinned.model, self.model[inside]]
+        node = np.r_[self.pinned.node, self.node[inside]]
+        share = np.r_[self.pinned.share, self.share[self.model[inside]]]
+        start = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
         urgency = view.cold.max(axis=1) / view.work.clip(NOISE)
         largest, is_limited = np.argsort(-view.size, kind="stable"), view.capacity[:, HOST] < np.inf
         return [

@@ -9,7 +9,6 @@ from planner.models.model_placement.plan import Placement
 from planner.solvers.contract import Answer, Run
 
 NOISE = 1e-12
-EMPTY = Placement.model_validate({"model": [], "node": [], "resident": [], "share": []})
 
 
 def rank(view: View, plan: Placement | None) -> tuple[float, int]:
@@ -17,6 +16,19 @@ def rank(view: View, plan: Placement | None) -> tuple[float, int]:
     if plan is None or any(malformed(view, plan)) or any(exceeded(view, plan)):
         return np.inf, 0
     return float(plan.waiting(view).sum()), len(set(plan.node))
+
+
+def pinned_copies(view: View, most: float = np.inf) -> Placement:
+    """Return the copies that `pin` requires, with equal shares as far as their nodes have time.
+
+    `most` is the busy share of a node that one copy may take.
+    """
+    model, node = np.nonzero(view.pins)
+    share = 1 / np.maximum(view.replicas, np.ceil(view.work / most - NOISE))[model]
+    busy = np.bincount(node, view.work[model] * share, len(view.nodes))[node]
+    available = view.capacity[node, TIME]
+    share *= available / np.maximum(busy, available)
+    return Placement(model=model, node=node, resident=np.ones_like(model), share=share)
 
 
 def complete(
@@ -65,7 +77,7 @@ def complete(
 
 def by_popularity(view: View) -> Placement:
     """Return the placement in the order of the rates."""
-    return complete(view, EMPTY, np.argsort(-view.rate, kind="stable"), view.cold)
+    return complete(view, pinned_copies(view), np.argsort(-view.rate, kind="stable"), view.cold)
 
 
 def popular_first(instance: ModelPlacement, run: Run) -> Answer:

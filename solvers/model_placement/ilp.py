@@ -30,6 +30,7 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
     view, answer = instance.view, replace(fill.solve(instance, run, rounds=2), notes=())
     if answer.infeasible:
         return answer
+    answer = _with_previous(view, answer, run)
     best = rank(view, cast("Placement | None", answer.plan))
     bound = check_certificate(instance, cast("Proof", answer.certificate)).bounds["waiting"]
     if not is_closed(best[0], bound) and (least := optimum(instance)) is not None:
@@ -65,6 +66,16 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
     return answer
 
 
+def _with_previous(view: View, answer: Answer, run: Run) -> Answer:
+    """Return the answer with the run's previous plan, if that is better."""
+    plan = run.previous
+    if not isinstance(plan, Placement) or plan.policy != "static":
+        return answer
+    found = rank(view, plan)
+    is_better = found < rank(view, cast("Placement | None", answer.plan))
+    return replace(answer, plan=plan, objective=found[0]) if is_better else answer
+
+
 def _programme(view: View) -> Linear:
     """Return the columns x (resident), y (on demand), their shares h and c (M x N each), u (N)."""
     models, nodes = len(view.models), len(view.nodes)
@@ -93,7 +104,8 @@ def _programme(view: View) -> Linear:
     whole = np.r_[np.ones(pairs), is_short, np.zeros(2 * pairs), np.ones(nodes)]
     lower = np.where(upper == 1, 1, -np.inf)
     matrix = sparse.block_array(blocks)
-    return make_linear(cost, matrix, lower, upper, 0 * cost, 1.0 * allowed, whole)
+    pinned = np.pad(view.pins.ravel(), (0, 3 * pairs + nodes))
+    return make_linear(cost, matrix, lower, upper, 1.0 * pinned, 1.0 * allowed, whole)
 
 
 def _plan(view: View, values: FloatArray) -> Placement:

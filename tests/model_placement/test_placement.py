@@ -118,6 +118,51 @@ def test_infeasible_is_proved_and_explained(node, chat, words):
     assert words in result.why[0].message
 
 
+@pytest.mark.parametrize("method", ["ilp", "fill", "popular_first"])
+def test_a_pin_displaces_better_residents(method):
+    instance = three()
+    node = instance.view.nodes[0]
+    result = pl.solve(three(pin={"ch*": node}), method)
+    assert result.value == pytest.approx(0.6)  # (0.4 + 0.35) Hz x 1 s / 1.25 Hz
+    assert result.plan.resident.tolist() == [1, 0, 0]
+    found = evaluate(three(pin={"chat": node}), plan()).violations
+    assert ("pin-not-resident", "pin", f"chat on {node}") in [
+        (v.code, v.constraint, v.where) for v in found
+    ]
+
+
+def two_nodes(pin, **chat):
+    nodes = [{"name": "n", "count": 2, "memory": "40 GB", "load_bandwidth": "10 GB/s"}]
+    return three(chat=chat, nodes=nodes, pin=pin)
+
+
+def test_a_full_name_overrides_patterns_and_pinned_nodes_count_as_used():
+    instance = two_nodes({"c*": "n0", "*e*": ["n1"], "chat": "n1"})
+    assert instance.view.pins.tolist() == [[False, True], [True, True], [False, True]]
+    _, nodes = pl.solve(two_nodes({"*": "n0", "embed": "n1"}), "fill").objectives
+    assert (nodes.value, nodes.bound) == (2, 2)
+
+
+def test_a_pinned_model_that_needs_more_time_gets_another_copy():
+    result = pl.solve(two_nodes({"chat": "n1"}, run_time="2 s"), "fill")
+    assert (result.status, result.plan.model.tolist().count(0)) == ("optimal", 2)
+
+
+def test_pins_that_overfill_a_node_are_named():
+    result = pl.solve(two_nodes({"*": "n1"}, size="30 GB"), "fill")
+    assert (result.status, result.verified) == ("infeasible", True)
+    assert (result.why[0].constraint, result.why[0].where) == ("pin", "n1")
+    assert "need 50 GB" in result.why[0].message
+
+
+@pytest.mark.parametrize(
+    ("pin", "words"), [({"chta": "n0"}, "no model `chta`"), ({"chat": ["n2"]}, "no node `n2`")]
+)
+def test_unknown_names_in_pin(pin, words):
+    with pytest.raises(pl.InputError, match=words):
+        two_nodes(pin)
+
+
 def traced(folder, text, models=None, **more):
     (folder / "t.csv").write_text(text)
     models = models or [{"name": name, "size": "10 GB"} for name in "abc"]

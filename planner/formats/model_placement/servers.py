@@ -101,7 +101,13 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
         raise CapabilityError("the result has no feasible plan with fixed resident models")
     nodes = [node for node in instance.nodes for _ in range(node.count)]
     order = np.lexsort((-plan.traffic(view), view.replicas[plan.model] == 0))
-    models = [instance.models[at] for at in plan.model]
+    is_in_pin = view.pins.any(axis=1)
+    models = [
+        instance.models[at].model_copy(update={"pinned": True})
+        if is_in_pin[at]
+        else instance.models[at]
+        for at in plan.model
+    ]
     load_times = plan.load_times(view)
     asked = routed(view, plan)
     asked_node = plan.node[asked]
