@@ -48,6 +48,8 @@ def price_bound(view: View, slot_prices: FloatArray, gpu_prices: FloatArray) -> 
     """Return the bound on `distance`: each expert takes its cheapest GPU, all room is refunded."""
     loads, detour = view.profile.loads, view.detour
     offers = loads[:, :, None] * detour[:, None] + (slot_prices + gpu_prices)[:, None]
+    if view.allowed is not None:
+        offers[~view.allowed.swapaxes(1, 2)] = np.inf
     refund = view.slots * math.fsum(slot_prices.ravel()) + view.capacity[0] * math.fsum(gpu_prices)
     least = max(lower(math.fsum(offers.min(axis=2).ravel()), 6) - upper(refund, 4), 0.0)
     is_whole = (loads == np.rint(loads)).all() and (detour == np.rint(detour)).all()

@@ -33,6 +33,7 @@ VIOLATIONS = {
         "A node holds experts of too many groups.",
         "a replica outside its group's node",
     ),
+    "expert-off-pin": ("A GPU holds an expert that is pinned elsewhere.", "a replica off its node"),
     "gpu-overloaded": (
         "A GPU receives more tokens than the load cap allows.",
         "1.2 at a cap of 1.1",
@@ -96,6 +97,9 @@ def broken_rules(view: View, placed: IntArray) -> Iterator[Violation]:
     if view.groups:
         surplus = surplus_groups(view, placed)
         yield from _first("expert-group-split", "limits.groups_on_nodes", "node", surplus)
+    if view.allowed is not None:
+        is_off = (holdings(placed, view.experts) & ~view.allowed).sum(axis=1)
+        yield from _first("expert-off-pin", "pin", "expert", is_off)
     if limits.peak_to_average is not None:
         load = costs.slot_loads(view.profile.loads, placed).sum(axis=2)
         excess = load - view.load_cap[:, None] * view.speed

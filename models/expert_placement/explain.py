@@ -1,11 +1,16 @@
 """What binds a placement, in the user's field names."""
 
+from dataclasses import replace
+
+from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import peak_to_average
 from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.proofs.peaks import least_peaks
+from planner.models.expert_placement.view import View
 
 REASONS = {
     "least-balanced-layer": (
@@ -36,6 +41,9 @@ def explain(
     if instance.balances and ratios[layer] < 1.005:
         field = "topology.gpus"
         message = "no GPU is 0.5 % above the mean, so only more or faster GPUs would help"
+    elif instance.balances and _is_held_by_pins(view, layer, placed[layer, gpu]):
+        field = "pin"
+        message += "; it holds pinned experts"
     elif instance.limits.peak_to_average is not None:
         field = "limits.peak_to_average"
     elif view.counts_moves:
@@ -46,3 +54,10 @@ def explain(
         message += f"; the groups on its node average {node:.6g} per GPU"
     where = f"MoE layer {layer}"
     return [Reason(code="least-balanced-layer", constraint=field, where=where, message=message)]
+
+
+def _is_held_by_pins(view: View, layer: int, experts: IntArray) -> bool:
+    """Return whether pinned experts are among these, and pins raise the layer's lower bound."""
+    if view.allowed is None or view.allowed[layer][:, experts].all():
+        return False
+    return bool(least_peaks(view)[layer] > least_peaks(replace(view, allowed=None))[layer])

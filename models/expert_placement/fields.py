@@ -1,14 +1,15 @@
 """What a user writes: the model, the GPUs, the recorded routing, and the rules of a placement."""
 
+from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
-from pydantic import Field, field_validator, model_validator
+from pydantic import BeforeValidator, Field, field_validator, model_validator
 
 from planner.models.base.faults import fault
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Compute, LinkRate, Rate, Size
-from planner.models.base.record import Count, Index, Record, Text
+from planner.models.base.record import Count, Index, Name, Record, Text
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.tables import Edition, NamedRecord
@@ -26,10 +27,16 @@ FAULTS = {
 MOST = 4096
 """Of layers, of experts in a layer, and of GPUs."""
 
+
+def _as_list(value: object) -> object:
+    return [value] if isinstance(value, str | int) else value
+
+
 Few = Annotated[int, Field(strict=True, ge=1, le=MOST), WHOLE]
 FewOrNone = Annotated[int, Field(strict=True, ge=0, le=MOST), WHOLE]
 Cost = Annotated[float, Field(ge=0, le=1e15), NUMBER]
 Factor = Annotated[float, Field(ge=1e-6, le=1e9), NUMBER]
+Places = Annotated[tuple[Name, ...], BeforeValidator(_as_list)]
 Split = Literal["even", "uneven", "nearest", "by_rank"]
 Goal = Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"]
 
@@ -248,6 +255,10 @@ class Fields(Instance):
     """The metric to minimise, summed over the layers."""
     limits: Limits = Limits()
     """Constraints on the placement."""
+    pin: Annotated[Mapping[Name, Places], Field(max_length=50_000)] = {}
+    """Keeps an expert, with all its replicas, on the given GPUs or nodes: `layer_0_expert_3:
+    gpu_1`, or for all MoE layers `expert_3: [node_0, gpu_9]`. Names may contain `*`.
+    """
 
     @property
     def balances(self) -> bool:

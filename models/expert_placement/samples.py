@@ -24,6 +24,10 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     elif goal != "distance" and rng.random() < 0.3:
         limits["peak_to_average"] = 1.3
     splits = ["even", "nearest", *(["by_rank"] if limits.get("distinct_gpus") else [])]
+    split = str(rng.choice(splits))
+    pin = {}
+    if rng.random() < 0.3:
+        pin = {f"expert_{experts - 1}": "gpu_0", "layer_0_expert_0": f"gpu_{rng.integers(gpus)}"}
     return {
         "problem": "expert_placement",
         "schema_version": 1,
@@ -33,7 +37,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "workload": {"trace": trace.argsort(axis=2)[:, :, :2].tolist()},
         "objective": goal,
         "limits": limits,
-        "split": str(rng.choice(splits)),
+        "split": split,
+        "pin": pin,
     }
 
 

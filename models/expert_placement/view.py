@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.fields import Fields, Model, Split
 from planner.models.expert_placement.numbers import UnfitError, amounts_of, array_of, ids_of
+from planner.models.expert_placement.pins import allowed_gpus
 from planner.models.expert_placement.replica_rules import ByRank, Nearest, ReplicaRule
 from planner.models.expert_placement.routing import Routing, misshapen, moe_rows, read_routing
 
@@ -44,6 +45,8 @@ class View:
     """Groups that are kept on nodes; 0 without that rule."""
     current: IntArray | None
     """[L, G, any number of slots]: the placement in force."""
+    allowed: BoolArray | None
+    """[L, G, E]: whether `pin` lets a GPU hold an expert; `None` without pins."""
     notes: tuple[str, ...]
 
     @property
@@ -102,6 +105,12 @@ class View:
     def counts_moves(self) -> bool:
         """Whether moves have a price or a limit."""
         return self.price > 0 or self.fields.limits.moves is not None
+
+    @property
+    def can_steady(self) -> bool:
+        """Whether a plan can be chosen for loads that vary little between steps."""
+        is_plain = self.fields.objective == "load" and self.fields.split != "uneven"
+        return is_plain and not self.counts_moves and len(self.profile.records) > 2
 
     @property
     def is_uniform(self) -> bool:
@@ -185,6 +194,8 @@ class View:
         fields, is_near = self.fields, bool(self.node[one] == self.node[other])
         if self.speed[one] != self.speed[other] or fields.objective == "distance":
             return False
+        if self.allowed is not None and (self.allowed[:, one] != self.allowed[:, other]).any():
+            return False
         if fields.balances:
             return is_near or not (self.groups or isinstance(self.planning_rule, Nearest))
         if fields.objective == "fan_out":
@@ -228,6 +239,7 @@ def compile_view(fields: Fields) -> View:
         distance=_distance(fields, working, node),
         groups=groups,
         current=_current(fields, model, experts, working),
+        allowed=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
     )
 

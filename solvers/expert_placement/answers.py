@@ -15,6 +15,9 @@ from planner.models.expert_placement.proofs.shortage import shortage
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
+from planner.solvers.expert_placement.pins import NoDealError
+
+NO_DEAL = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
@@ -25,7 +28,10 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
         if shortage(instance.view) is not None:
             return impossible()
         with blas_threads(run.budget.workers):
-            answer = solve(instance.view, run)
+            try:
+                answer = solve(instance.view, run)
+            except NoDealError:
+                answer = Answer(notes=(NO_DEAL,))
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
 
     return entry

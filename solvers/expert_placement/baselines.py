@@ -20,6 +20,7 @@ from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load import greedy
 from planner.solvers.expert_placement.load.balance import counted_proof, quick_placement
 from planner.solvers.expert_placement.load.migration import repaired
+from planner.solvers.expert_placement.pins import NoDealError, within_pins
 from planner.solvers.expert_placement.traffic.search import drafted
 
 DRAWS = 20
@@ -70,7 +71,10 @@ def opening(instance: ExpertPlacement, run: Run) -> Answer | None:
     view = instance.view
     if shortage(view) is not None:
         return impossible()
-    placed = quick_placement(view, run) if instance.balances else contiguous(view)
+    try:
+        placed = quick_placement(view, run) if instance.balances else contiguous(view)
+    except NoDealError:
+        return None
     if (
         instance.objective == "affinity"
         and instance.limits.peak_to_average is None
@@ -82,6 +86,7 @@ def opening(instance: ExpertPlacement, run: Run) -> Answer | None:
                 relabelled(view, drafted(view, run)),
                 key=lambda each: total_cost(view, each),
             )
+    placed = within_pins(view, placed)
     if view.counts_moves:
         placed = repaired(view, placed)
     if not any(broken_rules(view, placed)):

@@ -26,6 +26,7 @@ class Symmetry:
         """Return the symmetry of an instance."""
         twins, goal = view.twins, view.fields.objective
         are_alike = len({len(each) for each in twins}) == 1 and not np.ptp(view.speed)
+        are_alike &= view.allowed is None
         if are_alike and goal in ("affinity", "max_link"):
             first, last = np.array(twins)[:, [0, -1]].T
             between = view.distance[np.ix_(first, first)][~np.eye(len(twins), dtype=bool)]

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from planner.models.expert_placement.certificate import PartitionCertificate, WindowCertificate
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.proofs import partitions, replica_sets
+from planner.models.expert_placement.proofs import packings, partitions, replica_sets
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
@@ -25,11 +25,15 @@ def _takes(goals: tuple[str, ...], further: Refusal = lambda instance: None) -> 
     return refuses
 
 
+def _no_pins(instance: ExpertPlacement) -> str | None:
+    return None if instance.view.allowed is None else "it does not support `pin`; use `auto`"
+
+
 def _no_matching(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.slots > 1 or view.has_copies or not view.is_uniform or instance.limits.peak_to_average:
         return "it needs one slot per GPU, equal distances, no replicas and no load cap; use `auto`"
-    return None
+    return _no_pins(instance)
 
 
 def _no_enumeration(instance: ExpertPlacement) -> str | None:
@@ -57,6 +61,14 @@ def _few_slots(instance: ExpertPlacement) -> str | None:
     return "a layer has few enough slots for an exact search" if is_small else None
 
 
+def _may_close_gap(instance: ExpertPlacement) -> bool:
+    """Return whether `packing` often proves, or improves, what `balance` has found."""
+    view = instance.view
+    # With held-out tokens `balance` gives up a little of the objective on purpose.
+    is_steadied = view.evaluation is not None and view.can_steady
+    return view.width <= packings.SLOTS * (view.nodes if view.groups else 1) and not is_steadied
+
+
 def _no_exflow(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.has_copies or view.width != view.experts:
@@ -66,13 +78,13 @@ def _no_exflow(instance: ExpertPlacement) -> str | None:
             f"its integer program would have {rows:,} rows, above the limit of 500,000; use "
             "`local_search`"
         )
-    return None
+    return _no_pins(instance)
 
 
 def _no_eplb(instance: ExpertPlacement) -> str | None:
     view = instance.view
     is_filled = view.has_copies or view.width <= view.experts
-    return None if is_filled else "EPLB leaves no slot empty; use `contiguous`"
+    return _no_pins(instance) if is_filled else "EPLB leaves no slot empty; use `contiguous`"
 
 
 def _none_in_force(instance: ExpertPlacement) -> str | None:
@@ -98,6 +110,7 @@ METHODS = (
         opening=_OPENING,
         refuses=_takes(_LOADS, _no_programme),
         fits=_few_slots,
+        follows=_may_close_gap,
         wins_on="eplb_readme",
     ),
     Method(
@@ -203,6 +216,7 @@ METHODS = (
         proves="baseline",
         summary="Experts in index order, the default of serving engines.",
         entry=f"{_HERE}.baselines:in_order",
+        refuses=_no_pins,
     ),
     Method(
         name="in_force",
@@ -216,6 +230,7 @@ METHODS = (
         proves="baseline",
         summary="Experts in random order; statistics over 20 samples.",
         entry=f"{_HERE}.baselines:shuffled",
+        refuses=_no_pins,
         uses_seed=True,
     ),
 )

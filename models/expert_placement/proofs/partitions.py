@@ -10,7 +10,7 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.view import View, holdings
+from planner.models.expert_placement.view import BoolArray, View, holdings
 
 STATES = 50_000
 WORK = 3e9
@@ -64,6 +64,13 @@ def peak_loads(view: View, homes: IntArray, layer: int) -> FloatArray:
     return np.asarray(np.max(times, axis=0))
 
 
+def keep_pins(view: View, homes: IntArray, layer: int) -> BoolArray:
+    """Return [ways]: whether every expert is on a GPU that `pin` allows."""
+    if view.allowed is None:
+        return np.ones(len(homes), dtype=bool)
+    return np.asarray(view.allowed[layer][homes, np.arange(view.experts)].all(axis=1))
+
+
 def least_cost(view: View) -> float:
     """Return the optimum, by the cost to go from the last layer back; infinite without a plan."""
     homes = all_homes(view)
@@ -79,6 +86,7 @@ def least_cost(view: View) -> float:
                 [(_steps(view, some, is_on, layer) + later).min(axis=1) for some in blocks]
             )
         to_go[peak_loads(view, kinds, layer) > view.load_cap[layer]] = np.inf
+        to_go[~keep_pins(view, kinds, layer)] = np.inf
     return float(to_go.min())
 
 
@@ -88,6 +96,8 @@ def _renumbered(view: View, homes: IntArray) -> IntArray:
     if view.fields.objective == "fan_out":
         tables = [part[:, None] == part for _, part in view.fan_out_levels]
     for low, high in itertools.combinations(range(view.gpus), 2):
+        if view.allowed is not None and (view.allowed[:, low] != view.allowed[:, high]).any():
+            continue
         swap = np.arange(view.gpus)
         swap[[low, high]] = high, low
         if all((each[swap][:, swap] == each).all() for each in (*tables, np.diag(view.speed))):

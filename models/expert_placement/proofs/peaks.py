@@ -6,6 +6,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import lower
 from planner.models.expert_placement.costs import slot_loads
 from planner.models.expert_placement.proofs.partitions import labelled_partitions, partition_count
+from planner.models.expert_placement.proofs.pinned import pinned_peaks, possible_deals
 from planner.models.expert_placement.view import View
 
 DEALS = 3_000
@@ -73,10 +74,13 @@ def _without_copies(weights: FloatArray, speed: FloatArray, slots: int) -> Float
     return np.asarray(least)
 
 
-def group_deals(view: View) -> IntArray | None:
-    """Return every way [ways, nodes, groups of a node] to deal the groups; `None` if too many."""
+def group_deals(view: View, *, in_every_order: bool = False) -> IntArray | None:
+    """Return every way [ways, nodes, groups of a node] to deal the groups; `None` if too many.
+
+    Unless `in_every_order`, ways that differ only in the order of equally fast nodes count as one.
+    """
     size, speeds = view.groups // view.nodes, view.speed.reshape(view.nodes, -1)
-    are_alike = bool((speeds == speeds[0]).all())
+    are_alike = bool((speeds == speeds[0]).all()) and not in_every_order
     if are_alike and size == 1:
         return np.arange(view.groups).reshape(1, -1, 1)
     if partition_count(view.nodes, size) > DEALS:
@@ -92,13 +96,16 @@ def experts_of(view: View, groups: IntArray) -> IntArray:
 
 
 def deal_bounds(view: View, deals: IntArray) -> FloatArray:
-    """Return [L, ways]: the counting bound of the worst node."""
+    """Return [L, ways]: the counting bound of the worst node; infinite against the pins."""
     kinds, kind = np.unique(view.speed.reshape(view.nodes, -1), axis=0, return_inverse=True)
     sets, which = np.unique(deals.reshape(-1, deals.shape[2]), axis=0, return_inverse=True)
     weights = view.profile.weights[:, experts_of(view, sets)].reshape(view.layers * len(sets), -1)
     bounds = np.stack([counting_bound(view, weights, speed) for speed in kinds], axis=1)
     table = bounds.reshape(view.layers, len(sets), len(kinds))
-    return np.asarray(table[:, which.reshape(deals.shape[:2]), kind.ravel()].max(axis=2))
+    worst = table[:, which.reshape(deals.shape[:2]), kind.ravel()].max(axis=2)
+    if view.allowed is not None:
+        worst[~possible_deals(view, deals)] = np.inf
+    return np.asarray(worst)
 
 
 def slot_weights(view: View) -> FloatArray:
@@ -109,6 +116,11 @@ def slot_weights(view: View) -> FloatArray:
 
 def least_peaks(view: View) -> FloatArray:
     """Return [L]: a peak that no placement of the layer is below, up to rounding."""
+    least = _counted_peaks(view)
+    return least if view.allowed is None else np.maximum(least, pinned_peaks(view))
+
+
+def _counted_peaks(view: View) -> FloatArray:
     if view.groups and (deals := group_deals(view)) is not None:
         return np.asarray(deal_bounds(view, deals).min(axis=1))
     least = counting_bound(view, slot_weights(view), view.speed)
@@ -122,8 +134,9 @@ def least_peaks(view: View) -> FloatArray:
 def needed_moves(view: View) -> IntArray:
     """Return [L] moves that every placement makes: for lost experts, or to fill the slots."""
     wanted = view.slots if view.fields.limits.distinct_gpus else 1
-    unfilled = np.maximum(wanted - view.held.sum(axis=2), 0).sum(axis=1)
-    return np.asarray(np.maximum((~view.held.any(axis=1)).sum(axis=1), unfilled))
+    held = view.held if view.allowed is None else view.held & view.allowed
+    unfilled = np.maximum(wanted - held.sum(axis=2), 0).sum(axis=1)
+    return np.asarray(np.maximum((~held.any(axis=1)).sum(axis=1), unfilled))
 
 
 def load_bound(view: View, least: FloatArray) -> float:

@@ -102,8 +102,8 @@ class RuleSearch:
                 replicas, shares = _in_any_order(replicas, shares)
             self.sets.append((replicas, weight * shares))
 
-    def fits(self, experts: tuple[int, ...], speeds: tuple[float, ...]) -> bool:
-        """Return whether the experts can fill GPUs of these speeds; raises `GaveUpError`."""
+    def fits(self, experts: tuple[int, ...], gpus: tuple[tuple[float, int], ...]) -> bool:
+        """Return whether the experts can fill GPUs (speed and kind); raises `GaveUpError`."""
         order = sorted(experts, key=lambda expert: -self.weights[expert])
         weights = [*self.weights[order], 0.0]
 
@@ -138,4 +138,4 @@ class RuleSearch:
                     return True
             return False
 
-        return place(0, tuple((self.most * speed, self.view.slots) for speed in speeds))
+        return place(0, tuple((self.most * speed, self.view.slots) for speed, _ in gpus))

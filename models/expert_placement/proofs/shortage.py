@@ -6,6 +6,7 @@ from planner.models.base.evaluation import Reason
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.packings import can_pack
 from planner.models.expert_placement.proofs.peaks import least_peaks, needed_moves
+from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.view import View
 
 REASONS = {
@@ -40,6 +41,8 @@ def shortage(view: View) -> Reason | None:
         if view.expert_bytes:
             message += f", which is {math.ceil(needed * view.expert_bytes / 1e6)} MB"
         return Reason(code=code, constraint=field, where="all layers", message=message)
+    if (reason := pin_shortage(view)) is not None:
+        return reason
     if (
         fields.limits.moves is not None
         and (least := needed_moves(view).sum()) > fields.limits.moves
@@ -47,6 +50,7 @@ def shortage(view: View) -> Reason | None:
         message = f"it takes at least {least} moves to hold every expert and fill every slot"
         if fields.limits.distinct_gpus:
             message += " without an expert twice on a GPU (`limits.distinct_gpus`)"
+        message += _given_pins(view)
         return Reason(
             code="moves-too-few", constraint="limits.moves", where="all layers", message=message
         )
@@ -59,7 +63,9 @@ def overload(view: View, layer: int) -> Reason | None:
     if math.isinf(cap):
         return None
     if math.isfinite(partitions.work(view)):
-        least = partitions.peak_loads(view, partitions.all_homes(view), layer).min()
+        homes = partitions.all_homes(view)
+        homes = homes[partitions.keep_pins(view, homes, layer)]
+        least = partitions.peak_loads(view, homes, layer).min()
     else:
         least = least_peaks(view)[layer] * (1 - 1e-13)
     if least > cap:
@@ -70,4 +76,9 @@ def overload(view: View, layer: int) -> Reason | None:
     else:
         return None
     field, where = "limits.peak_to_average", f"MoE layer {layer}"
+    message += _given_pins(view)
     return Reason(code="load-cap-too-low", constraint=field, where=where, message=message)
+
+
+def _given_pins(view: View) -> str:
+    return "" if view.allowed is None else " (with the experts placed as `pin` requires)"

@@ -25,6 +25,7 @@ from planner.solvers.expert_placement.load.migration import within_moves
 from planner.solvers.expert_placement.load.replica_layout import replications
 from planner.solvers.expert_placement.load.steady import SLACK, steadied
 from planner.solvers.expert_placement.load.swaps import Rows, descend, paired, search
+from planner.solvers.expert_placement.pins import dealt_within_pins, layer_within, within_pins
 
 TURNS = 120
 RULE_GAP = 1e-4
@@ -64,16 +65,14 @@ def solve(view: View, run: Run) -> Answer:
 
 def _steadies(view: View, run: Run) -> bool:
     """Return the option `steady`, or its default; raises `InputError`."""
-    fields, wanted = view.fields, switch(run, "steady")
-    can = fields.objective == "load" and fields.split != "uneven" and not view.counts_moves
-    can &= len(view.profile.records) > 2
-    if wanted and not can:
+    wanted = switch(run, "steady")
+    if wanted and not view.can_steady:
         message = (
             "it needs `objective: load`, no `split: uneven`, no cost or limit on moves, and a "
             "trace or three steps"
         )
         raise refuse("option-value", message, "Leave it out.", "options.steady")
-    return can and view.evaluation is not None if wanted is None else wanted
+    return view.can_steady and view.evaluation is not None if wanted is None else wanted
 
 
 def counted_proof(view: View) -> PeakCertificate:
@@ -88,6 +87,8 @@ def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> 
         found = within_moves(view, placed, run)
         if found is None:
             note = "No plan was found that keeps the groups on their nodes within `limits.moves`."
+            if view.allowed is not None:
+                note = "No plan was found that keeps `pin` within `limits.moves`."
             return Answer(certificate=proof, notes=(note,))
         placed = relabelled(view, found)
     return with_shares(view, placed, proof, run)
@@ -105,6 +106,8 @@ def with_shares(view: View, placed: IntArray, proof: PeakCertificate, run: Run) 
 def _behind_eplb(view: View, placed: IntArray) -> tuple[str, ...]:
     """Return a note if SGLang would be more than 0.1 % better off without a map."""
     if view.fields.split != "nearest" or not view.planning_rule or view.counts_moves:
+        return ()
+    if view.allowed is not None:
         return ()
     weights = view.profile.weights
     hierarchy = (view.groups, view.nodes) if view.groups else ()
@@ -127,6 +130,10 @@ class _Nodes:
         weights = view.profile.weights[layers.repeat(self.count)[:, None], self.members]
         speed = np.tile(view.speed.reshape(self.count, -1), (len(layers), 1))
         self.rows = Rows(weights, speed, view.slots, view.fields.limits.distinct_gpus)
+        if view.allowed is not None:
+            by_node = view.allowed[layers].reshape(len(self.members), -1, view.experts)
+            allowed = np.take_along_axis(by_node, self.members[:, None], axis=2)
+            self.rows = replace(self.rows, allowed=allowed)
         if rule := view.planning_rule:
             rule = rule.within_node() if view.groups else rule
             self.rows = replace(self.rows, rule=rule, ids=self.members)
@@ -171,13 +178,13 @@ def quick_placement(view: View, run: Run) -> IntArray:
     """
     weights, layers = view.profile.weights, np.arange(view.layers)
     theirs = eplb(weights, view.gpus, view.slots, *((view.groups, view.nodes) * bool(view.groups)))
-    nodes, local = _Nodes.of(view, layers, theirs)
+    nodes, local = _Nodes.of(view, layers, within_pins(view, theirs))
     rows = nodes.rows
     crowded = np.flatnonzero(by_expert(local, rows.weights.shape[1]).max(axis=1) > rows.most)
     if len(crowded):
         local[crowded] = rows[crowded].greedy()
     placed = nodes.whole(descend(rows, rows.separated(local), 3, 4))
-    if np.ptp(view.speed):
+    if np.ptp(view.speed) or view.allowed is not None:
         nodes.offer(descend(rows, rows.greedy(), 3, 4), placed)
     if rows.rule is not None:
         for owner in replications(rows.rule, rows.weights, rows.gpus * rows.slots):
@@ -221,5 +228,24 @@ def _deal_groups(view: View, placed: IntArray, enough: FloatArray, turns: int, r
         layers = np.flatnonzero(bounds[:, rank] * (1 + 1e-4) < split_peaks(view, weights, placed))
         if not len(layers) or run.stopping():
             return
-        nodes = _Nodes(view, layers, experts_of(view, tried[layers, rank]))
+        layers, members = _members(view, layers, tried[layers, rank], placed)
+        if not len(layers):
+            continue
+        nodes = _Nodes(view, layers, members)
         nodes.offer(nodes.searched(nodes.rows.greedy(), enough, turns, run), placed)
+
+
+def _members(
+    view: View, layers: IntArray, deals: IntArray, placed: IntArray
+) -> tuple[IntArray, IntArray]:
+    """Return the layers that can keep the pins with their deal, and each node's experts in them."""
+    if view.allowed is None:
+        return layers, experts_of(view, deals)
+    kept, members = [], []
+    for layer, deal in zip(layers.tolist(), deals, strict=True):
+        allowed = dealt_within_pins(view, layer, deal)
+        if layer_within(view, layer, placed[layer], allowed) is not None:
+            is_member = allowed.reshape(view.nodes, -1, view.experts).any(axis=1)
+            kept.append(layer)
+            members.append(np.nonzero(is_member)[1].reshape(view.nodes, -1))
+    return np.array(kept), np.array(members)

@@ -15,16 +15,17 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.certificate import PeakCertificate
-from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.proofs.packings import is_least
 from planner.models.expert_placement.proofs.peaks import least_peaks, load_bound
 from planner.models.expert_placement.proofs.replica_sets import most_replicas, replica_sets
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.outcome import Outcome, Status
-from planner.solvers.expert_placement.answers import method
+from planner.solvers.expert_placement.answers import NO_DEAL, method
 from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load import balance
+from planner.solvers.expert_placement.pins import NoDealError
 
 PATIENCE = 60.0
 """Seconds for all programmes together where there is no time limit."""
@@ -33,14 +34,9 @@ PATIENCE = 60.0
 @method
 def solve(view: View, run: Run) -> Answer:
     """Return the local search's placement, solved exactly in the layers that it leaves open."""
-    placed, counted = (
-        balance.searched_placement(view, balance.TURNS, run),
-        balance.counted_proof(view),
-    )
-    first = balance.finished(view, placed, counted, run)
-    run.report("search", answer=first, bound=counted.bound)
+    counted = balance.counted_proof(view)
     proofs, values = _Proofs(view, run), np.full(view.layers, np.inf)
-    proofs.extend(placed, list(range(view.layers)))
+    placed, first = _searched(view, counted, proofs, run)
     if isinstance(first.plan, Placement):
         placed = first.plan.by_gpu(view).copy()
         values = costs.layer_costs(view, view.profile, placed, first.plan.shares)
@@ -50,7 +46,8 @@ def solve(view: View, run: Run) -> Answer:
     blocks = [[layer] for layer in np.flatnonzero(is_open).tolist()]
     if blocks and view.fields.limits.moves is not None:
         blocks = [list(range(view.layers))]
-    word, outcomes, has_plan = float(proofs.least.sum()), [], first.plan is not None
+    word, outcomes = float(proofs.least.sum()), []
+    is_placed = np.full(view.layers, first.plan is not None)
     whole = Part(run, PATIENCE) if run.remaining() is None else run
     for done, layers in enumerate(blocks):
         if whole.stopping():
@@ -58,14 +55,15 @@ def solve(view: View, run: Run) -> Answer:
         programme, known = _Programme(view, layers, proofs.least), proofs.least[layers].sum()
         share = min(0.9, 2 / (len(blocks) - done + 1)) * (whole.remaining() or 0.0)
         outcomes.append(outcome := programme.solve(Part(whole, share)))
-        if outcome.status is Status.INFEASIBLE and not has_plan:
+        if outcome.status is Status.INFEASIBLE and first.plan is None:
             return Answer(infeasible=True, solver=outcome.backend, notes=first.notes)
         word += max((outcome.bound or 0.0) / programme.scale - known, 0.0)
         found = math.inf if outcome.objective is None else outcome.objective / programme.scale
         if found < values[layers].sum() * (1 - 1e-9):
-            placed[layers], has_plan = programme.placement(outcome), True
+            placed[layers] = programme.placement(outcome)
+            is_placed[layers] = True
             proofs.extend(placed, layers)
-    if not has_plan:
+    if not is_placed.all():
         return first
     answer = balance.with_shares(view, relabelled(view, placed), proofs.certificate(), run)
     if not outcomes:
@@ -80,6 +78,20 @@ def solve(view: View, run: Run) -> Answer:
         ),
         deterministic=False,
     )
+
+
+def _searched(
+    view: View, counted: PeakCertificate, proofs: "_Proofs", run: Run
+) -> tuple[IntArray, Answer]:
+    """Return the placement of the local search, and its answer, which may have no plan."""
+    try:
+        placed = balance.searched_placement(view, balance.TURNS, run)
+    except NoDealError:
+        return contiguous(view), Answer(certificate=counted, notes=(NO_DEAL,))
+    answer = balance.finished(view, placed, counted, run)
+    run.report("search", answer=answer, bound=counted.bound)
+    proofs.extend(placed, list(range(view.layers)))
+    return placed, answer
 
 
 class _Proofs:
@@ -163,6 +175,8 @@ class _Programme:
         view, weights, add = self.view, self.view.profile.weights[layer], self.model.add
         count = [[self._variable(self.repeats) for _ in weights] for _ in range(view.gpus)]
         self.counts.append(count)
+        for gpu, expert in () if view.allowed is None else np.argwhere(~view.allowed[layer]):
+            add(count[gpu][expert] == 0)
         loads = [
             self._expert(e, w, [row[e] for row in count]) for e, w in enumerate(weights.tolist())
         ]

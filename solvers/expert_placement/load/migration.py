@@ -11,6 +11,7 @@ from planner.models.expert_placement.proofs.peaks import least_peaks
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.labels import cheapest
+from planner.solvers.expert_placement.pins import layer_within, on_nodes
 
 SHORTLIST = 24
 """Changes of each kind that a step evaluates exactly under a replica rule."""
@@ -72,13 +73,19 @@ def repaired(view: View, fresh: IntArray) -> IntArray:
         is_sound &= (view.held.sum(axis=2) == view.slots).all(axis=1)
     if view.groups:
         is_sound &= (surplus_groups(view, current) <= 0).all(axis=1)
-    return np.array([current[at] if ok else _repair(view, at) for at, ok in enumerate(is_sound)])
+    if view.allowed is not None:
+        is_sound &= ~(view.held & ~view.allowed).any(axis=(1, 2))
+    return np.array(
+        [current[at] if ok else _repair(view, at, fresh[at]) for at, ok in enumerate(is_sound)]
+    )
 
 
-def _repair(view: View, layer: int) -> IntArray:
+def _repair(view: View, layer: int, fresh: IntArray) -> IntArray:
     """Give each expert one slot by an assignment, and fill the others with what is at hand."""
     held, weights = view.held[layer], view.profile.weights[layer]
-    allowed, distinct = _allowed(view, held), view.fields.limits.distinct_gpus
+    allowed, distinct = _allowed(view, layer, held), view.fields.limits.distinct_gpus
+    if view.allowed is not None and layer_within(view, layer, fresh, allowed) is None:
+        allowed = _allowed(view, layer, holdings(fresh, view.experts))
     held = held & allowed
     kept = held.sum(axis=1) if distinct else np.where(held.any(axis=1), view.slots, view.slots - 1)
     # A slot beyond those that a GPU can fill from its own takes a move whatever comes into it.
@@ -102,19 +109,17 @@ def _repair(view: View, layer: int) -> IntArray:
     return slots
 
 
-def _allowed(view: View, held: BoolArray) -> BoolArray:
+def _allowed(view: View, layer: int, held: BoolArray) -> BoolArray:
     """Return [G, E]: where experts may be if each group takes the node that holds most of it."""
     if not view.groups:
-        return np.ones_like(held)
-    size, each = view.experts // view.groups, view.groups // view.nodes
-    there = held.reshape(view.nodes, -1, view.groups, size).sum(axis=(1, 3))
-    home = cheapest(-1.0 * there.T.repeat(each, axis=1)) // each
-    return np.asarray(view.node[:, None] == home.repeat(size))
+        return np.ones_like(held) if view.allowed is None else view.allowed[layer]
+    by_group = held.reshape(view.nodes, -1, view.groups, view.experts // view.groups)
+    return on_nodes(view, layer, by_group.sum(axis=(1, 3)))
 
 
 def _walk(view: View, layer: int, slots: IntArray, least: float) -> Iterator[IntArray]:
     """Yield placements [G, c]; each relieves the busiest GPU with the most gain per move."""
-    allowed = _allowed(view, holdings(slots, view.experts))
+    allowed = _allowed(view, layer, holdings(slots, view.experts))
     while True:
         step = _Step(view, layer, slots, allowed, least)
         gain, slots = max(step.swap(), step.copy(), key=lambda found: found[0])

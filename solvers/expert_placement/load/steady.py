@@ -97,6 +97,9 @@ class _Packings:
         self.each = slot_loads(weights, placed, shares).reshape(self.placed.shape)
         self.share = slot_loads(np.ones_like(weights), placed, shares).reshape(self.placed.shape)
         self.most = np.outer(most, view.speed).ravel()
+        self.barred = None
+        if view.allowed is not None:
+            self.barred = ~view.allowed[layers].reshape(-1, view.experts)
         self.ranges = None
         if rule := view.planning_rule:
             self.ranges = swap_ranges(rule, placed).reshape(-1, view.slots, 2)
@@ -140,6 +143,10 @@ class _Packings:
             first, second = pairs.T
             cannot_go = out_of_range(self.ranges[first], second % view.gpus)
             cannot_come = out_of_range(self.ranges[second], first % view.gpus)
+            change[cannot_go[:, :, None] | cannot_come[:, None]] = np.inf
+        if self.barred is not None:
+            cannot_go = self.barred[pairs[:, 1:], experts[:, :slots]]
+            cannot_come = self.barred[pairs[:, :1], experts[:, slots:]]
             change[cannot_go[:, :, None] | cannot_come[:, None]] = np.inf
         gains = change.min(axis=(1, 2)) < 0
         out, back = np.divmod(change.reshape(count, -1).argmin(axis=1)[gains], slots)

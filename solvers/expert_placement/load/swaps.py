@@ -7,7 +7,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs import by_expert, slot_loads
 from planner.models.expert_placement.replica_rules import Nearest, ReplicaRule
-from planner.models.expert_placement.view import holdings
+from planner.models.expert_placement.view import BoolArray, holdings
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.greedy import longest_first, pick, replicate
 from planner.solvers.expert_placement.load.replica_layout import (
@@ -15,6 +15,7 @@ from planner.solvers.expert_placement.load.replica_layout import (
     packed_by_node,
     swap_ranges,
 )
+from planner.solvers.expert_placement.pins import swapped_within
 
 PARTNERS = 128
 """Slots of the lightest GPUs that the busiest one looks for a swap in."""
@@ -34,10 +35,15 @@ class Rows:
     """Without one, replicas take equal shares."""
     ids: IntArray | None = None
     """[n, E] the model's number of each expert, for the rule."""
+    allowed: BoolArray | None = None
+    """[n, G, E] pins, which must leave each row a placement."""
 
     def __getitem__(self, rows: IntArray) -> "Rows":
         ids = None if self.ids is None else self.ids[rows]
-        return replace(self, weights=self.weights[rows], speed=self.speed[rows], ids=ids)
+        allowed = None if self.allowed is None else self.allowed[rows]
+        return replace(
+            self, weights=self.weights[rows], speed=self.speed[rows], ids=ids, allowed=allowed
+        )
 
     @property
     def gpus(self) -> int:
@@ -73,7 +79,7 @@ class Rows:
         return self.separated(pick(owner, longest_first(loads, self.gpus, speed)))
 
     def separated(self, placed: IntArray) -> IntArray:
-        """Swap second copies on a GPU, if forbidden, for the most similar ones of others."""
+        """Swap copies that are repeated on a GPU or off their pin for the most similar others."""
         rows = np.arange(len(placed))
         while self.distinct:
             placed[rows] = part = np.sort(placed[rows], axis=2)
@@ -92,7 +98,9 @@ class Rows:
             for row in rows[np.isinf(change[at, other, there])]:
                 # Dealt out in turn, G copies or fewer never meet.
                 placed[row] = np.sort(placed[row], axis=None).reshape(self.slots, -1).T
-        return placed
+        if self.allowed is None:
+            return placed
+        return swapped_within(self.allowed, placed, self.weights, distinct=self.distinct)
 
 
 class _Swaps:
@@ -104,6 +112,7 @@ class _Swaps:
         self.each = rows.slot_loads(placed).reshape(self.placed.shape)
         self.load = self.each.sum(axis=1)
         self.held = holdings(self.placed, rows.weights.shape[1])
+        self.barred = None if rows.allowed is None else ~rows.allowed.reshape(self.held.shape)
         self.ranges = None
         if rows.rule is not None:
             self.ranges = swap_ranges(rows.rule, placed, rows.ids).reshape(-1, rows.slots, 2)
@@ -122,6 +131,9 @@ class _Swaps:
         if self.rows.distinct or self.ranges is not None:
             given[self.held[low[:, None], self.placed[high]]] = np.inf
             taken[self.held[high[:, None], self.placed[low]]] = -np.inf
+        if self.barred is not None:
+            given[self.barred[low[:, None], self.placed[high]]] = np.inf
+            taken[self.barred[high[:, None], self.placed[low]]] = -np.inf
         ideal = (load[high] * speed[low] - load[low] * speed[high]) / (speed[high] + speed[low])
         miss = (given - ideal[:, None])[:, :, None] - taken[:, None]
         swap = np.abs(miss, out=miss).reshape(len(high), -1).argmin(axis=1)

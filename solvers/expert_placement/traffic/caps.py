@@ -6,6 +6,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.view import BoolArray
+from planner.solvers.expert_placement.pins import may_swap
 
 
 @dataclass(frozen=True, eq=False)
@@ -14,6 +15,13 @@ class Cap:
 
     loads: FloatArray
     most: FloatArray
+    allowed: BoolArray | None = None
+    """[n, G] pins, which no swap breaks."""
+
+    def of(self, experts: IntArray, gpus: IntArray) -> "Cap":
+        """Return the cap of some experts on some GPUs."""
+        allowed = None if self.allowed is None else self.allowed[np.ix_(experts, gpus)]
+        return Cap(self.loads[experts], self.most[gpus], allowed)
 
     def room(self, home: IntArray) -> FloatArray:
         """Return [G]: what each GPU can take beyond what it has."""
@@ -22,6 +30,8 @@ class Cap:
     def allows(self, home: IntArray) -> BoolArray:
         """Return [n, n]: whether two experts may change places."""
         fits = self.loads - self.loads[:, None] <= self.room(home)[home, None]
+        if self.allowed is not None:
+            fits &= self.allowed[:, home]
         return np.asarray(fits & fits.T)
 
     def enforced(self, home: IntArray, costs: FloatArray) -> IntArray | None:
@@ -37,6 +47,8 @@ class Cap:
             relief = np.minimum(shift, -room[gpu]) - np.maximum(
                 shift - np.maximum(room[home], 0), 0
             )
+            if self.allowed is not None:
+                relief *= may_swap(self.allowed, home)[own]
             one, other = np.nonzero(relief > 1e-12 * self.most[gpu])
             if not len(one):
                 break

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.view import BoolArray
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.labels import Symmetry, cheapest
 from planner.solvers.expert_placement.traffic.caps import Cap
@@ -19,6 +20,8 @@ class Chain:
     distance: FloatArray
     symmetry: Symmetry
     caps: list[Cap] | None = None
+    allowed: BoolArray | None = None
+    """[L, n, G] pins."""
 
     @classmethod
     def uniform(cls, counts: FloatArray, parts: int) -> "Chain":
@@ -29,6 +32,10 @@ class Chain:
     def slots(self) -> int:
         """Experts of a GPU in a layer."""
         return int(self.counts.shape[1]) // len(self.distance)
+
+    def pins(self, layer: int) -> BoolArray | None:
+        """Return [n, G]: the GPUs that each expert of a layer may use; `None` without pins."""
+        return None if self.allowed is None else self.allowed[layer]
 
     def traffic(self, home: IntArray, layer: int) -> FloatArray:
         """Return the tokens [G, G] from a layer to the next."""
@@ -55,9 +62,15 @@ class Chain:
         """Deal the experts of some GPUs anew, at random with `rng`; return the change of cost."""
         experts, old = np.nonzero(home[layer, :, None] == gpus)
         prices, at = self.prices(home, layer, experts, gpus), np.arange(len(experts))
-        new = dealt(prices) if rng is None else rng.permutation(old)
+        allowed = None if self.allowed is None else self.allowed[layer][np.ix_(experts, gpus)]
+        if rng is None:
+            new = dealt(prices, allowed)
+        elif allowed is None or allowed.all():
+            new = rng.permutation(old)
+        else:
+            new = dealt(rng.random(prices.shape), allowed)
         if self.caps is not None and (new != old).any():
-            cap = Cap(self.caps[layer].loads[experts], self.caps[layer].most[gpus])
+            cap = self.caps[layer].of(experts, gpus)
             kept = cap.enforced(new, prices)
             new = old if kept is None else kept
             if rng is None:
@@ -132,7 +145,7 @@ class Chain:
         return np.argsort(-liking)
 
     def annealed(self, sweeps: int, rng: np.random.Generator, run: Run) -> IntArray:
-        """Return homes, heedless of caps, that agree best with the `shares`."""
+        """Return homes, heedless of caps and pins, that agree best with the `shares`."""
         soft = self.shares(sweeps, rng, run)
         return rounded(soft) if run.stopping() else np.array([dealt(-each) for each in soft])
 
@@ -157,7 +170,7 @@ class Chain:
                 # The first sweep passes one numbering of the GPUs down the whole chain.
                 if layer < layers - 1 and (sweep or not layer):
                     prices += counts[layer] @ (soft[layer + 1] @ distance.T)
-                soft[layer] = softened(prices, sharpness, rng)
+                soft[layer] = softened(prices, sharpness, rng, self.pins(layer))
             order = order[::-1]
         return soft
 
@@ -173,19 +186,26 @@ def rounded(shares: FloatArray) -> IntArray:
     return home
 
 
-def dealt(prices: FloatArray) -> IntArray:
-    """Return the cheapest GPU of each expert at `prices` [n, G], as many on every GPU."""
+def dealt(prices: FloatArray, allowed: BoolArray | None = None) -> IntArray:
+    """Return the cheapest `allowed` GPU of each expert at `prices` [n, G], as many on every GPU."""
     slots = len(prices) // prices.shape[1]
-    return np.asarray(cheapest((prices - prices.mean(axis=0)).repeat(slots, axis=1)) // slots)
+    prices = prices - prices.mean(axis=0)
+    if allowed is not None:
+        prices[~allowed] = np.inf
+    return np.asarray(cheapest(prices.repeat(slots, axis=1)) // slots)
 
 
-def softened(prices: FloatArray, sharpness: float, rng: np.random.Generator) -> FloatArray:
+def softened(
+    prices: FloatArray, sharpness: float, rng: np.random.Generator, allowed: BoolArray | None = None
+) -> FloatArray:
     """Return shares [n, G] that favour low prices and fill all GPUs alike (Sinkhorn's scaling)."""
     prices = prices - prices.mean(axis=1, keepdims=True)
     prices -= prices.mean(axis=0)
     spread = (prices * prices).mean(axis=1, keepdims=True)
     prices *= sharpness / (np.sqrt(spread) + 1e-20)
     prices += 0.3 * rng.random(prices.shape, dtype=np.float32)
+    if allowed is not None:
+        prices[~allowed] = np.inf
     kernel = np.exp(np.maximum(prices.min(axis=1, keepdims=True) - prices, -25))
     columns = np.ones_like(kernel[0])
     for _ in range(6):

@@ -15,7 +15,7 @@ from planner.models.expert_placement.certificate import (
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.partitions import labelled_partitions
 from planner.models.expert_placement.proofs.staying import chain_bound, levels
-from planner.models.expert_placement.view import View
+from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.answers import answer_of, impossible, method
 from planner.solvers.expert_placement.labels import cheapest, relabelled
@@ -56,11 +56,18 @@ class States:
         np.put_along_axis(holds, self.members, 1.0, axis=2)
         return np.ascontiguousarray(holds[:, :, : self.view.experts])
 
+    def break_pins(self, layer: int) -> BoolArray:
+        """Return [orbits]: whether an expert is off its pin."""
+        if self.view.allowed is None:
+            return np.zeros(len(self.leaders), dtype=bool)
+        return np.asarray((self.holds[self.leaders] > self.view.allowed[layer]).any(axis=(1, 2)))
+
     def own_costs(self, layer: int) -> FloatArray:
-        """Return [orbits]: the fan-out if that counts, and infinity above the load cap."""
+        """Return [orbits]: the fan-out if that counts, and infinity off a cap or a pin."""
         view, holds = self.view, self.holds[self.leaders]
         is_over = holds @ view.profile.loads[layer] > view.load_cap[layer] * view.speed
         costs = np.where(is_over.any(axis=1), np.inf, 0.0)
+        costs[self.break_pins(layer)] = np.inf
         if view.fields.objective == "fan_out":
             bits = np.append(1 << np.arange(view.experts), 0)
             wanted = bits[view.profile.records[:, layer]].sum(axis=1)
@@ -111,10 +118,9 @@ def viterbi(view: View, run: Run) -> Answer:
     reach = np.array([states.own_costs(layer) for layer in range(view.layers)])
     if (is_blocked := np.isinf(reach).all(axis=1)).any():
         loads = view.profile.loads / np.maximum(view.load_cap, 1e-300)[:, None]
-        least = (
-            (states.holds[states.leaders] @ loads.T / view.speed[:, None]).max(axis=1).min(axis=0)
-        )
-        return impossible(int((least * is_blocked).argmax()))
+        peaks = (states.holds[states.leaders] @ loads.T / view.speed[:, None]).max(axis=1)
+        least = peaks.min(axis=0)
+        return impossible(int(np.where(is_blocked, least, -1).argmax()))
     backwards = view.profile.transitions.swapaxes(1, 2)[: view.layers * is_chain]
     for layer, counts in enumerate(backwards):
         if run.stopping():

@@ -5,8 +5,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs import reached
 from planner.models.expert_placement.routing import pair_counts
-from planner.models.expert_placement.view import View, holdings
+from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run
+from planner.solvers.expert_placement.pins import may_swap
 from planner.solvers.expert_placement.traffic.caps import Cap, swap_costs
 from planner.solvers.expert_placement.traffic.chain import dealt, softened
 
@@ -50,9 +51,15 @@ def _add(table: FloatArray, cells: IntArray, sign: int) -> None:
 
 
 def partitioned(
-    view: View, layer: int, home: IntArray, cap: Cap | None, steps: int, run: Run
+    view: View,
+    layer: int,
+    home: IntArray,
+    cap: Cap | None,
+    allowed: BoolArray | None,
+    steps: int,
+    run: Run,
 ) -> IntArray:
-    """Return homes [n] with no more fan-out than `home`, which keeps the cap.
+    """Return homes [n] with no more fan-out than `home`, which keeps the cap and pins [n, G].
 
     Clusters of experts that are chosen together are the start of a tabu search over swaps.
     """
@@ -61,8 +68,9 @@ def partitioned(
     chosen, together = np.where(sample < 0, width, sample), pair_counts(sample, sample, width)
     starts = [home]
     for _ in range(3):
-        prices = _clustered(view, together, rng)
-        start = dealt(prices) if cap is None else cap.enforced(dealt(prices), prices)
+        prices = _clustered(view, together, allowed, rng)
+        packed = dealt(prices, allowed)
+        start = packed if cap is None else cap.enforced(packed, prices)
         starts += [] if start is None else [start]
     costs = [
         sum(cost * reached(sample, part[each]).sum() for cost, part in view.fan_out_levels)
@@ -78,6 +86,8 @@ def partitioned(
         change = np.sum([cost * gains.changes(home) for cost, gains in levels], axis=0)
         is_tabu = free_from > step
         is_barred = (is_tabu[:, None] | is_tabu) & (change + above >= 0) | (home[:, None] == home)
+        if allowed is not None:
+            is_barred |= ~may_swap(allowed, home)
         change[is_barred if cap is None else is_barred | ~cap.allows(home)] = np.inf
         one, other = divmod(int(change.argmin()), width)
         if np.isinf(change[one, other]) or run.stopping():
@@ -95,11 +105,13 @@ def partitioned(
     return best
 
 
-def _clustered(view: View, together: FloatArray, rng: np.random.Generator) -> FloatArray:
+def _clustered(
+    view: View, together: FloatArray, allowed: BoolArray | None, rng: np.random.Generator
+) -> FloatArray:
     """Return prices [n, G] after a graduated assignment on the pairs that are chosen together."""
     pairs = together - np.diag(together.diagonal())
     saving = np.sum([cost * (part[:, None] == part) for cost, part in view.fan_out_levels], axis=0)
     soft = rng.dirichlet(np.ones(view.gpus), view.width)
     for sharpness in np.geomspace(1.0, 6.0, 40).tolist():
-        soft = (soft + softened(-(pairs @ soft) @ saving, sharpness, rng)) / 2
+        soft = (soft + softened(-(pairs @ soft) @ saving, sharpness, rng, allowed)) / 2
     return np.asarray(-(pairs @ soft) @ saving)

@@ -15,7 +15,8 @@ from planner.models.expert_placement.certificate import PriceCertificate
 from planner.models.expert_placement.check import price_bound
 from planner.models.expert_placement.costs import by_expert
 from planner.models.expert_placement.plan import into_slots
-from planner.models.expert_placement.view import View
+from planner.models.expert_placement.proofs.pinned import distinct_rows
+from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.answers import answer_of, method
 from planner.solvers.expert_placement.labels import relabelled
@@ -31,6 +32,8 @@ def solve(view: View, run: Run) -> Answer:
     is_whole = costs.max() <= LARGEST and (costs == np.rint(costs)).all()
     unit = 1.0 if is_whole else costs.max() / LARGEST
     costs = np.rint(costs / unit)
+    if view.allowed is not None:
+        costs[~view.allowed.swapaxes(1, 2)] = np.inf
     home = _flow(view, costs)
     slots, gpus = (unit * prices for prices in _prices(view, costs, home))
     bound = price_bound(view, slots, gpus)
@@ -40,30 +43,38 @@ def solve(view: View, run: Run) -> Answer:
 
 
 def _flow(view: View, costs: FloatArray) -> IntArray:
-    """Return the GPU [L, E] of each expert at whole `costs` [L, E, G].
+    """Return the GPU [L, E] of each expert at whole `costs` [L, E, G], infinite off a pin.
 
-    GPUs that are equally far in a layer share one node, which saves most arcs.
+    GPUs that are equally far in a layer, and alike in its pins, share one node, which saves
+    most arcs.
     """
     layers, experts, gpus = costs.shape
     network, sink, arcs = SimpleMinCostFlow(), gpus, []
+    kinds = []
 
-    def connect(*columns: IntArray | FloatArray | int) -> IntArray:
+    def connect(*columns: IntArray | FloatArray | BoolArray | int) -> IntArray:
         flat = (each.ravel().astype(np.int64) for each in np.broadcast_arrays(*columns))
         return np.asarray(network.add_arcs_with_capacity_and_unit_cost(*flat))
 
     connect(np.arange(gpus), sink, view.capacity[0], 0)
     for layer, detour in enumerate(view.detour):
-        _, first, kind = np.unique(detour, return_index=True, return_inverse=True)
+        kind = np.unique(detour, return_inverse=True)[1]
+        if view.allowed is not None:
+            kind = kind * gpus + distinct_rows(view.allowed[layer])[1]
+        _, first, kind = np.unique(kind, return_index=True, return_inverse=True)
         sources = network.num_nodes() + np.arange(experts)
         classes = sources[-1] + 1 + np.arange(len(first))
-        choices = connect(sources[:, None], classes, 1, costs[layer][:, first])
+        offers = costs[layer][:, first]
+        is_open = np.isfinite(offers)
+        choices = connect(sources[:, None], classes, is_open, np.where(is_open, offers, 0))
         arcs.append((choices, connect(classes[kind], np.arange(gpus), view.slots, 0)))
+        kinds.append(kind)
         network.set_nodes_supplies(sources, np.ones(experts, dtype=np.int64))
     network.set_node_supply(sink, -layers * experts)
     if (status := network.solve()) != network.OPTIMAL:
         raise BackendError(f"the min-cost flow of OR-Tools ended with {status}")
     home = np.empty((layers, experts), dtype=np.int64)
-    for layer, nearest in enumerate(np.argsort(view.detour, axis=1, kind="stable")):
+    for layer, nearest in enumerate(np.argsort(kinds, axis=1, kind="stable")):
         chosen, taken = map(network.flows, arcs[layer])
         by_class = np.argsort(chosen.reshape(experts, -1).argmax(axis=1), kind="stable")
         home[layer, by_class] = nearest.repeat(taken[nearest])

@@ -4,6 +4,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.solvers.contract import Run
+from planner.solvers.expert_placement.pins import may_swap
 from planner.solvers.expert_placement.traffic.chain import Chain
 
 
@@ -74,6 +75,8 @@ def _sweep(chain: Chain, home: IntArray, layer: int, squarings: int) -> bool:
         change[:, own] = 0
         if chain.caps is not None:
             change[~chain.caps[layer].allows(here)[own]] = 0
+        if chain.allowed is not None:
+            change[~may_swap(chain.allowed[layer], here)[own]] = 0
         one, other = np.unravel_index(change.argmin(), change.shape)
         if change[one, other] < 0:
             here[own[one]], here[other], has_gained = here[other], gpu, True

@@ -9,6 +9,7 @@ from planner.models.expert_placement import costs
 from planner.models.expert_placement.certificate import FanOutCertificate
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.peaks import least_peaks, slot_weights
+from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.proofs.shortage import overload
 from planner.models.expert_placement.proofs.staying import fan_out_bound, levels
 from planner.models.expert_placement.view import View, holdings
@@ -16,9 +17,10 @@ from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.expert_placement.answers import answer_of, effort, impossible, method, switch
 from planner.solvers.expert_placement.labels import Symmetry, relabelled
 from planner.solvers.expert_placement.load import swaps
+from planner.solvers.expert_placement.pins import slot_mask
 from planner.solvers.expert_placement.traffic.bounds import Windows
 from planner.solvers.expert_placement.traffic.caps import Cap
-from planner.solvers.expert_placement.traffic.chain import Chain, rounded, shrunk
+from planner.solvers.expert_placement.traffic.chain import Chain, dealt, rounded, shrunk
 from planner.solvers.expert_placement.traffic.fan_out import partitioned
 from planner.solvers.expert_placement.traffic.links import kicked, link_cost, relieved
 
@@ -34,12 +36,19 @@ def solve(view: View, run: Run) -> Answer:
     """Return a placement for `affinity`, `max_link` or `fan_out`, with a bound."""
     single = _without_copies(view)
     home, caps = np.tile(np.arange(single.width) // single.slots, (view.layers, 1)), None
+    allowed = slot_mask(single)
     if view.fields.limits.peak_to_average is not None:
         packed = _within_cap(view, run)
         if isinstance(packed, Answer):
             return packed
         most = view.load_cap[:, None] * view.speed * (1 - 1e-13)
-        home, caps = packed, [Cap(*each) for each in zip(slot_weights(view), most, strict=True)]
+        home = packed
+        caps = [
+            Cap(loads, most[layer], None if allowed is None else allowed[layer])
+            for layer, loads in enumerate(slot_weights(view))
+        ]
+    elif allowed is not None:
+        home = np.array([dealt(np.zeros(each.shape), each) for each in allowed])
     if view.fields.objective == "fan_out":
         return _fan_out(view, home, caps, run)
     shrinks, sdp = switch(run, "shrinkage"), switch(run, "sdp")
@@ -52,7 +61,8 @@ def solve(view: View, run: Run) -> Answer:
             early = _share(part, 0.5)
             counts = np.array([each if early.stopping() else shrunk(each) for each in counts])
             stopped = early.stopping()
-        chain = Chain(levels(single)[0].padded(counts), view.distance, Symmetry.of(view), caps)
+        counts = levels(single)[0].padded(counts)
+        chain = Chain(counts, view.distance, Symmetry.of(view), caps, allowed)
         home = _searched(single, chain, home, effort(run), part)
     stopped, placed = stopped or part.stopping(), into_slots(view, home)
     answer = answer_of(view, relabelled(view, _copied(view, placed) if view.has_copies else placed))
@@ -85,7 +95,9 @@ def drafted(view: View, run: Run) -> IntArray:
 def _without_copies(view: View) -> View:
     if not view.has_copies:
         return view
-    return replace(view, slots=-(-view.experts // view.gpus), has_copies=False)
+    single = replace(view, slots=-(-view.experts // view.gpus), has_copies=False)
+    # Pins may need the slots of the replicas on some GPUs.
+    return replace(single, slots=view.slots) if pin_shortage(single) else single
 
 
 def _share(run: Run, share: float) -> Run:
@@ -99,6 +111,8 @@ def _within_cap(view: View, run: Run) -> IntArray | Answer:
     if strain.max() > 1 + 1e-9:
         return impossible(int(strain.argmax()))
     rows = swaps.Rows(slot_weights(view), np.tile(view.speed, (view.layers, 1)), view.slots, False)
+    if (allowed := slot_mask(view)) is not None:
+        rows = replace(rows, allowed=allowed.swapaxes(1, 2))
     placed = swaps.search(rows, rows.greedy(), view.load_cap, int(400 * effort(run)), run)
     over = np.flatnonzero(rows.peaks(placed) > view.load_cap)
     if not len(over):
@@ -116,12 +130,14 @@ def _within_cap(view: View, run: Run) -> IntArray | Answer:
 def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> Answer:
     proof, stopped = FanOutCertificate(bound=fan_out_bound(view)), None
     steps = int(effort(run) * np.clip(4000 // view.layers, view.width // 2, 8 * view.width))
+    allowed = slot_mask(view)
     for layer in range(view.layers):
         if run.stopping():
             break
         part = _share(run, 1 / (view.layers - layer + 1))
         cap = caps[layer] if caps else None
-        home[layer] = partitioned(view, layer, home[layer], cap, steps, part)
+        pins = None if allowed is None else allowed[layer]
+        home[layer] = partitioned(view, layer, home[layer], cap, pins, steps, part)
         stopped = stopped or part.stopping()
     answer = answer_of(view, relabelled(view, into_slots(view, home)), proof)
     return replace(answer, stopped_by=stopped)
@@ -132,11 +148,18 @@ def _searched(view: View, chain: Chain, start: IntArray, factor: float, run: Run
     rng, size = run.rng("chain"), view.layers * view.width
     found: list[IntArray] = []
     can_stage = 1 < view.nodes < view.gpus and not np.ptp(np.bincount(view.node))
-    for attempt in range(max(round(factor * min(8000 / size, size / 8)), 1 + can_stage)):
+    fewest = 2 if can_stage or chain.allowed is not None else 1
+    for attempt in range(max(round(factor * min(8000 / size, size / 8)), fewest)):
         if found and run.stopping():
             break
-        is_staged = can_stage and attempt % 2 == 0
-        home = _staged(view, chain, rng, run) if is_staged else chain.annealed(SWEEPS, rng, run)
+        if attempt % 2:
+            home = chain.annealed(SWEEPS, rng, run)
+        elif can_stage:
+            home = _staged(view, chain, rng, run)
+        else:
+            home = replace(chain, allowed=None).annealed(SWEEPS, rng, run)
+        if chain.allowed is not None:
+            home = _pinned(view, chain, home)
         for layer, cap in enumerate(chain.caps or ()):
             prices = chain.prices(home, layer, np.arange(view.width), np.arange(view.gpus))
             kept = cap.enforced(home[layer], prices)
@@ -152,6 +175,19 @@ def _searched(view: View, chain: Chain, start: IntArray, factor: float, run: Run
     # Losses pay only where every GPU of every layer gets enough kicks to recover from them.
     chain.iterate(best, kicks, 0.5 * min(kicks / (80 * view.layers * view.gpus), 1), rng, run)
     return best
+
+
+def _pinned(view: View, chain: Chain, home: IntArray) -> IntArray:
+    """Return homes within the pins: GPUs are renumbered to suit them, then experts move."""
+    assert chain.allowed is not None
+    misplaced = np.zeros((view.gpus, view.gpus))
+    tokens = slot_weights(view) + 1
+    np.add.at(misplaced, home, ~chain.allowed * tokens[:, :, None])
+    home = Symmetry.of(replace(view, allowed=None)).best(misplaced)[home]
+    for layer, allowed in enumerate(chain.allowed):
+        prices = chain.prices(home, layer, np.arange(view.width), np.arange(view.gpus))
+        home[layer] = dealt(prices, allowed)
+    return home
 
 
 def _staged(view: View, chain: Chain, rng: np.random.Generator, run: Run) -> IntArray:
@@ -181,8 +217,10 @@ def _copied(view: View, placed: IntArray) -> IntArray:
             saving += onward[home[layer], np.arange(view.experts)] - onward
         saving *= demand if layer else view.profile.loads[0]
         saving[holdings(slots, view.experts)] = -np.inf
-        for row, wishes in zip(slots, np.argsort(-saving, axis=1), strict=True):
-            row[row < 0] = wishes[: (row < 0).sum()]
+        for gpu, wishes in enumerate(np.argsort(-saving, axis=1)):
+            is_empty = slots[gpu] < 0
+            usable = wishes if view.allowed is None else wishes[view.allowed[layer, gpu, wishes]]
+            slots[gpu, is_empty] = np.resize(usable, is_empty.sum())
         if layer < len(counts):
             taken = costs.dispatch(view, demand, slots)[1]
             demand = costs.whereabouts(view, slots, taken) @ counts[layer]
