@@ -4,6 +4,7 @@ import math
 from typing import Literal
 
 from planner.models.base.artefacts import Certificate
+from planner.models.base.errors import SpentError
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.record import Number
 from planner.models.base.refusals import compare_values, refused
@@ -19,7 +20,7 @@ from planner.models.heterogeneous_training.layouts.table import table_of
 from planner.models.heterogeneous_training.placements import SCOPE
 from planner.models.heterogeneous_training.pooled.pipelines import has_faster_pooled
 from planner.models.heterogeneous_training.pooled.pools import Pools
-from planner.models.heterogeneous_training.recheck import Effort, SpentError
+from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.recheck.graphs import has_faster_graph
 from planner.models.heterogeneous_training.recheck.grids import faster_grid
 from planner.models.heterogeneous_training.recheck.pipelines import faster_pipeline

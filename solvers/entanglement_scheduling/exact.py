@@ -16,7 +16,7 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.proofs.scope import searched
 from planner.models.entanglement_scheduling.proofs.sequences import has_sequences
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.contract import Answer, Part, Run, StopReason
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.outcome import CLOSED, is_closed
 from planner.solvers.entanglement_scheduling.answers import (
     CPSAT,
@@ -72,18 +72,18 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool) -> Answe
     board = Board(view, run, proof, first_schedule(view, by_density(jobs.jobs), run.stopping))
     parts = components(jobs)
     priced = not strict and serves(view, board.starts) and has_sequences(view)
-    brief = _share(run, BRIEF_SHARE, BRIEF_SECONDS) if priced else None
-    ends = _sweep(parts, board, [], strict=strict, seconds=brief)
+    brief = run.part(BRIEF_SHARE, BRIEF_SECONDS) if priced else run
+    ends = _sweep(parts, board, [], strict=strict, clock=brief)
     if priced and run.stopping() is None and any(end.stopped_by == "time" for end in ends):
         # Prices gain less where demands have a choice of protocols: each window may choose anew.
         share = PRICING_SHARE / (2 if any(len(job.ways) > 1 for job in jobs.jobs) else 1)
-        board.price_windows(_share(run, share, PRICING_SECONDS), parts)
+        board.price_windows(run.part(share, PRICING_SECONDS), parts)
         if board.is_closed():
             proof = unqualified(view, board.starts, board.proof, run)
             return answer_for(
                 view, board.starts, proof, deterministic=False, backends=_backends(ends)
             )
-        ends = _sweep(parts, board, ends, strict=strict, seconds=None)
+        ends = _sweep(parts, board, ends, strict=strict, clock=run)
     if ends and ends[-1].infeasible:
         return _no_schedule(instance, ends[-1], exact=not strict or is_periodic(jobs))
     complete = len(ends) == len(parts) and (not strict or is_periodic(jobs))
@@ -91,11 +91,10 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool) -> Answe
 
 
 def _sweep(
-    parts: list[Jobs], board: "Board", before: list[Found], *, strict: bool, seconds: float | None
+    parts: list[Jobs], board: "Board", before: list[Found], *, strict: bool, clock: Run
 ) -> list[Found]:
-    """Search the parts that a sweep `before` left open, for `seconds` or the rest of the run."""
+    """Search the parts that a sweep `before` left open, in the time of `clock`."""
     run = board.run
-    clock = run if seconds is None else Part(run, seconds)
     ends: list[Found] = []
     for place, part in enumerate(parts):
         if before and before[place].stopped_by != "time":
@@ -132,12 +131,12 @@ class Board:
             worth_of(self.view, self.starts), bound, self.run.budget.gap
         )
 
-    def price_windows(self, seconds: float, parts: Sequence[Jobs] = ()) -> None:
+    def price_windows(self, run: Run, parts: Sequence[Jobs] = ()) -> None:
         """Lower the bound by prices of windows, once; look for schedules of `parts` too."""
         if self.priced or self.proof.bound is None or self.is_closed():
             return
         self.priced = True
-        worth, run = worth_of(self.view, self.starts), Part(self.run, seconds)
+        worth = worth_of(self.view, self.starts)
         take = partial(self._take, parts) if parts else None
         found = search(self.view, worth, self.proof.bound, run, take)
         if found is not None and found.value < self.proof.bound:
@@ -256,12 +255,6 @@ def _alone(part: Jobs) -> Found:
     return Found({job.demand: (best.alternative, times)}, best.value / part.scale)
 
 
-def _share(run: Run, share: float, most: float) -> float:
-    """Return a share of the remaining seconds, and no more than `most`."""
-    remaining = run.remaining()
-    return most if remaining is None else min(most, remaining * share)
-
-
 def _backends(ends: list[Found]) -> dict[str, str]:
     return {name: version for each in ends for name, version in (each.backends or {}).items()}
 
@@ -327,7 +320,8 @@ def _repeatable(
 
     That takes more than nothing only where the schedule is the best one.
     """
-    run, seconds = board.run, _share(board.run, 0.5, PROOF_SECONDS)
+    run = board.run
+    seconds = min(PROOF_SECONDS, run.part(0.5).remaining() or PROOF_SECONDS)
     best = worth_of(board.view, board.starts)
     if run.stopping() is not None or abs(best - bound) > CLOSED * abs(bound):
         return None
@@ -343,7 +337,7 @@ def _repeatable(
     cases = prove(board.view, best, board.proof.cliques, run, seconds)
     if cases is not None or is_periodic(jobs) or not has_sequences(board.view):
         return cases
-    board.price_windows(_share(run, 0.5, PROOF_SECONDS))
+    board.price_windows(run.part(0.5, PROOF_SECONDS))
     return board.proof.certificate if board.is_closed() else None
 
 

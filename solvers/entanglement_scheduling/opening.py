@@ -6,9 +6,10 @@ time limit ends that, the demands whose protocols are known are all there is to 
 
 from dataclasses import replace
 
+from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
-from planner.models.entanglement_scheduling.protocols.time_limit import OutOfTime, patient_until
+from planner.models.entanglement_scheduling.protocols.time_limit import patient_until
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.answers import answer_for
@@ -25,48 +26,35 @@ SEARCH = 0.65
 NOTE = "Demands are inserted greedily, one by one."
 
 
-class Deadline:
-    """The end of a search, as long before the time limit as the re-check will take."""
-
-    def __init__(self, view: View, run: Run) -> None:
-        self.run = run
-        limit = run.budget.time_limit or 0.0
-        repetitions = sum(view.hyperperiod // want.period for want in view.demands)
-        self.reserve = min(max(REPETITION * repetitions, LEAST * limit), MOST * limit)
-
-    def is_over(self, share: float = 1.0) -> bool:
-        """Return whether a share of the time until then has passed, or the run is to stop."""
-        limit = self.run.budget.time_limit
-        late = limit is not None and self.run.elapsed() >= share * (limit - self.reserve)
-        return late or self.run.stopping() is not None
-
-
 def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
     """Report tasks or demands inserted one by one; return that where there is no time for more."""
     view = instance.view
-    deadline = Deadline(view, run)
-    complete = view.is_rigid or _search(view, deadline)
+    limit = run.budget.time_limit or 0.0
+    repetitions = sum(view.hyperperiod // want.period for want in view.demands)
+    recheck = min(max(REPETITION * repetitions, LEAST * limit), MOST * limit)
+    part = run.part(seconds=max(0.0, limit - recheck - run.elapsed()) if limit else None)
+    complete = view.is_rigid or _search(view, part.part(SEARCH))
     found = view if complete else view.as_searched()
-    starts = first_schedule(found, by_density(jobs_of(found).jobs), deadline.is_over)
+    starts = first_schedule(found, by_density(jobs_of(found).jobs), lambda: bool(part.stopping()))
     answer = answer_for(found, starts, NOTHING, notes=(NOTE,))
     if answer.plan is not None:
         run.report("insertion", answer=answer)
     if complete:
         return None
     known, wanted = len(view.known_offers), len(view.demands)
-    part = f"The time limit allowed a protocol search for {known} of {wanted} demands."
+    note = f"The time limit allowed a protocol search for {known} of {wanted} demands."
     return replace(
-        answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, part)
+        answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
 
 
-def _search(view: View, deadline: Deadline) -> bool:
+def _search(view: View, run: Run) -> bool:
     """Search for the protocols of the demands in turn; return whether there was time for all."""
     try:
-        with patient_until(lambda: deadline.is_over(SEARCH)):
+        with patient_until(lambda: bool(run.stopping())):
             for place in sorted(range(len(view.demands)), key=lambda each: _effort(view, each)):
                 view.offers_to(place)
-    except OutOfTime:
+    except StoppedError:
         return False
     return True
 

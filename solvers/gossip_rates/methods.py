@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from planner.models.gossip_rates.instance import GossipRates
 from planner.solvers.contract import Answer, Choice, Method, first_fit
-from planner.solvers.gossip_rates import deadline, sdp
+from planner.solvers.gossip_rates import durations, sdp
 from planner.solvers.gossip_rates.baselines import d_optimal, matcha, rules, tree
 from planner.solvers.gossip_rates.closed_forms import closed_forms
 from planner.solvers.gossip_rates.edge_choice import prune, select_edges
@@ -23,7 +23,7 @@ QUICK_EDGES = 600
 
 def recheck_seconds(instance: GossipRates, answer: Answer) -> float:
     """Return about how long it takes to evaluate a plan and write it."""
-    return deadline.recheck_seconds(instance.view)
+    return durations.recheck_seconds(instance.view)
 
 
 def _fits(why: str, above: int = -1) -> Callable[[GossipRates], str | None]:

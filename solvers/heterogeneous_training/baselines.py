@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -25,7 +26,6 @@ from planner.solvers.heterogeneous_training.layouts.baselines import (
     in_one_cluster,
 )
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
-from planner.solvers.heterogeneous_training.proof import StoppedError
 from planner.solvers.heterogeneous_training.search import FIND_STEPS, Order, Search
 
 Split = Callable[[View, Setting, list[Place]], list[int]]

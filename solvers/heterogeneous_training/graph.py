@@ -11,6 +11,7 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.certificate import WorkCertificate
 from planner.models.heterogeneous_training.graph_fields import LayerGraph, Variant
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -20,8 +21,8 @@ from planner.models.heterogeneous_training.layer_graph import (
     sync_seconds,
 )
 from planner.models.heterogeneous_training.plan import GraphPlan, GraphStage
-from planner.solvers.contract import Answer, Part, Run
-from planner.solvers.heterogeneous_training.proof import StoppedError, proved
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.proof import proved
 
 Names = tuple[str, ...]
 _MAX_FRONT = 2_000
@@ -52,10 +53,6 @@ class _Cuts:
         self.choices = functools.lru_cache(20_000)(self._choices)
         self.fastest = functools.lru_cache(200_000)(self._fastest)
         self.is_exact = True
-
-    def _tick(self) -> None:
-        if self.run.stopping():
-            raise StoppedError
 
     def _choices(
         self, names: Names, tensor: int
@@ -88,7 +85,7 @@ class _Cuts:
         room -= sum(leanest)
         front: list[tuple[float, float, Names]] = [(0.0, 0.0, ())]
         for row, least in zip(rows, leanest, strict=True):
-            self._tick()
+            self.run.check()
             longer = [(a + x, b + (y - least), (*c, z)) for x, y, z in row for a, b, c in front]
             front = []
             for each in sorted(longer, key=itemgetter(0, 1)):
@@ -141,7 +138,7 @@ class _Cuts:
             devices = self.given.devices - sum(self.work[x] for x in start) / ceiling + 1e-9
             found, kept = list[_Label](), list[_Label]()
             for end in (x for x in labels if labels[x] and start < x):
-                self._tick()
+                self.run.check()
                 names = tuple(x for x in self.work if x in end and x not in start)
                 found += self._before(names, labels[end], devices, ceiling)
             for label in sorted(found):
@@ -162,9 +159,9 @@ def _plan(label: _Label) -> GraphPlan:
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan whose slowest stage is fastest."""
-    given, left = instance.graph, run.remaining()
+    given = instance.graph
     assert given is not None
-    cuts = _Cuts(given, Part(run, None if left is None else 0.7 * left))
+    cuts = _Cuts(given, run.part(0.7))
     bound = floor = graph_bound(given)
     answer, high = Answer(certificate=WorkCertificate(value=floor)), math.inf
     try:

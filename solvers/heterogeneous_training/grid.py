@@ -7,6 +7,7 @@ import numpy as np
 from scipy.optimize import linear_sum_assignment
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.certificate import WorkCertificate
 from planner.models.heterogeneous_training.grid import (
     device_regions,
@@ -16,9 +17,9 @@ from planner.models.heterogeneous_training.grid import (
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.machines import Scattered
 from planner.models.heterogeneous_training.plan import GridPlan
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.mixes import least_below
-from planner.solvers.heterogeneous_training.proof import StoppedError, proved
+from planner.solvers.heterogeneous_training.proof import proved
 
 _WALKS = 24
 
@@ -119,15 +120,10 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     assert given is not None
     if math.isinf(bound := neighbour_bound(given)):
         return Answer(certificate=WorkCertificate(value=None), infeasible=True)
-    grids, left = _Grids(given), run.remaining()
+    grids = _Grids(given)
     orders = grids.starts(run.rng("starts"))
     reached = bound
-    part = Part(run, None if left is None else 0.6 * left)
-
-    def tick() -> None:
-        if part.stopping():
-            raise StoppedError
-
+    part = run.part(0.6)
     for is_annealed in (False, True):
         orders = np.array(
             [grids.matched(x) for x in (grids.anneal(orders, part) if is_annealed else orders)]
@@ -137,8 +133,10 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
         if times.min() <= bound * (1 + 1e-10):
             break
         with contextlib.suppress(StoppedError):
-            tick()
-            if (found := least_below(given, float(times.min()) * (1 - 1e-10), tick)) is not None:
+            part.check()
+            if (
+                found := least_below(given, float(times.min()) * (1 - 1e-10), part.check)
+            ) is not None:
                 reached = found[0] * (1 - 1e-10)
                 if found[1] is not None:
                     best = grids.matched(

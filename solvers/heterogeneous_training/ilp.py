@@ -15,13 +15,13 @@ import numpy as np
 import pulp
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.chains.chain import Chain, label
 from planner.solvers.heterogeneous_training.layouts.method import run_phases
 from planner.solvers.heterogeneous_training.layouts.programme import ByProgramme
-from planner.solvers.heterogeneous_training.proof import StoppedError
 from planner.solvers.heterogeneous_training.search import PROOF_STEPS, Search
 
 Variables = list[list[Any]]
@@ -90,7 +90,7 @@ class _ByProgramme(Search):
         problem = pulp.LpProblem("stages", pulp.LpMinimize)
         picks, joins = _path(problem, chain)
         _objective(problem, chain, picks, joins)
-        outcome = solve_pulp(problem, run=Part(self.run, self.run.remaining()))
+        outcome = solve_pulp(problem, run=self.run.part())
         self.version = outcome.version
         if outcome.has_solution:
             taken = [np.argmax([x.value() for x in row]) for row in picks + joins]

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import product
 
+from planner.models.base.errors import SpentError, StoppedError
 from planner.models.heterogeneous_training.certificate import (
     PooledCertificate,
     WorkCertificate,
@@ -20,11 +21,11 @@ from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.pooled.pipelines import Pipeline, explore, opener
 from planner.models.heterogeneous_training.pooled.pools import Kind, Pools
 from planner.models.heterogeneous_training.pooled.prefixes import Prefixes
-from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort, SpentError
+from planner.models.heterogeneous_training.recheck import MAX_STEPS, Effort
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.heterogeneous_training.polish import evaluation_steps, polished, seconds_of
-from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, TIE, StoppedError
+from planner.solvers.heterogeneous_training.proof import CHECK_STEPS, TIE
 
 _WIDTHS = (200, 3_000, 30_000)
 """Labels per stage in each round over the families that are still open."""
@@ -117,9 +118,8 @@ class PooledSearch:
         self, instance: HeterogeneousTraining, pools: Pools, run: Run, share: float
     ) -> None:
         self.instance, self.pools, self.run = instance, pools, run
-        left = run.remaining()
         self.effort = Effort(MAX_STEPS / 2, self._tick)
-        self.deadline = math.inf if left is None else run.elapsed() + share * left
+        self.phase = run.part(share)
         self.time = math.inf
         self.plan: PipelinePlan | None = None
         self.stopped_by: StopReason | None = None
@@ -128,7 +128,7 @@ class PooledSearch:
         self.families: list[_Family] = []
 
     def _tick(self) -> None:
-        if (why := self.run.stopping()) or (self.plan and self.run.elapsed() > self.deadline):
+        if (why := self.run.stopping()) or (self.plan and self.phase.stopping()):
             self.stopped_by = why or "time"
             raise StoppedError
 

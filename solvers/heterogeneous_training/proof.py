@@ -4,6 +4,7 @@ import contextlib
 import math
 from dataclasses import replace
 
+from planner.models.base.errors import SpentError, StoppedError
 from planner.models.heterogeneous_training.certificate import ExhaustionCertificate, has_faster
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.placements import SCOPE
@@ -11,19 +12,14 @@ from planner.models.heterogeneous_training.recheck import (
     MAX_STEPS,
     STEPS_PER_SECOND,
     Effort,
-    SpentError,
 )
 from planner.models.heterogeneous_training.rejections import why_none
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 
 TIE = 2e-10
 """Plans whose times differ by less than this share are equally fast."""
 CHECK_STEPS = 10 * STEPS_PER_SECOND
 """For a bound that closes the gap, where there is no time limit; a fifth of it for any other."""
-
-
-class StoppedError(Exception):
-    """The run, or its present phase, is over."""
 
 
 def proved(
@@ -34,18 +30,14 @@ def proved(
         return answer
     left = run.remaining()
     most = CHECK_STEPS if left is None else min(0.25 * left * STEPS_PER_SECOND, MAX_STEPS / 2)
-    part, value, high = Part(run, None if left is None else 0.5 * left), bound, bound
+    part, value, high = run.part(0.5), bound, bound
     closes = bound * (1 + max(run.budget.gap, 1e-6)) >= (answer.objective or math.inf)
-
-    def tick() -> None:
-        if part.stopping():
-            raise StoppedError
 
     with contextlib.suppress(StoppedError):
         for share in (1 if closes else 0.2, 0.2, 0.2, 0.2) if bound < math.inf else (1,):
             try:
                 # A faster plan is a defect of the method, which the planner's check will name.
-                has_faster(instance, value, effort := Effort(share * most, tick))
+                has_faster(instance, value, effort := Effort(share * most, part.check))
             except SpentError:
                 high = value
             else:

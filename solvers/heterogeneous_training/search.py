@@ -4,6 +4,7 @@ import contextlib
 import math
 from collections.abc import Iterator, Sequence
 
+from planner.models.base.errors import SpentError, StoppedError
 from planner.models.heterogeneous_training.certificate import PooledCertificate, WorkCertificate
 from planner.models.heterogeneous_training.floors import floors, group_of
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -16,10 +17,9 @@ from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
 from planner.solvers.heterogeneous_training.chains.exhaustion import MAX_STEPS, exhaust
 from planner.solvers.heterogeneous_training.chains.labels import promising
-from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
 from planner.solvers.heterogeneous_training.polish import polished, seconds_of
 from planner.solvers.heterogeneous_training.pooled import PooledSearch
-from planner.solvers.heterogeneous_training.proof import TIE, StoppedError, proved
+from planner.solvers.heterogeneous_training.proof import TIE, proved
 
 Order = tuple[int, ...] | None
 STEPS_PER_SECOND = 2e8
@@ -34,7 +34,8 @@ class Search:
     def __init__(self, instance: HeterogeneousTraining, run: Run) -> None:
         self.instance, self.view, self.run = instance, instance.view, run
         self.chains = Chains(self.view, self.tick)
-        self.time, self.steps, self.deadline = math.inf, 0.0, math.inf
+        self.time, self.steps = math.inf, 0.0
+        self.phase = run
         self.plan: PipelinePlan | None = None
         """The best that fills clusters in turn, if it takes `time`."""
         self.free: tuple[float, PipelinePlan] | None = None
@@ -57,7 +58,7 @@ class Search:
 
     def tick(self) -> None:
         """Raise `StoppedError` when the run is over, or the phase is and there is a plan."""
-        if (why := self.run.stopping()) or (self.has_plan and self.run.elapsed() > self.deadline):
+        if (why := self.run.stopping()) or (self.has_plan and self.phase.stopping()):
             self.stopped_by = why or "time"
             raise StoppedError
 
@@ -118,7 +119,7 @@ class Search:
     def _chain(self, setting: Setting, ceiling: float, order: Order = None) -> Chain:
         try:
             chain = self.chains.below(setting, ceiling, order)
-        except TooLargeError:
+        except SpentError:
             self.steps += 2 * STEPS_PER_SECOND
             self.too_large += 1
             raise
@@ -138,7 +139,7 @@ class Search:
 
     def attempt(self, setting: Setting, ceiling: float, order: Order) -> None:
         """Look for a plan of one setting, unless its chain is too large."""
-        with contextlib.suppress(TooLargeError):
+        with contextlib.suppress(SpentError):
             chain = self._chain(setting, ceiling, order)
             if chain.is_open:
                 self.improve(chain)
@@ -188,7 +189,7 @@ class Search:
                 allowed = min(max((most - before) / 8, effort / 200), MAX_STEPS / 2)
                 try:
                     self._exhaust(setting, value, allowed)
-                except TooLargeError:
+                except SpentError:
                     if self.too_large > failed:
                         retreat = max(retreat, 0.03 * self.too_large)
                     value = max(floor, value / (1 + retreat)) if self.has_plan else floor
@@ -262,7 +263,7 @@ def _by_chains(instance: HeterogeneousTraining, run: Run, pooled: PooledSearch |
 
     @contextlib.contextmanager
     def until(share: float) -> Iterator[None]:
-        search.deadline = begin + share * seconds
+        search.phase = run.part(seconds=left and begin + share * left - run.elapsed())
         with contextlib.suppress(StoppedError):
             yield
 

@@ -11,7 +11,7 @@ from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
 from planner.models.hierarchical_sharding.view import View
-from planner.solvers.contract import Answer, Part, Run, StopReason
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.hierarchical_sharding.answers import (
     excluded_by_policy,
     floor_proof,
@@ -131,7 +131,7 @@ def opening(instance: HierarchicalSharding, run: Run) -> None:
     view = instance.view
     if refuses(instance) is not None or infeasible(view) is not None:
         return
-    plan = _uniform(view, Part(run, HASTE)).plan
+    plan = _uniform(view, run.part(seconds=HASTE)).plan
     if plan is None and view.communicators is None and all(len(each) for each in all_options(view)):
         plan = smallest_plan(view)
     if plan is None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from planner.models.base.errors import StoppedError
 from planner.models.operator_sharding.certificate import (
     Case,
     EliminationCertificate,
@@ -59,16 +60,12 @@ def tightest(instance: OperatorSharding) -> tuple[Elimination, int | None] | Non
 def solve(instance: OperatorSharding, run: Run) -> Answer:
     """Return the best plan found with its bound, or the proof that there is none."""
     search = _Search(instance, run)
-    with contextlib.suppress(_StoppedError):
+    with contextlib.suppress(StoppedError):
         proof = search.begin()
         if proof is not None:
             return Answer(infeasible=True, certificate=proof)
         search.branch()
     return search.answer()
-
-
-class _StoppedError(Exception):
-    """The time is up, or the user has interrupted."""
 
 
 @dataclass(eq=False)
@@ -269,7 +266,7 @@ class _Search:
         due = 1.5 * len(self.leaves) * pass_seconds(self.steps) if self.root.points else 0.0
         if reason or (left is not None and left < due):
             self.stopped_by = reason or "time"
-            raise _StoppedError
+            raise StoppedError
 
     def answer(self) -> Answer:
         bound, best, proof = min(case.bound for case in self.leaves), self.best, None

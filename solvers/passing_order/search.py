@@ -120,10 +120,10 @@ class Search:
 
     def _clock(self, share: float) -> Callable[[], bool]:
         """Return what says whether a step is over that has a share of the remaining time."""
-        until = self.run.elapsed() + share * (self.run.remaining() or math.inf)
+        part = self.run.part(share)
 
         def is_over() -> bool:
-            is_cut = self.run.elapsed() > until or self.run.stopping() is not None
+            is_cut = part.stopping() is not None
             self.was_cut |= is_cut
             return is_cut or self.is_closed
 

@@ -28,8 +28,10 @@ def _exhaustive(instance: WanTraining, run: Run) -> Answer:
     found = candidates(instance)
     worths: list[Worth] = []
     best_value: float | None = None
+    # The check of the proof plays the variants again, and may take as long as the search.
+    search = run.part(0.5)
     for _, plan in found:
-        stopped_by = _stopping(run)
+        stopped_by = search.stopping()
         if stopped_by is not None:
             return _unfinished(instance, found, worths, stopped_by)
         worths.append(worth_of(instance, plan))
@@ -102,15 +104,6 @@ def capacity_certificate(instance: WanTraining) -> CapacityCertificate | None:
     if not variants:
         return None
     return CapacityCertificate(value=capacity_bound(instance, variants))
-
-
-def _stopping(run: Run) -> StopReason | None:
-    """Return why to stop: besides the usual, half the time is left for the check of the proof.
-
-    The check plays the variants again, and may take as long as the search.
-    """
-    limit = run.budget.time_limit
-    return run.stopping() or ("time" if limit is not None and run.elapsed() > limit / 2 else None)
 
 
 def _better(instance: WanTraining, one: float | None, other: float | None) -> float | None:

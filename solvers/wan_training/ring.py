@@ -11,7 +11,7 @@ from planner.models.wan_training.certificate import NO_RING, RingCertificate
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import RingPlan
 from planner.models.wan_training.ring import TABLE_SITES, evenly, has_no_ring, hops, rates_of
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Outcome
@@ -26,24 +26,23 @@ def with_ring(
     """Return the answer of a method on the best ring: no schedule loses by more bandwidth."""
     if not instance.link.between:
         return method(instance, run)
-    rates, left = rates_of(instance.link), run.remaining()
+    rates = rates_of(instance.link)
     levels = np.unique(rates).tolist()
     proved = levels[bisect_left(levels, True, key=lambda level: has_no_ring(rates, level))]
     if not proved:
         return Answer(certificate=RingCertificate(bandwidth=0.0), infeasible=True)
     # Where the check's table decides, the search does without it: that keeps the two independent.
     capped = np.minimum(rates, proved) if len(rates) > TABLE_SITES else rates
-    order, outcome = _best_ring(capped, Part(run, left and left * 0.75))
+    order, outcome = _best_ring(capped, run.part(0.75))
     ring, stopped = tuple(instance.link.sites[at] for at in order), outcome.stopped_by
     if not (rate := min(hops(instance.link, ring))[0]):
         none = Answer(infeasible=True, reasons=(NO_RING,), solver="cpsat")
         return Answer(stopped_by=stopped) if stopped else none
-    # A clock of its own, for a method keeps half of its limit back.
-    budget = replace(run.budget, time_limit=run.remaining())
-    rest = Run(budget, listener=run.relay, stop=run.stop_event)
+    rest = run.part()
+    rest.listener = run.relay
     answer = ceiling = method(evenly(instance, rate), rest)
     if proved > rate and instance.objective == "utilisation":
-        ceiling = method(evenly(instance, proved), Part(run, None))
+        ceiling = method(evenly(instance, proved), run.part())
         if not stopped and answer.certificate and answer.certificate.kind == "enumeration":
             answer = replace(answer, solver="cpsat", solver_bound=answer.objective)
     proof = {"bandwidth": proved, "schedules": ceiling.certificate}

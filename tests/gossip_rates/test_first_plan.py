@@ -1,7 +1,5 @@
 """Time limits: a plan with a bound at once, and methods that end before their time."""
 
-import time
-
 import numpy as np
 import pytest
 
@@ -9,7 +7,7 @@ import planner as pl
 from planner.models.gossip_rates import check_certificate, evaluate
 from planner.models.gossip_rates.samples import draw
 from planner.solvers.contract import Budget, Run
-from planner.solvers.gossip_rates.deadline import Deadline, recheck_seconds
+from planner.solvers.gossip_rates.durations import recheck_seconds
 from planner.solvers.gossip_rates.first_plan import distances, first_proof, opening
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
@@ -83,25 +81,6 @@ def test_a_small_limit_leaves_a_plan(method, name, size, objective):
     assert result.value is not None
     assert result.stopped_by == "time"
     assert objective == "total_resistance" or result.bound is not None
-
-
-def test_deadlines_leave_what_comes_after():
-    """The reserve counts as used up, parts share what is left, and the whole hears of an end."""
-    end = Deadline(Run(Budget(time_limit=100.0), elapsed=50.0), 10.0)
-    assert end.remaining() == pytest.approx(40.0, abs=1.0)
-    assert end.part(0.25).remaining() == pytest.approx(10.0, abs=1.0)
-    assert end.earlier(15.0).remaining() == pytest.approx(25.0, abs=1.0)
-    assert end.stopping() is None
-    assert end.part(0.25).lacks(20.0)
-    assert end.ended_by == "time"
-
-
-def test_a_step_like_the_last_one_must_fit():
-    """A step is late if the one before took longer than what is left."""
-    end = Deadline(Run(Budget(time_limit=100.0), elapsed=99.95))
-    time.sleep(0.03)
-    assert end.is_late()
-    assert not Deadline(Run()).is_late()
 
 
 def test_larger_networks_reserve_more():

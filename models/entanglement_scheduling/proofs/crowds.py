@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
 from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
@@ -20,10 +21,6 @@ STEPS = 20_000
 """Most starts that are tried for one set; some seconds."""
 COMBINATIONS = 64
 """Most ways to choose alternatives of all demands of a set."""
-
-
-class _TooMuch(Exception):
-    """More was to be tried than the limits allow."""
 
 
 class Crowds:
@@ -64,7 +61,7 @@ class Crowds:
             search = _Search(view, members, shapes, periods, self.steps - steps)
             try:
                 is_possible = search.fits()
-            except _TooMuch:
+            except SpentError:
                 is_possible = True
             steps += search.steps
             self.spent += search.steps
@@ -132,7 +129,7 @@ class _Search:
         for start in np.flatnonzero(free).tolist():
             self.steps += 1
             if self.steps > self.most:
-                raise _TooMuch
+                raise SpentError
             total = held.copy()
             total[:, start : start + length] += shape
             yield from self.placed(level, number + 1, total)

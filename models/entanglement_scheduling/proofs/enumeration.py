@@ -7,6 +7,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.evaluation.objective import values
 from planner.models.entanglement_scheduling.evaluation.timetable import Held, occupied
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -36,10 +37,6 @@ class Found(NamedTuple):
     """Per admitted demand, (H/p,)."""
 
 
-class _TooMuch(Exception):
-    """More was to be tried than the limits allow."""
-
-
 def optimum(instance: EntanglementScheduling) -> float | None:
     """Return the optimal objective over the offered protocols.
 
@@ -61,7 +58,7 @@ def enumerate_all(instance: EntanglementScheduling) -> Found | None:
             starts = search.place(choice)
             if starts is not None:
                 return Found(value, choice, starts)
-    except _TooMuch:
+    except SpentError:
         return None
     return Found(None)
 
@@ -151,7 +148,7 @@ class _Search:
         for start in self._range(way, is_first, starts):
             self.steps += 1
             if self.steps > STEPS:
-                raise _TooMuch
+                raise SpentError
             total = held + self.mask(way)[start % view.hyperperiod]
             if (total <= view.capacity[:, None]).all():
                 yield from self._rows(way, is_first, [*starts, start], total)

@@ -4,16 +4,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from planner.models.base.errors import StoppedError
+
 _IS_OVER: ContextVar[Callable[[], bool] | None] = ContextVar("is_over", default=None)
-
-
-class OutOfTime(Exception):
-    """Whoever wanted protocols waits for them no longer; nothing of the search is kept."""
 
 
 @contextmanager
 def patient_until(is_over: Callable[[], bool]) -> Iterator[None]:
-    """Let searches for protocols within raise `OutOfTime` as soon as `is_over` says so."""
+    """Let searches for protocols within raise `StoppedError` as soon as `is_over` says so."""
     token = _IS_OVER.set(is_over)
     try:
         yield
@@ -22,7 +20,7 @@ def patient_until(is_over: Callable[[], bool]) -> Iterator[None]:
 
 
 def check_patience() -> None:
-    """Raise `OutOfTime` if a search is to end; searches have caches, which pass exceptions on."""
+    """Raise `StoppedError` if a search is to end; its caches pass exceptions on."""
     is_over = _IS_OVER.get()
     if is_over is not None and is_over():
-        raise OutOfTime
+        raise StoppedError

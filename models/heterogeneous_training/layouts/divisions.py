@@ -3,6 +3,7 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.layouts.line import (
     BACKWARD,
     FORWARD,
@@ -13,7 +14,6 @@ from planner.models.heterogeneous_training.layouts.line import (
     UPDATE,
     Line,
 )
-from planner.models.heterogeneous_training.recheck import SpentError
 
 MAX_DIVISIONS = 100_000
 _ROUNDING = 1 + 1e-11

@@ -2,12 +2,10 @@
 
 from collections.abc import Callable
 
+from planner.models.base.errors import SpentError
+
 STEPS_PER_SECOND = 1_000_000
 MAX_STEPS = 60 * STEPS_PER_SECOND
-
-
-class SpentError(Exception):
-    """The check needs more steps than it was given."""
 
 
 class Effort:

@@ -5,9 +5,10 @@ import math
 from itertools import combinations_with_replacement
 from operator import sub
 
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.grid import pair_costs
 from planner.models.heterogeneous_training.machines import Scattered
-from planner.models.heterogeneous_training.recheck import Effort, SpentError
+from planner.models.heterogeneous_training.recheck import Effort
 
 Row = tuple[int, ...]
 """The regions of a stage's devices, sorted."""

@@ -5,6 +5,7 @@ import math
 from collections.abc import Iterator
 from itertools import accumulate, product
 
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.costs import sailor
 from planner.models.heterogeneous_training.costs.layers import largest
 from planner.models.heterogeneous_training.costs.network import Part, Place, Ring, exposed_sync
@@ -13,7 +14,7 @@ from planner.models.heterogeneous_training.fields import Recompute
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.placements import Placements, State
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.recheck import Effort, SpentError
+from planner.models.heterogeneous_training.recheck import Effort
 from planner.models.heterogeneous_training.recheck.supply import Supply
 from planner.models.heterogeneous_training.recheck.waits import (
     Link,

@@ -7,11 +7,10 @@ from contextlib import contextmanager
 
 from planner.api.training.question import Question
 from planner.api.training.summary import Enough
-from planner.models.base.errors import InputError
+from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.advice import quick_plan, varied
-from planner.solvers.heterogeneous_training.proof import StoppedError
 
 MOST_GPUS = 32_768
 """Larger pools are not tried."""

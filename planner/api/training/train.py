@@ -24,6 +24,7 @@ from planner.api.training.summary import RunnerUp, TrainingSummary
 from planner.api.training.text import duration_words, enough_words
 from planner.loading.changes.overrides import Overrides
 from planner.loading.output import unwritable, write_files
+from planner.models.base.errors import StoppedError
 from planner.models.descriptions.job import Framework, Precision
 from planner.models.heterogeneous_training.hints import idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -35,7 +36,6 @@ from planner.solvers.heterogeneous_training.layouts.advice import (
     idle_advice,
     runners_up,
 )
-from planner.solvers.heterogeneous_training.proof import StoppedError
 
 
 def train(

@@ -12,21 +12,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from planner.models.base.errors import StoppedError
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.entanglement_scheduling.baselines.tasks import Periodic
 
 T = TypeVar("T")
 
 Tick = Callable[[], None]
-"""Called for every repetition; raises `Stopped` where the time is up."""
+"""Called for every repetition; raises `StoppedError` where the time is up."""
 Found = Mapping[int, Sequence[T]]
 """Place of the demand -> what each repetition does within the hyperperiod of the component."""
 Scheduler = Callable[[Sequence[Periodic], Tick], Found[T] | None]
 """Returns the schedule of some tasks, or `None` where a deadline is missed."""
-
-
-class Stopped(Exception):
-    """The run was asked to stop."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -67,27 +64,22 @@ def admit(
         Whether all tasks form one component: one processor serves the whole network.
 
     """
-
-    def tick() -> None:
-        if run.stopping() is not None:
-            raise Stopped
-
     components: list[Component[T]] = []
     use = _Use(hyperperiod(tasks))
     try:
         for task in tasks:
-            tick()
+            run.check()
             if not use.fits(task):
                 continue
             met = [each for each in components if together or each.qubits & task.qubits]
             members = sorted((*(m for each in met for m in each.tasks), task), key=_arrival)
-            found = schedule(members, tick)
+            found = schedule(members, run.check)
             if found is not None:
                 use.add(task)
                 qubits = task.qubits.union(*(each.qubits for each in met))
                 components = [each for each in components if each not in met]
                 components.append(Component(tuple(members), qubits, found))
-    except Stopped:
+    except StoppedError:
         return Admitted(tuple(components), run.stopping())
     return Admitted(tuple(components), None)
 

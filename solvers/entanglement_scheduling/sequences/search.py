@@ -11,7 +11,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import SequencesC
 from planner.models.entanglement_scheduling.proofs.sequences import Windows
 from planner.models.entanglement_scheduling.proofs.utilisation import grid_of, round_down
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.contract import Part, Run
+from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.entanglement_scheduling.answers import worth_of
 from planner.solvers.entanglement_scheduling.model.programme import Starts
@@ -50,8 +50,7 @@ def search(
     found
         Told of each better schedule. None is looked for without it, or under a limit on jitter.
     """
-    whole, remaining = run, run.remaining()
-    run = Part(whole, None if remaining is None else TRIAL * remaining)
+    whole, run = run, run.part(TRIAL)
     begun, windows = run.elapsed(), Windows(view)
     groups, grid = groups_of(windows, run), grid_of(windows.table.value)
     if not groups or grid is None:

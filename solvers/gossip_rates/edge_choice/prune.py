@@ -72,14 +72,19 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     return replace(_answer(view, best, floor), stopped_by=run.stopping())
 
 
+def _within(run: Run, share: float, gap: float) -> Run:
+    """Return a part of the run that stops at its own gap."""
+    part = run.part(share)
+    part.budget = replace(part.budget, gap=gap)
+    return part
+
+
 def _floor(view: View, run: Run) -> tuple[EmbeddingCertificate | None, FloatArray]:
     """Return the bound for every set of edges, and the rates that mix fastest."""
     mixing = replace(view, objective="fastest_mixing")
     model = scaled(mixing)
     assert model is not None
-    left = run.remaining()
-    limit = None if left is None else FLOOR * left
-    found = newton.optimise(mixing, model, Run(Budget(time_limit=limit)), quiet=True)
+    found = newton.optimise(mixing, model, _within(run, FLOOR, Budget().gap), quiet=True)
     if not isinstance(found.proof, EmbeddingCertificate):
         return None, found.rate
     value = bound_of(view, found.proof)
@@ -93,8 +98,7 @@ def _rates_of(view: View, kept: Mask, run: Run, gap: float = 1e-6) -> Support:
     model = scaled(part)
     assert model is not None
     assert model.resistance is not None
-    inner = Run(Budget(gap=gap, time_limit=run.remaining(), workers=run.budget.workers))
-    found = newton.optimise(part, model, inner, quiet=True, prove=gap < ROUGH)
+    found = newton.optimise(part, model, _within(run, 1.0, gap), quiet=True, prove=gap < ROUGH)
     theta = np.zeros(view.edges)
     theta[model.used] = model.resistance.dual
     return Support(kept, found.rate, found.worth, theta)

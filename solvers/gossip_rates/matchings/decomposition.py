@@ -7,7 +7,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
-from planner.solvers.contract import Budget, Run
+from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
 
 MOST_ROUNDS = 2_000
@@ -133,8 +133,7 @@ def _shares(
     """Return the least shares of known matchings that make up the rates, and each edge's price."""
     count, table = len(colours), _table(colours, place)
     limits = (np.zeros(count), np.full(count, np.inf))
-    quiet = Run(Budget(time_limit=run.remaining()))
-    found = solve_lp(np.ones(count), table, used, used, *limits, run=quiet)
+    found = solve_lp(np.ones(count), table, used, used, *limits, run=run.part())
     if found.values is None or found.duals is None:
         # Single edges, one after the other, always make up the rates.
         single = np.zeros(count)

@@ -26,7 +26,7 @@ from planner.models.gossip_rates.laplacian.resistances import resistances, slope
 from planner.models.gossip_rates.laplacian.selected_inverse import decompose
 from planner.models.gossip_rates.laplacian.symmetries import orbits
 from planner.models.gossip_rates.view import View
-from planner.solvers.gossip_rates.deadline import Deadline
+from planner.solvers.contract import Part
 from planner.solvers.gossip_rates.unfolding.reweighting import Proof
 
 ALIKE, EXACT = 1e-9, 1e-7
@@ -69,7 +69,7 @@ def _two_classes(nodes: int, pairs: bytes, costs: bytes) -> IntArray | None:
     return kind if np.ptp(size, axis=1).max() < 1e-5 else None
 
 
-def best_share(view: View, label: IntArray, end: Deadline) -> tuple[FloatArray, Proof]:
+def best_share(view: View, label: IntArray, end: Part) -> tuple[FloatArray, Proof]:
     """Return the best rates of a total cost of 1, and a proof whose `value` is left to the check.
 
     Raises `ArithmeticError` where an eigenspace cannot be told from the next.
@@ -213,7 +213,7 @@ def _eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     raise ArithmeticError("the second eigenspace cannot be separated from the next")
 
 
-def _least_resistance(model: _Model, odds: float, end: Deadline) -> tuple[FloatArray, Proof]:
+def _least_resistance(model: _Model, odds: float, end: Part) -> tuple[FloatArray, Proof]:
     """Return the rates at which both classes are worth the same, by secants: it is smooth."""
     view, step, before = model.view, 0.0, 0.0
     for _ in range(ROUNDS):

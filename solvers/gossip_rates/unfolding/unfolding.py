@@ -11,9 +11,9 @@ from planner.models.gossip_rates.laplacian.fill_in import is_too_wide, is_wide
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import View
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.threads import blas_threads
-from planner.solvers.gossip_rates.deadline import Deadline, recheck_seconds, trace_seconds
+from planner.solvers.gossip_rates.durations import recheck_seconds, trace_seconds
 from planner.solvers.gossip_rates.first_plan import equal_rates, first_proof
 from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import forbidden
@@ -61,7 +61,7 @@ class _Search:
 
     def __init__(self, view: View, run: Run, gap: float) -> None:
         self.gap = gap
-        self.view, self.run, self.end = view, run, Deadline(run, recheck_seconds(view))
+        self.view, self.run, self.end = view, run, run.part(recheck=recheck_seconds(view))
         self.rate, self.notes = equal_rates(view), left_out_note(view)
         self.value: float | None = None
         self.proof: Proof | None = first_proof(view)
@@ -103,7 +103,7 @@ class _Search:
                 state.rough_step()
             self._follow(state, self.end)
 
-    def _follow(self, state: Reweighting, end: Deadline) -> None:
+    def _follow(self, state: Reweighting, end: Part) -> None:
         """Take steps, and ever more rarely a plan and a proof."""
         run, gap = self.run, self.gap
         steps = int(np.clip(WORK / state.view.edges, FEWEST_STEPS, MOST_STEPS)) // state.effort

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.heterogeneous_training.chains.capacity import Capacity, Smallest
@@ -25,7 +26,6 @@ from planner.solvers.heterogeneous_training.chains.tables import (
     Graph,
     Stages,
     Tables,
-    TooLargeError,
 )
 
 MAX_CANDIDATES = 2_000_000
@@ -50,7 +50,7 @@ class Crossings(NamedTuple):
 def _spread(first: IntArray, counts: IntArray) -> tuple[IntArray, IntArray]:
     """Return pairs of each row and `first[row]`, `first[row] + 1`, ..., `counts[row]` of them."""
     if counts.sum() > MAX_CANDIDATES:
-        raise TooLargeError
+        raise SpentError
     rows = np.repeat(np.arange(len(counts)), counts)
     return rows, np.arange(len(rows)) + (first - counts.cumsum() + counts)[rows]
 
@@ -68,7 +68,7 @@ def _least(ordered: IntArray, carried: FloatArray) -> tuple[IntArray, FloatArray
 
 
 class Chain:
-    """Candidates and boundaries by stage; raises `TooLargeError` where they are too many.
+    """Candidates and boundaries by stage; raises `SpentError` where they are too many.
 
     Plans are put together from the last stage on. A `trail` names the last stages of many plans, as
     `[candidate or boundary after it, stage, plan]`.
@@ -98,7 +98,7 @@ class Chain:
             if len(labels):
                 labels, carried = self._enter(stage, labels, carried)
             if self.size > MAX_CANDIDATES or self.tried > 4 * MAX_CANDIDATES:
-                raise TooLargeError
+                raise SpentError
         self.is_open = bool(len(labels))
         """Whether any plan is left."""
         self.crossings.append(Crossings(labels[:1], labels[:1], np.zeros(1), np.zeros(1)))

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.heterogeneous_training.chains.chain import Chain
-from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
 
 MAX_STEPS = 2e10
 """Of one setting. A step is one pass of one plan in the recurrence, a few nanoseconds."""
@@ -26,7 +26,7 @@ class Exhausted(NamedTuple):
 def exhaust(
     chain: Chain, most: float = MAX_STEPS, tick: Callable[[], None] = lambda: None
 ) -> Exhausted:
-    """Return the best plan below the chain's ceiling; raise `TooLargeError` beyond `most` steps."""
+    """Return the best plan below the chain's ceiling; raise `SpentError` beyond `most` steps."""
     count, paths = chain.setting.stages, chain.paths
     stack = [(np.zeros((2, 0, 1), np.int64), np.zeros((2, 1)))] if chain.is_open else []
     leaves, plans, steps = [], 0, 0.0
@@ -47,7 +47,7 @@ def exhaust(
                 leaves.append(longer[:, :, keep])
                 plans += int(keep.sum())
             if steps + paths.steps(plans, 0) > most or plans * count > _MAX_HELD:
-                raise TooLargeError
+                raise SpentError
     if not plans:
         return Exhausted(math.inf, None, steps)
     trail = np.concatenate(leaves, axis=2)
@@ -55,7 +55,7 @@ def exhaust(
     order = np.lexsort(extra)
     steps += paths.steps(plans, int(np.diff(extra[:, order]).any(axis=0).sum()))
     if steps > most:
-        raise TooLargeError
+        raise SpentError
     batches = np.array_split(order, -(-plans // _BATCH))
     times = np.concatenate([paths.times(chain.ending(trail[:, :, at]), tick) for at in batches])
     if times.min() >= chain.ceiling:

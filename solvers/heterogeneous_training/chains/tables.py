@@ -7,6 +7,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.costs import sailor
 from planner.models.heterogeneous_training.costs.network import exposed_sync
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
@@ -16,10 +17,6 @@ from planner.solvers.heterogeneous_training.chains.capacity import Smallest
 
 MAX_PLACES = 20_000
 """Of one stage."""
-
-
-class TooLargeError(Exception):
-    """There is more to try than was allowed."""
 
 
 class Graph:
@@ -46,7 +43,7 @@ class Graph:
         found = set()
         for count, state in enumerate(states):
             if count > MAX_PLACES:
-                raise TooLargeError
+                raise SpentError
             if state not in self._numbers:
                 self._numbers[state] = self._add(state)
             found.add(self._numbers[state])
@@ -120,7 +117,7 @@ class Graph:
                 )
             found.append(self._edges[one])
             if (count := count + len(found[-1])) > MAX_PLACES:
-                raise TooLargeError
+                raise SpentError
         self._grow()
         return np.concatenate(found)
 

@@ -40,7 +40,7 @@ def varied(instance: HeterogeneousTraining, **fields: Any) -> HeterogeneousTrain
 
 
 def _first_search(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
-    search = LayoutSearch(instance, Run(run.budget, elapsed=run.elapsed(), stop=run.stop_event))
+    search = LayoutSearch(instance, run.part())
     search.tick()
     search.start()
     search.first_plan()

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layouts.families import Settings
 from planner.models.heterogeneous_training.layouts.line import (
@@ -17,10 +18,9 @@ from planner.models.heterogeneous_training.layouts.line import (
     Line,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.solvers.contract import Part, Run
+from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.division import Sketch, best_of
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
-from planner.solvers.heterogeneous_training.proof import StoppedError
 
 _EFFORT = 2e6
 
@@ -125,7 +125,7 @@ def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
             )
             search = instance.search.model_copy(update={"every_cluster": False})
             part = instance.model_copy(update={"clusters": clusters, "search": search})
-            alone = LayoutSearch(part, Part(run, run.remaining()))
+            alone = LayoutSearch(part, run.part())
             try:
                 alone.start()
                 alone.first_plan()

@@ -2,6 +2,7 @@
 
 import contextlib
 
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.placements import SCOPE
@@ -14,7 +15,6 @@ from planner.solvers.heterogeneous_training.layouts.certificates import (
 )
 from planner.solvers.heterogeneous_training.layouts.climbing import rearrange
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
-from planner.solvers.heterogeneous_training.proof import StoppedError
 
 _SEARCH_SHARE = 0.7
 """Of a time limit; the check needs the rest."""
@@ -34,8 +34,7 @@ def run_phases(search: LayoutSearch) -> Answer:
         if not old.violations and old.objective.value is not None:
             search.offer(old.objective.value, run.previous, old.scope == SCOPE)
     left = run.remaining()
-    if left is not None:
-        search.deadline = run.elapsed() + _SEARCH_SHARE * left
+    search.phase = run.part(_SEARCH_SHARE)
     effort = STEPS_PER_SECOND * min(0.6 * clusters**1.5, 4)
     with contextlib.suppress(StoppedError):
         search.start()

@@ -8,7 +8,6 @@ import numpy as np
 import pulp
 
 from planner.models.heterogeneous_training.layouts.line import Line
-from planner.solvers.contract import Part
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.layouts.division import Sketch, best_of
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
@@ -60,7 +59,7 @@ class ByProgramme(LayoutSearch):
         problem, picks = formulate(line)
         self.spend(_SOLVER_STEPS)
         if all(picks):
-            outcome = solve_pulp(problem, run=Part(self.run, self.run.remaining()))
+            outcome = solve_pulp(problem, run=self.run.part())
             self.version = outcome.version
             if outcome.has_solution:
                 layers = [max((pick.value(), n) for n, pick in own.items())[1] for own in picks]

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.certificate import (
     ExhaustionCertificate,
     PeriodCertificate,
@@ -35,7 +36,7 @@ from planner.solvers.heterogeneous_training.layouts.division import (
     neighbours,
     scores,
 )
-from planner.solvers.heterogeneous_training.proof import TIE, StoppedError
+from planner.solvers.heterogeneous_training.proof import TIE
 
 FREE_GAIN = 0.005
 """A plan outside the scope of the exhaustion must gain this share, as it gets a weaker bound."""
@@ -71,7 +72,7 @@ class LayoutSearch:
         self.is_in_turn = True
         self.certificate: PeriodCertificate | ExhaustionCertificate | None = None
         self.stopped_by: StopReason | None = None
-        self.deadline = math.inf
+        self.phase = run
         self.settings = Settings.joined([])
         self.unlisted = 0.0
         self.timed: dict[Degrees, tuple[float, Sketch]] = {}
@@ -107,7 +108,7 @@ class LayoutSearch:
 
     def tick(self) -> None:
         """Raise `StoppedError` when the run is over, or the phase is and there is a plan."""
-        if (why := self.run.stopping()) or (self.plan and self.run.elapsed() > self.deadline):
+        if (why := self.run.stopping()) or (self.plan and self.phase.stopping()):
             self.stopped_by = why or "time"
             raise StoppedError
 

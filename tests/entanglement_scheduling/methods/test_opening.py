@@ -10,7 +10,7 @@ from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling import large_neighbourhoods
 from planner.solvers.entanglement_scheduling.insertion import by_period
 from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.opening import Deadline, opening
+from planner.solvers.entanglement_scheduling.opening import opening
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def test_offers_are_searched_for_once(instance):
 def test_plan_of_what_is_known_in_time(instance, monkeypatch):
     """Demands whose protocols were not found in time are left out, and the check needs none."""
     instance.view.offers_to(1)
-    monkeypatch.setattr(Deadline, "is_over", lambda self, share=1.0: share < 1)
+    monkeypatch.setattr("planner.solvers.entanglement_scheduling.opening.SEARCH", 0.0)
     answer = opening(instance, Run(Budget(time_limit=60)))
     assert answer is not None
     assert answer.stopped_by == "time"
@@ -50,10 +50,9 @@ def test_plan_of_what_is_known_in_time(instance, monkeypatch):
 
 def test_time_is_kept_back_for_the_check(instance):
     """A search ends before its limit, by a share of it at most."""
-    deadline = Deadline(instance.view, Run(Budget(time_limit=10), elapsed=9.8))
-    assert deadline.is_over()
-    assert 0 < deadline.reserve <= 3
-    assert not Deadline(instance.view, Run(elapsed=1e6)).is_over()
+    assert opening(instance, Run(Budget(time_limit=1000), elapsed=980)).stopped_by == "time"
+    assert opening(instance, Run(Budget(time_limit=1000), elapsed=690)) is None
+    assert opening(instance, Run(elapsed=1e6)) is None
 
 
 def test_what_repeats_often_is_inserted_first(instance):

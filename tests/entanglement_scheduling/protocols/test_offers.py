@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from repeats import repeated
 
+from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.protocols.chain import chain_of
@@ -11,7 +12,7 @@ from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.offers import find_offers, published_length
 from planner.models.entanglement_scheduling.protocols.pareto.swap_chain import swap_chain
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
-from planner.models.entanglement_scheduling.protocols.time_limit import OutOfTime, patient_until
+from planner.models.entanglement_scheduling.protocols.time_limit import patient_until
 from planner.models.entanglement_scheduling.shape import most_used
 
 ALL = ("bbpssw", "dejmps", "epl")
@@ -174,7 +175,7 @@ def test_slots_of_a_generation_are_not_walked():
 def test_an_impatient_search_ends_and_leaves_no_trace():
     """A search that was given up is begun anew when it is asked for again."""
     view = line(4, 1).view
-    with patient_until(lambda: True), pytest.raises(OutOfTime):
+    with patient_until(lambda: True), pytest.raises(StoppedError):
         view.offers_to(0)
     assert view.known_offers == {}
     with patient_until(lambda: False):

@@ -8,6 +8,7 @@ import math
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
+from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.link_settings import Setting
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols import physics
@@ -74,12 +75,8 @@ def published_tree(chain: Chain, min_fidelity: float, min_rate: float) -> Tree |
     )
     try:
         return _Search(chain).find(0, chain.hops, room, min_fidelity, min_rate)
-    except _TooManyParts:
+    except SpentError:
         return None
-
-
-class _TooManyParts(Exception):
-    """A search has looked at `MOST_PARTS` parts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +118,7 @@ class _Search:
         if key not in self.known:
             check_patience()
             if len(self.known) >= MOST_PARTS:
-                raise _TooManyParts
+                raise SpentError
             one = end - begin == 1
             search = self.find_link if one else self.find_long
             self.known[key] = search(begin, end, room, fidelity, rate)
