@@ -132,6 +132,8 @@ def solve_linear(
     session.listen(highs, programme, scaling, scaled, on_solution, on_bound)
     code = session.run_highs(highs, run, tail)
     blank = replace(blank, log=tail.text)
+    if code is None:
+        return replace(blank, stopped_by=run.stopping() or "time")
     outcome = _read(code, highs, programme, scaling, scaled, run=run, blank=blank)
     is_vertex = crossover and outcome.duals is not None
     return replace(outcome, basis=session.read_basis(highs)) if is_vertex else outcome

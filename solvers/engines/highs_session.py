@@ -164,8 +164,11 @@ def listen(
         highs.cbMipLogging += progress
 
 
-def run_highs(highs: Any, run: Run, tail: LogTail) -> str:
-    """Solve, asking at every iteration whether to stop; return the name of the model status."""
+def run_highs(highs: Any, run: Run, tail: LogTail) -> str | None:
+    """Solve, asking at every iteration whether to stop; return the name of the model status.
+
+    Returns `None` where HiGHS failed at being stopped, so that nothing it holds can be trusted.
+    """
     import highspy
 
     def poll(event: Any) -> None:
@@ -182,5 +185,8 @@ def run_highs(highs: Any, run: Run, tail: LogTail) -> str:
     finally:
         highspy.Highs.resetGlobalScheduler(True)
     if status == highspy.HighsStatus.kError:
+        # An interrupt during the crossover of the interior-point method ends as an error.
+        if run.stopping() is not None:
+            return None
         raise BackendError(f"HiGHS failed:\n{tail.text}")
     return str(highs.getModelStatus().name)

@@ -253,3 +253,20 @@ def test_the_clock_includes_what_came_before() -> None:
     outcome = solve_linear(cap_cover(4), run=run)
     assert outcome.stopped_by == "time"
     assert time.monotonic() - start < 1.6
+
+
+def test_a_stop_during_the_crossover_is_no_error():
+    """HiGHS itself fails there, with "ipm status should be not run, optimal or imprecise"."""
+
+    class Polled(Run):
+        polls, most = 0, INF
+
+        def stopping(self) -> Any:
+            self.polls += 1
+            return "time" if self.polls > self.most else None
+
+    flows, whole, cut = leaf_spine(8, 4, 1.0, 1.0), Polled(), Polled()
+    assert solve_linear(flows, run=whole, method="ipm").status is Status.OPTIMAL
+    cut.most = whole.polls - 10
+    outcome = solve_linear(flows, run=cut, method="ipm")
+    assert (outcome.status, outcome.stopped_by, outcome.bound) == (Status.UNKNOWN, "time", None)
