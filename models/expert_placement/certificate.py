@@ -24,8 +24,8 @@ class Window(Record):
     prices: Floats | None = None
     """Sub-graph bound for two layers: a dual variable for each slot of the second."""
     multipliers: Integers | None = None
-    """Semidefinite bound: an upper triangle by rows, one row for each slot of each layer. With
-    neither prices nor multipliers the bound is the spectral one."""
+    """Semidefinite bound: an upper triangle by rows, one row for each slot of each layer, or
+    only its diagonal. With neither prices nor multipliers the bound is the spectral one."""
     scale: Number = 1.0
     """Tokens per unit of `multipliers`."""
 

@@ -178,8 +178,8 @@ METHODS = (
             "shrinkage": "Whether to denoise the transition counts before searching; on by "
             "default if "
             "tokens are held out and a layer has at least 32 experts.",
-            "sdp": "Whether to compute the semidefinite bound; on by default if it takes only "
-            "seconds.",
+            "sdp": "Whether to compute the semidefinite bound; by default as far as the time "
+            "limit, or about 20 s, allows.",
         },
     ),
     Method(

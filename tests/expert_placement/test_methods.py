@@ -45,8 +45,10 @@ def test_local_search_is_near_the_optimum(make, goal, cap):
     assert found.bound <= best.value <= found.value <= 1.05 * best.value
 
 
-def test_any_multipliers_give_a_bound(make):
-    instance = make(2, {"trace": trace_of((500, 3, 1), 8)}, "affinity", model={"experts": 8})
+@pytest.mark.parametrize("gpus", [2, 4])
+def test_any_multipliers_give_a_bound(make, gpus):
+    """With two GPUs only the diagonal of the multipliers is stored."""
+    instance = make(gpus, {"trace": trace_of((500, 3, 1), 8)}, "affinity", model={"experts": 8})
     optimum, found = pl.solve(instance).value, pl.solve(instance, "local_search")
     assert pl.solve(instance, "local_search", options={"sdp": False}).bound < found.bound
     (window,), rng = found.certificate.gpus, np.random.default_rng(0)
@@ -55,6 +57,25 @@ def test_any_multipliers_give_a_bound(make):
         forged = Window(layers=3, multipliers=noisy, scale=window.scale)
         priced = Window(layers=2, prices=size + rng.normal(size=8))
         assert max(chain_bound(instance.view, [each], ()) for each in (forged, priced)) <= optimum
+
+
+def test_the_bound_on_nodes_holds_up_under_skewed_loads(make):
+    topology = {"gpus": 8, "nodes": 2, "inter_node_cost": 9}
+    instance = make(
+        topology, {"trace": trace_of((4000, 2, 1), 64)}, "affinity", model={"experts": 64}
+    )
+    plain, relaxed = (
+        pl.solve(instance, options={"sdp": sdp, "effort": 0.02}) for sdp in (False, None)
+    )
+    assert 0 < relaxed.gap < 0.3 < 1 < plain.gap
+
+
+@repeated("goal", ["affinity", "max_link", "fan_out"], quick=1)
+def test_a_time_limit_lets_the_search_go_on_to_the_optimum(make, goal):
+    """The search ends by itself once its rounds agree; the limit is never reached."""
+    instance = make(3, {"trace": trace_of((400, 3, 2), 9)}, goal, model={"experts": 9})
+    found = pl.solve(instance, "local_search", time_limit=600, options={"effort": 0.01})
+    assert found.value == pl.solve(instance, "viterbi").value
 
 
 def test_false_proofs_are_refused(shipped):

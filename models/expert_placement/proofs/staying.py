@@ -101,7 +101,9 @@ def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
     if window.prices is not None:
         return subgraph_bound(counts[0], level.size, window.prices)
     matrix = chain_matrix(counts)
-    if window.multipliers is not None:
+    if window.multipliers is not None and len(window.multipliers) == len(matrix):
+        matrix += np.diag(window.multipliers * window.scale)
+    elif window.multipliers is not None:
         upper = np.zeros_like(matrix)
         upper[np.triu_indices(len(matrix))] = window.multipliers * window.scale
         above = np.maximum(np.triu(upper, 1), 0.0)
@@ -120,7 +122,8 @@ def are_shaped(view: View, level: Level, windows: Sequence[Window]) -> bool:
             return False
         if prices is not None and np.abs(prices).max() > 1e60:
             return False
-        if window.multipliers is not None and 2 * len(window.multipliers) != order * (order + 1):
+        lengths = (order, order * (order + 1) // 2)
+        if window.multipliers is not None and len(window.multipliers) not in lengths:
             return False
     return sum(window.layers - 1 for window in windows) < view.layers
 

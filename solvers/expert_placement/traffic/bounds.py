@@ -1,65 +1,136 @@
 """Finds the multipliers of the sub-graph and semidefinite bounds of `proofs.staying`."""
 
+import math
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.certificate import Window, WindowCertificate
-from planner.models.expert_placement.proofs.staying import (
-    Level,
-    chain_bound,
-    chain_matrix,
-    deflated,
-    levels,
-    window_bound,
-)
+from planner.models.expert_placement.proofs.staying import Level, chain_bound, levels, window_bound
 from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Run
+from planner.solvers.expert_placement.traffic.semidefinite import Relaxation, has_low_rank
 
 WORK = 3e8
-"""Iterations x order^2 of all windows of a level: about half a minute."""
-FEWEST, MOST = 40, 300
-"""Iterations of a window."""
+"""Iterations x order^2 of all windows, where there is no time limit: about 20 seconds."""
+MOST_ENTRIES = 2e7
+"""Order^2 of all windows of a level up to which they are relaxed unasked; it limits the memory."""
+ORDER = 192
+"""Slots of all layers of a window, unless two layers have more."""
+LOW_RANK_SPEEDUP = 4
+"""Iterations with tracked eigenvectors that take as long as one without."""
+CONVERGED = 5e-4
+"""Share of the bound that a round must gain for its level to get another one."""
+
+
+class _Span:
+    """Some consecutive pairs of layers, with the windows that bound them best so far."""
+
+    def __init__(self, counts: FloatArray, level: Level) -> None:
+        """Take for each pair of layers the better of the sub-graph and the spectral bound."""
+        self.counts = level.padded(counts)
+        self.level = level
+        self.relaxation = Relaxation(self.counts, level)
+        self.windows: list[Window] = []
+        self.staying = 0.0
+        """The most tokens that stay in their part, by these windows."""
+        for pair in self.counts:
+            both = Window(layers=2, prices=_prices(pair, level.size)), Window(layers=2)
+            bounds = [window_bound(pair[None], level, window) for window in both]
+            self.windows.append(both[int(np.argmin(bounds))])
+            self.staying += min(bounds)
+
+    def tighten(self, iterations: int, run: Run) -> None:
+        """Continue the relaxation, and take its window if that proves more."""
+        window = self.relaxation.advance(iterations, run)
+        staying = window_bound(self.counts, self.level, window)
+        if staying < self.staying:
+            self.windows = [window]
+            self.staying = staying
+
+
+class _LevelBound:
+    """The spans of GPUs or of nodes. They are tightened in rounds that double the iterations."""
+
+    def __init__(self, view: View, level: Level, run: Run) -> None:
+        self.level = level
+        pairs = max(ORDER // (level.parts * level.size), 2) - 1
+        counts = view.profile.transitions
+        firsts = range(0, len(counts), pairs) if level.cost and not view.has_copies else ()
+        self.spans = [_Span(counts[at : at + pairs], level) for at in firsts if not run.stopping()]
+        self.entries = sum(
+            ((len(span.counts) + 1) * level.parts * level.size) ** 2 for span in self.spans
+        )
+        self.speedup = LOW_RANK_SPEEDUP if has_low_rank(level) else 1
+        self.done = 0
+        """Iterations of each span so far."""
+        self.gain = math.inf
+        """What the last round added to the bound."""
+        self.rate = math.inf
+        """That gain for each unit of work."""
+
+    @property
+    def iterations(self) -> int:
+        """Of the next round. Small windows get many at once, since a few may gain nothing."""
+        return self.done or max(6 * self.speedup, min(int(2e7 / self.entries), 60))
+
+    @property
+    def work(self) -> float:
+        """Of the next round, in the unit of `WORK`."""
+        return self.entries * self.iterations / self.speedup
+
+    @property
+    def bound(self) -> float:
+        """The part of the objective that this level proves."""
+        leaving = sum(max(float(span.counts.sum()) - span.staying, 0.0) for span in self.spans)
+        return self.level.cost * leaving
+
+    def tighten(self, run: Run) -> None:
+        """Run one round."""
+        before = self.bound
+        for span in self.spans:
+            if not run.stopping():
+                span.tighten(self.iterations, run)
+        self.gain = self.bound - before
+        self.rate = self.gain / self.work
+        self.done += self.iterations
 
 
 class Windows:
     """The best windows so far, of GPUs and of nodes."""
 
     def __init__(self, view: View, run: Run) -> None:
-        """Take for each pair of layers the better of the sub-graph and the spectral bound."""
         self.view = view
-        self.found: list[list[tuple[float, Window]]] = [[], []]
-        for level, found in zip(levels(view), self.found, strict=True):
-            for counts in view.profile.transitions if level.cost and not view.has_copies else ():
-                if run.stopping():
-                    break
-                pair = level.padded(counts[None])
-                both = Window(layers=2, prices=_prices(pair[0], level.size)), Window(layers=2)
-                bounds = [window_bound(pair, level, window) for window in both]
-                found.append((min(bounds), both[int(np.argmin(bounds))]))
+        self.levels = [_LevelBound(view, level, run) for level in levels(view)]
 
     def tighten(self, run: Run, *, at_any_size: bool) -> bool:
-        """Replace pairs by semidefinite windows where these prove more; return whether any do."""
-        has_gained = False
-        for level, found in zip(levels(self.view), self.found, strict=True):
-            width = level.parts * level.size
-            span = max(192 // width, 2) - 1
-            work = -(-len(found) // span) * ((span + 1) * width) ** 2
-            if not found or level.size == 1 or (work * FEWEST > WORK and not at_any_size):
-                continue
-            iterations = int(np.clip(WORK / work, FEWEST, min(MOST, 8 * width)))
-            for first in reversed(range(0, len(found), span)):
-                if run.stopping():
-                    break
-                pairs = found[first : first + span]
-                counts = level.padded(self.view.profile.transitions[first : first + len(pairs)])
-                window = _semidefinite(counts, level, iterations, run)
-                if (most := window_bound(counts, level, window)) < sum(each for each, _ in pairs):
-                    found[first : first + span], has_gained = [(most, window)], True
-        return has_gained
+        """Spend each round on the level that gains most; return whether the bound has risen.
+
+        Nodes begin: with skewed loads the other bounds prove next to nothing about a few parts.
+        """
+        before = sum(each.bound for each in self.levels)
+        work_left = WORK if run.remaining() is None else math.inf
+        waiting = [
+            each
+            for each in reversed(self.levels)
+            if each.spans and each.level.size > 1 and (at_any_size or each.entries <= MOST_ENTRIES)
+        ]
+        while waiting and not run.stopping():
+            chosen = max(waiting, key=lambda each: each.rate)
+            is_due = at_any_size and not chosen.done
+            is_converged = chosen.gain <= CONVERGED * sum(each.bound for each in self.levels)
+            if is_converged or (chosen.work > work_left and not is_due):
+                waiting.remove(chosen)
+            else:
+                work_left -= chosen.work
+                chosen.tighten(run)
+        return sum(each.bound for each in self.levels) > before
 
     def certificate(self) -> WindowCertificate:
         """Return the windows with their bound."""
-        gpus, nodes = (tuple(window for _, window in found) for found in self.found)
+        gpus, nodes = (
+            tuple(window for span in each.spans for window in span.windows) for each in self.levels
+        )
         return WindowCertificate(bound=chain_bound(self.view, gpus, nodes), gpus=gpus, nodes=nodes)
 
 
@@ -81,37 +152,3 @@ def _prices(counts: FloatArray, size: int) -> FloatArray:
     for table in (counts, np.ascontiguousarray(counts.T)) * 15:
         prices = np.sort(table - prices, axis=1)[:, -size - 1 :][:, :2].mean(axis=1)
     return prices
-
-
-def _semidefinite(counts: FloatArray, level: Level, iterations: int, run: Run) -> Window:
-    """Return the multipliers of Y >= 0 and diag Y = 1 after some iterations of ADMM.
-
-    It alternates between these and the convex hull of the scaled projections (the Fantope; Vu,
-    Cho, Lei and Rohe, NeurIPS 2013). Single precision will do, as any multipliers give a bound.
-    """
-    gains, width = chain_matrix(counts), counts.shape[1]
-    order, parts = len(gains), level.parts
-    penalty = float(np.linalg.norm(gains)) * parts**0.5 / order or 1.0
-    pull: FloatArray = (gains / penalty).astype("float32")
-    inside, dual = np.full_like(pull, 1 / parts), np.zeros_like(pull)
-    for _ in range(iterations):
-        if run.stopping():
-            break
-        values, vectors = np.linalg.eigh(deflated(inside + dual + pull, width))
-        values = _capped(values, order / parts, parts - 1)
-        vectors = vectors[:, values > 0]
-        cone = (vectors * values[values > 0]) @ vectors.T + 1 / parts
-        point = 1.7 * cone - 0.7 * inside - dual
-        inside = np.maximum(point, 0)
-        np.fill_diagonal(inside, 1)
-        dual = inside - point
-    unit = float(np.abs(dual).max()) / 2**15 or 1.0
-    multipliers = np.rint(dual[np.triu_indices(order)] / unit).astype(np.int64)
-    return Window(layers=len(counts) + 1, multipliers=multipliers, scale=unit * penalty)
-
-
-def _capped(values: FloatArray, cap: float, count: int) -> FloatArray:
-    """Return the nearest values from 0 to `cap` that sum to `count` x `cap`."""
-    shifts = np.sort(np.append(values, values - cap))[::-1]
-    sums = np.clip(values - shifts[:, None], 0, cap).sum(axis=1)
-    return np.asarray(np.clip(values - float(np.interp(count * cap, sums, shifts)), 0, cap))

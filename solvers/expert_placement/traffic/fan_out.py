@@ -57,13 +57,14 @@ def partitioned(
     cap: Cap | None,
     allowed: BoolArray | None,
     steps: int,
+    rng: np.random.Generator,
     run: Run,
 ) -> IntArray:
     """Return homes [n] with no more fan-out than `home`, which keeps the cap and pins [n, G].
 
     Clusters of experts that are chosen together are the start of a tabu search over swaps.
     """
-    rng, width, trace = run.rng(f"layer {layer}"), view.width, view.profile.records[:, layer]
+    width, trace = view.width, view.profile.records[:, layer]
     sample = trace[:: -(-len(trace) // TOKENS)].astype(np.int64)
     chosen, together = np.where(sample < 0, width, sample), pair_counts(sample, sample, width)
     starts = [home]
@@ -76,12 +77,16 @@ def partitioned(
         sum(cost * reached(sample, part[each]).sum() for cost, part in view.fan_out_levels)
         for each in starts
     ]
-    home = starts[int(np.argmin(costs))].copy()
+    # The search begins at the best new start even if `home` is better, so that a repeat can gain.
+    first = 1 + int(np.argmin(costs[1:])) if len(starts) > 1 else 0
+    best = starts[int(np.argmin(costs))].copy()
+    above = costs[first] - min(costs)
+    home = starts[first].copy()
     levels = [(cost, _Gains(part, width)) for cost, part in view.fan_out_levels]
     for _, gains in levels:
         gains.count(chosen, home, 1)
     wants = np.ascontiguousarray(holdings(sample, width).T)
-    best, above, free_from = home.copy(), 0.0, np.zeros(width)
+    free_from = np.zeros(width)
     for step in range(steps):
         change = np.sum([cost * gains.changes(home) for cost, gains in levels], axis=0)
         is_tabu = free_from > step

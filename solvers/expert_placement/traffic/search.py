@@ -1,12 +1,13 @@
 """The method `local_search`: a start within the load cap, the objective's search, the bound."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement import costs
-from planner.models.expert_placement.certificate import FanOutCertificate
+from planner.models.expert_placement.certificate import FanOutCertificate, WindowCertificate
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.peaks import least_peaks, slot_weights
 from planner.models.expert_placement.proofs.pinned import pin_shortage
@@ -22,9 +23,12 @@ from planner.solvers.expert_placement.traffic.bounds import Windows
 from planner.solvers.expert_placement.traffic.caps import Cap
 from planner.solvers.expert_placement.traffic.chain import Chain, dealt, rounded, shrunk
 from planner.solvers.expert_placement.traffic.fan_out import partitioned
-from planner.solvers.expert_placement.traffic.links import kicked, link_cost, relieved
+from planner.solvers.expert_placement.traffic.restarts import further_homes, searched
 
-SWEEPS = 60
+FIRST_SEARCH = 0.35
+"""Share of a time limit that the search may take before the bounds."""
+STALE_SWEEPS = 5
+"""Sweeps over all layers without a gain after which the search for `fan_out` ends."""
 _SHRUNK = (
     "The search used denoised transitions to generalise to unseen tokens; the option "
     "`shrinkage=false` gives a smaller gap on the profile."
@@ -51,37 +55,77 @@ def solve(view: View, run: Run) -> Answer:
         home = np.array([dealt(np.zeros(each.shape), each) for each in allowed])
     if view.fields.objective == "fan_out":
         return _fan_out(view, home, caps, run)
+    return _along_chain(view, home, caps, run)
+
+
+def _along_chain(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> Answer:
+    """Search from `home`, bound, and search on with the time that is left."""
+    single = _without_copies(view)
     shrinks, sdp = switch(run, "shrinkage"), switch(run, "sdp")
     if shrinks is None:
         shrinks = view.evaluation is not None and view.experts >= 32
-    part, stopped = _share(run, 0.7), None
-    if view.layers > 1 and view.gpus > 1:
-        counts = view.profile.transitions
-        if shrinks:
-            early = _share(part, 0.5)
-            counts = np.array([each if early.stopping() else shrunk(each) for each in counts])
-            stopped = early.stopping()
-        counts = levels(single)[0].padded(counts)
-        chain = Chain(counts, view.distance, Symmetry.of(view), caps, allowed)
-        home = _searched(single, chain, home, effort(run), part)
-    stopped, placed = stopped or part.stopping(), into_slots(view, home)
-    answer = answer_of(view, relabelled(view, _copied(view, placed) if view.has_copies else placed))
-    answer = replace(answer, notes=(_SHRUNK,) * shrinks)
+
+    def answer_with(home: IntArray) -> Answer:
+        placed = into_slots(view, home)
+        placed = relabelled(view, _copied(view, placed) if view.has_copies else placed)
+        return replace(answer_of(view, placed), notes=(_SHRUNK,) * shrinks)
+
+    part, stopped = _share(run, FIRST_SEARCH), None
+    counts = view.profile.transitions
+    if shrinks:
+        early = _share(part, 0.5)
+        counts = np.array([each if early.stopping() else shrunk(each) for each in counts])
+        stopped = early.stopping()
+    counts = levels(single)[0].padded(counts)
+    chain = Chain(counts, view.distance, Symmetry.of(view), caps, slot_mask(single))
+    has_choice = view.layers > 1 and view.gpus > 1
+    if has_choice:
+        home = searched(single, chain, home, effort(run), part)
+    stopped = stopped or part.stopping()
+    answer = _bounded(view, answer_with(home), sdp, run)
+    answer = replace(answer, stopped_by=stopped or answer.stopped_by)
+    if not has_choice:
+        return answer
+    return _continued(answer, map(answer_with, further_homes(single, chain, home, run)), run)
+
+
+def _bounded(view: View, answer: Answer, sdp: bool | None, run: Run) -> Answer:
+    """Return the answer with the window bounds; `sdp` is the option."""
     run.report(
         "search", answer=replace(answer, certificate=Windows(view, Part(run, 0)).certificate())
     )
     # The eigenvalues are computed here, for the certificate, and in its re-check.
     part = _share(run, 0.35)
     windows = Windows(view, part)
-    stopped, begun = stopped or part.stopping(), run.elapsed()
+    stopped, begun = part.stopping(), run.elapsed()
     proof = windows.certificate()
     run.reserve += run.elapsed() - begun
-    part = _share(run, 0.7)
+    run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
+    part = _share(run, 0.6)
     if sdp is not False and (answer.objective or 0) > proof.bound * (1 + run.budget.gap):
-        run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
         if windows.tighten(part, at_any_size=bool(sdp)):
+            begun = run.elapsed()
             proof = windows.certificate()
-    return replace(answer, certificate=proof, stopped_by=stopped or part.stopping())
+            run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
+            run.reserve += run.elapsed() - begun
+        stopped = stopped or part.stopping()
+    return replace(answer, certificate=proof, stopped_by=stopped)
+
+
+def _continued(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answer:
+    """Return the answer with the best plan of as many `rounds` as a time limit allows."""
+    assert isinstance(answer.certificate, WindowCertificate | FanOutCertificate)
+    enough = answer.certificate.bound * (1 + max(run.budget.gap, 1e-9))
+    least = answer.objective or 0.0
+    while run.remaining() is not None and least > enough and not run.stopping():
+        found = next(rounds, None)
+        if found is None:
+            break
+        if found.objective is not None and found.objective < least:
+            least = found.objective
+            answer = replace(answer, plan=found.plan, objective=least)
+            run.report("search", objective=least)
+    return answer
 
 
 def drafted(view: View, run: Run) -> IntArray:
@@ -128,78 +172,34 @@ def _within_cap(view: View, run: Run) -> IntArray | Answer:
 
 
 def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> Answer:
-    proof, stopped = FanOutCertificate(bound=fan_out_bound(view)), None
+    proof = FanOutCertificate(bound=fan_out_bound(view))
     steps = int(effort(run) * np.clip(4000 // view.layers, view.width // 2, 8 * view.width))
     allowed = slot_mask(view)
-    for layer in range(view.layers):
-        if run.stopping():
-            break
-        part = _share(run, 1 / (view.layers - layer + 1))
-        cap = caps[layer] if caps else None
-        pins = None if allowed is None else allowed[layer]
-        home[layer] = partitioned(view, layer, home[layer], cap, pins, steps, part)
-        stopped = stopped or part.stopping()
-    answer = answer_of(view, relabelled(view, into_slots(view, home)), proof)
-    return replace(answer, stopped_by=stopped)
+    rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
 
+    def sweep() -> Answer:
+        stopped = None
+        for layer, rng in enumerate(rngs):
+            if run.stopping():
+                break
+            part = _share(run, 1 / (view.layers - layer + 1))
+            cap = caps[layer] if caps else None
+            pins = None if allowed is None else allowed[layer]
+            home[layer] = partitioned(view, layer, home[layer], cap, pins, steps, rng, part)
+            stopped = stopped or part.stopping()
+        answer = answer_of(view, relabelled(view, into_slots(view, home)), proof)
+        return replace(answer, stopped_by=stopped)
 
-def _searched(view: View, chain: Chain, start: IntArray, factor: float, run: Run) -> IntArray:
-    """Return the best of several annealed starts, improved; `start` keeps the caps."""
-    rng, size = run.rng("chain"), view.layers * view.width
-    found: list[IntArray] = []
-    can_stage = 1 < view.nodes < view.gpus and not np.ptp(np.bincount(view.node))
-    fewest = 2 if can_stage or chain.allowed is not None else 1
-    for attempt in range(max(round(factor * min(8000 / size, size / 8)), fewest)):
-        if found and run.stopping():
-            break
-        if attempt % 2:
-            home = chain.annealed(SWEEPS, rng, run)
-        elif can_stage:
-            home = _staged(view, chain, rng, run)
-        else:
-            home = replace(chain, allowed=None).annealed(SWEEPS, rng, run)
-        if chain.allowed is not None:
-            home = _pinned(view, chain, home)
-        for layer, cap in enumerate(chain.caps or ()):
-            prices = chain.prices(home, layer, np.arange(view.width), np.arange(view.gpus))
-            kept = cap.enforced(home[layer], prices)
-            home[layer] = start[layer] if kept is None else kept
-        found.append(chain.descend(home, run))
-    if view.fields.objective == "max_link":
-        sweeps = max(round(factor * min(30_000 / size, 10)), 1)
-        found = [relieved(chain, home, sweeps, run) for home in found]
-        best = min([*found, start], key=lambda home: link_cost(chain, home))
-        return kicked(chain, best, int(factor * min(size**2 / 12, 200, 1e5 / size)), rng, run)
-    best = min([*found, start], key=chain.cost)
-    kicks = int(factor * min(size**2 / 4, 1000 if chain.caps else 4000))
-    # Losses pay only where every GPU of every layer gets enough kicks to recover from them.
-    chain.iterate(best, kicks, 0.5 * min(kicks / (80 * view.layers * view.gpus), 1), rng, run)
-    return best
+    def sweeps() -> Iterator[Answer]:
+        stale = 0
+        while stale < STALE_SWEEPS:
+            before = home.copy()
+            yield sweep()
+            stale = stale + 1 if (home == before).all() else 0
 
-
-def _pinned(view: View, chain: Chain, home: IntArray) -> IntArray:
-    """Return homes within the pins: GPUs are renumbered to suit them, then experts move."""
-    assert chain.allowed is not None
-    misplaced = np.zeros((view.gpus, view.gpus))
-    tokens = slot_weights(view) + 1
-    np.add.at(misplaced, home, ~chain.allowed * tokens[:, :, None])
-    home = Symmetry.of(replace(view, allowed=None)).best(misplaced)[home]
-    for layer, allowed in enumerate(chain.allowed):
-        prices = chain.prices(home, layer, np.arange(view.width), np.arange(view.gpus))
-        home[layer] = dealt(prices, allowed)
-    return home
-
-
-def _staged(view: View, chain: Chain, rng: np.random.Generator, run: Run) -> IntArray:
-    """Return homes from a placement on nodes, and then one on the GPUs of each node."""
-    outer, gpus = Chain.uniform(chain.counts, view.nodes), view.gpus // view.nodes
-    node = outer.descend(outer.annealed(SWEEPS, rng, run), run)
-    home, layer = np.empty_like(node), np.arange(view.layers)[:, None]
-    for each in range(view.nodes):
-        own = np.nonzero(node == each)[1].reshape(view.layers, -1)
-        counts = chain.counts[layer[:-1, None], own[:-1, :, None], own[1:, None]]
-        home[layer, own] = each * gpus + Chain.uniform(counts, gpus).annealed(SWEEPS, rng, run)
-    return home
+    answer = sweep()
+    run.report("search", answer=answer, bound=proof.bound)
+    return _continued(answer, sweeps(), run)
 
 
 def _copied(view: View, placed: IntArray) -> IntArray:

@@ -1,0 +1,98 @@
+"""The semidefinite relaxation of one window of layers, by an ADMM that can be resumed."""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.expert_placement.certificate import Window
+from planner.models.expert_placement.proofs.staying import Level, chain_matrix, deflated
+from planner.solvers.contract import Run
+
+RELAXATION = 1.7
+"""Over-relaxation factor of each step."""
+SPARE_VECTORS = 12
+"""Eigenvectors that are tracked beyond those in use."""
+
+
+def has_low_rank(level: Level) -> bool:
+    """Return whether the solution has so low a rank that tracking its eigenvectors pays."""
+    return level.size >= 32 and level.size >= 4 * level.parts
+
+
+class Relaxation:
+    """Multipliers of Y >= 0 and diag Y = 1 for the padded `counts` [m - 1, n, n] of a window.
+
+    ADMM alternates between these constraints and the convex hull of the scaled projections (the
+    Fantope; Vu, Cho, Lei and Rohe, NeurIPS 2013). Single precision and approximate eigenvectors
+    will do, as any multipliers give a bound.
+    """
+
+    def __init__(self, counts: FloatArray, level: Level) -> None:
+        self.counts = counts
+        self.level = level
+        self.point: FloatArray | None = None
+        """The last iterate; its projection is Y, and the difference the scaled multipliers."""
+        self.basis: FloatArray | None = None
+        """The leading eigenvectors of the last step, if they are tracked."""
+
+    def advance(self, iterations: int, run: Run) -> Window:
+        """Return the multipliers after some more iterations."""
+        gains = chain_matrix(self.counts)
+        order = len(gains)
+        parts = self.level.parts
+        penalty = float(np.linalg.norm(gains)) * parts**0.5 / order or 1.0
+        if has_low_rank(self.level):
+            penalty *= 1.5  # Shorter steps change the eigenvectors less.
+        pull: FloatArray = (gains / penalty).astype("float32")
+        if self.point is None:
+            inside = np.full_like(pull, 1 / parts)
+            dual = np.zeros_like(pull)
+        else:
+            inside = _projected(self.point)
+            dual = inside - self.point
+        for _ in range(iterations):
+            if run.stopping():
+                break
+            cone = self._nearest_in_fantope(inside + dual + pull)
+            self.point = RELAXATION * cone - (RELAXATION - 1) * inside - dual
+            inside = _projected(self.point)
+            dual = inside - self.point
+        # With two parts, Y >= 0 follows from the other constraints.
+        kept = dual.diagonal() if parts == 2 else dual[np.triu_indices(order)]
+        unit = float(np.abs(kept).max()) / 2**15 or 1.0
+        multipliers = np.rint(kept / unit).astype(np.int64)
+        return Window(layers=len(self.counts) + 1, multipliers=multipliers, scale=unit * penalty)
+
+    def _nearest_in_fantope(self, matrix: FloatArray) -> FloatArray:
+        # Unlike NumPy's, these routines compute in single precision.
+        from scipy.linalg import eigh, qr
+
+        parts = self.level.parts
+        matrix = deflated(matrix, self.counts.shape[1])
+        if self.basis is None:
+            values, vectors = eigh(matrix, driver="evd", check_finite=False)
+        else:
+            # Rayleigh-Ritz on one block Krylov step from the previous eigenvectors.
+            krylov = np.hstack([self.basis, matrix @ self.basis])
+            space = qr(krylov, mode="economic", check_finite=False)[0]
+            values, vectors = eigh(space.T @ matrix @ space, driver="evd", check_finite=False)
+            vectors = space @ vectors
+        values = _capped(values, len(matrix) / parts, parts - 1).astype("float32")
+        is_used = values > 0
+        tracked = int(is_used.sum()) + SPARE_VECTORS
+        tracks = has_low_rank(self.level) and 4 * tracked <= len(matrix)
+        self.basis = vectors[:, -tracked:].copy() if tracks else None
+        used = vectors[:, is_used]
+        return np.asarray((used * values[is_used]) @ used.T + 1 / parts)
+
+
+def _projected(point: FloatArray) -> FloatArray:
+    inside: FloatArray = np.maximum(point, 0)
+    np.fill_diagonal(inside, 1)
+    return inside
+
+
+def _capped(values: FloatArray, cap: float, count: int) -> FloatArray:
+    """Return the nearest values from 0 to `cap` that sum to `count` x `cap`."""
+    shifts = np.sort(np.append(values, values - cap))[::-1]
+    sums = np.clip(values - shifts[:, None], 0, cap).sum(axis=1)
+    return np.asarray(np.clip(values - float(np.interp(count * cap, sums, shifts)), 0, cap))
