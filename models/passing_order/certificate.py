@@ -5,18 +5,20 @@ The check searches nothing. It replays the stored cases, which cover every plan 
 
 import heapq
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import permutations
 from typing import Literal, NamedTuple
 
+from pydantic import Field
+
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import CheckedBound, Reason
-from planner.models.base.record import Index, Record
+from planner.models.base.record import Index, Name, Record
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
 from planner.models.passing_order.instance import PassingOrder
 from planner.models.passing_order.plan import BlockedError, earliest, waits_for
-from planner.models.passing_order.view import Arc, View
+from planner.models.passing_order.view import Arc, Stay, View
 
 REASONS = {
     "always-locks": (
@@ -43,6 +45,8 @@ class CasesCertificate(Certificate):
     """The bound in seconds; `None` if every order deadlocks."""
     groups: tuple[Group, ...] = ()
     """Disjoint groups; other robots count with their unobstructed travel time."""
+    bottlenecks: tuple[Name, ...] = Field(default=(), exclude_if=lambda places: not places)
+    """Lanes and exclusive places whose queues add up; a robot counts at the first that it uses."""
 
 
 CERTIFICATES = (CasesCertificate,)
@@ -98,33 +102,86 @@ def free_travel(view: View) -> list[int]:
     return earliest(view, waits_for(view, sorted(forced)))
 
 
-def place_bound(view: View, heads: list[int]) -> int:
-    """Return the least cost if only one place were exclusive and stays there could be interrupted.
+class Passage(NamedTuple):
+    """A robot at a point that serves one robot at a time, in ticks."""
 
-    Then the shortest remaining stay first is best for the sum, the longest tail for the makespan.
+    head: int
+    """Earliest start."""
+    hold: int
+    """How long it keeps others out."""
+    tail: int
+    """From the end of that to its arrival; negative if it arrives before."""
+
+
+def _single_machine(view: View, passages: list[Passage]) -> int:
+    """Return the least cost of the arrivals if passages could be interrupted.
+
+    Then the shortest remaining one first is best for the sum, the longest tail for the makespan.
     """
+    due = sorted(passages, reverse=True)
+    queue: list[tuple[int, int, int]] = []
+    clock, arrivals = 0, []
+    while due or queue:
+        if due and (not queue or due[-1].head <= clock):
+            head, rest, tail = due.pop()
+            clock = max(clock, head)
+        else:
+            _, rest, tail = heapq.heappop(queue)
+            served = min(rest, due[-1].head - clock) if due else rest
+            clock, rest = clock + served, rest - served
+        if rest:
+            heapq.heappush(queue, (rest if view.is_mean else -tail, rest, tail))
+        else:
+            arrivals.append(clock + tail)
+    return view.combine(arrivals)
+
+
+def last_stays(view: View, place: str) -> dict[int, Stay]:
+    """Return each robot's last stay in a place."""
+    return {view.stays[at].robot: view.stays[at] for at in view.stays_in[place]}
+
+
+def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]) -> int:
+    """Return the least cost of the robots of these stays in an exclusive place or a lane.
+
+    Each end of a lane is like an exclusive place that a robot holds for the headway.
+    """
+    if place in view.lanes:
+        ends = [stay.enter for stay in stays], [stay.leave for stay in stays]
+        points = [
+            [Passage(heads[at], view.headway, view.tail(at) - view.headway) for at in events]
+            for events in ends
+        ]
+        return max(_single_machine(view, passages) for passages in points)
+    passages = [
+        Passage(
+            head=heads[stay.enter],
+            hold=view.free[stay.leave] - view.free[stay.enter] + view.clearance,
+            tail=view.tail(stay.leave) - view.clearance,
+        )
+        for stay in stays
+    ]
+    return _single_machine(view, passages)
+
+
+def place_bound(view: View, heads: list[int]) -> int:
+    """Return the least cost if robots queued only at the worst exclusive place."""
     best = unhindered = view.cost(heads)
     for place in view.exclusive:
-        stays = {view.stays[at].robot: view.stays[at] for at in view.stays_in[place]}
-        due = sorted(stays.values(), key=lambda stay: -heads[stay.enter])
-        queue: list[tuple[int, int, int]] = []
-        clock, arrivals = 0, []
-        while due or queue:
-            if due and (not queue or heads[due[-1].enter] <= clock):
-                stay = due.pop()
-                clock, tail = max(clock, heads[stay.enter]), view.tail(stay.leave)
-                rest = view.free[stay.leave] - view.free[stay.enter] + view.clearance
-            else:
-                _, rest, tail = heapq.heappop(queue)
-                served = min(rest, heads[due[-1].enter] - clock) if due else rest
-                clock, rest = clock + served, rest - served
-            if rest:
-                heapq.heappush(queue, (rest if view.is_mean else -tail, rest, tail))
-            else:
-                arrivals.append(clock - view.clearance + tail)
+        stays = last_stays(view, place)
         others = unhindered - view.cost(heads, stays) if view.is_mean else 0
-        best = max(best, others + view.combine(arrivals))
+        best = max(best, others + queue_cost(view, heads, place, stays.values()))
     return best
+
+
+def bottleneck_bound(view: View, heads: list[int], places: Sequence[str]) -> int:
+    """Return the least cost if each robot queued only at the first of these places it passes."""
+    alone, costs = set(range(len(view.names))), []
+    for place in places:
+        stays = {robot: stay for robot, stay in last_stays(view, place).items() if robot in alone}
+        costs.append(queue_cost(view, heads, place, stays.values()))
+        alone.difference_update(stays)
+    return view.combine([*costs, view.cost(heads, alone)])
 
 
 def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> CheckedBound:
@@ -134,6 +191,8 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
         heads = free_travel(view)
     except BlockedError as error:
         return _locked(str(error))
+    if not all(view.room.get(place) == 1 for place in certificate.bottlenecks):
+        return refused("certificate-shape", "a bottleneck is no shared lane or exclusive place")
     alone, costs = set(range(len(view.names))), []
     for group in certificate.groups:
         robots = set(group.robots)
@@ -146,7 +205,11 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
             return _locked(f"{names} at {', '.join(places)}")
         alone -= robots
         costs.append(min(view.cost(case.times, robots) for case in cases))
-    cost = max(view.combine([*costs, view.cost(heads, alone)]), place_bound(view, heads))
+    cost = max(
+        view.combine([*costs, view.cost(heads, alone)]),
+        place_bound(view, heads),
+        bottleneck_bound(view, heads, certificate.bottlenecks),
+    )
     value = view.objective(cost)
     if certificate.value is None:
         return refused("certificate-kind", "every group has a leaf without deadlock")

@@ -93,8 +93,7 @@ def _solve(
     blank = replace(blank, log=tail.text)
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
-    limit = solver.parameters.max_time_in_seconds
-    reason = _stopped_by(solver.response_proto, limit, run)
+    reason = _stopped_by(solver.response_proto, solver.parameters, run)
     return _outcome(solver.response_proto, status, relay, replace(blank, stopped_by=reason), run)
 
 
@@ -201,13 +200,15 @@ def _outcome(response: Any, status: Status, relay: _Relay, ended: Outcome, run: 
     )
 
 
-def _stopped_by(response: Any, limit: float, run: Run) -> StopReason:
-    """Return why the search ended early: a request, its clock, or a Ctrl-C that it caught."""
+def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
+    """Return why the search ended early: a request, a limit, or a Ctrl-C that it caught."""
     reason = run.stopping()
     if reason is not None:
         return reason
     # CP-SAT leaves off a little before its limit, which may be shorter than that of the run.
-    return "time" if response.wall_time >= 0.9 * limit - 0.05 else "interrupt"
+    is_late = response.wall_time >= 0.9 * parameters.max_time_in_seconds - 0.05
+    is_spent = response.deterministic_time >= 0.9 * parameters.max_deterministic_time
+    return "time" if is_late or is_spent else "interrupt"
 
 
 def _values(response: Any) -> FloatArray:

@@ -3,6 +3,9 @@
 from planner.models.model_placement.instance import ModelPlacement
 from planner.solvers.contract import Answer, Method
 
+FOLLOWING_PAIRS = 1_000
+"""Models x nodes up to which `auto` continues with the ILP; above, it rarely improves on `fill`."""
+
 
 def _pairs(instance: ModelPlacement) -> int:
     return len(instance.models) * len(instance.view.nodes)
@@ -22,7 +25,7 @@ METHODS = (
         opening=f"{__name__}.greedy:opening",
         refuses=lambda i: "over 100,000 models x nodes; use `fill`" if _pairs(i) > 1e5 else None,
         fits=lambda instance: "there are few models and nodes" if _is_small(instance) else None,
-        follows=lambda instance: True,
+        follows=lambda instance: _pairs(instance) <= FOLLOWING_PAIRS,
         wins_on="three_models",
     ),
     Method(

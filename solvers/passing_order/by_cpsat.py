@@ -18,6 +18,8 @@ from planner.solvers.passing_order.search import Search, orders_at, planned_orde
 
 FEW_PAIRS, MOST_PAIRS = 2_000, 300_000
 """Pairs of stays in one place up to which CP-SAT improves a plan, and looks for a first one."""
+EFFORT = 0.5
+"""CP-SAT's deterministic time for improving a plan when `auto` has no time limit."""
 
 
 def solve(instance: PassingOrder, run: Run) -> Answer:
@@ -38,7 +40,9 @@ def solve(instance: PassingOrder, run: Run) -> Answer:
     def offer(values: FloatArray, *_: float | None) -> None:
         search.offer(orders_at(view, values[: len(view.free)].astype(int).tolist()))
 
-    outcome = solve_cpsat(build(search), run=run, on_solution=offer)
+    is_default_effort = run.budget.cutoff is not None and search.plan is not None
+    options = {"max_deterministic_time": EFFORT} if is_default_effort else {}
+    outcome = solve_cpsat(build(search), run=run, on_solution=offer, options=options)
     if outcome.values is not None:
         offer(outcome.values)
     locks = outcome.status is Status.INFEASIBLE and not search.times

@@ -11,8 +11,10 @@ from functools import partial
 from planner.models.passing_order.certificate import (
     CasesCertificate,
     Group,
+    bottleneck_bound,
     free_travel,
-    place_bound,
+    last_stays,
+    queue_cost,
 )
 from planner.models.passing_order.instance import PassingOrder
 from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest, waits_of
@@ -74,6 +76,23 @@ def planned_orders(view: View) -> OrdersPlan:
     return orders_at(view, times, per_tick=view.tick)
 
 
+def bottlenecks(view: View, heads: list[int]) -> tuple[str, ...]:
+    """Return lanes and exclusive places that share no robot, those of the longest queues first."""
+    delays = {}
+    makespan = view.cost(heads)
+    for place in (place for place in view.stays_in if view.room[place] == 1):
+        stays = last_stays(view, place)
+        unhindered = view.cost(heads, stays) if view.is_mean else makespan
+        delays[place] = queue_cost(view, heads, place, stays.values()) - unhindered
+    chosen = []
+    queued: set[int] = set()
+    for place in sorted(delays, key=delays.__getitem__, reverse=True):
+        if delays[place] > 0 and queued.isdisjoint(robots := last_stays(view, place)):
+            chosen.append(place)
+            queued.update(robots)
+    return tuple(chosen)
+
+
 class Search:
     """The best plan and the best proof so far, in ticks; the bound is infinite if all lock."""
 
@@ -83,10 +102,12 @@ class Search:
         self.times: list[int] = []
         self._rng = random.Random(run.seed)
         self.groups: tuple[Group, ...] = ()
+        self.bottlenecks: tuple[str, ...] = ()
         self.cost = self.bound = math.inf
         with contextlib.suppress(BlockedError):
             self.heads = free_travel(view)
-            self.bound = place_bound(view, self.heads)
+            self.bottlenecks = bottlenecks(view, self.heads)
+            self.bound = bottleneck_bound(view, self.heads, self.bottlenecks)
 
     @property
     def is_closed(self) -> bool:
@@ -101,7 +122,9 @@ class Search:
         return Answer(
             plan=self.plan,
             objective=seconds(self.cost) if self.times else None,
-            certificate=CasesCertificate(value=value, groups=self.groups),
+            certificate=CasesCertificate(
+                value=value, groups=self.groups, bottlenecks=self.bottlenecks
+            ),
             infeasible=locks,
             stopped_by=reason if self.cost > self.bound else None,
             deterministic=not self.was_cut,

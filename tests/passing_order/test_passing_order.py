@@ -1,7 +1,7 @@
 """Orders, proofs and methods against enumeration, and against rules checked on the clock."""
 
 import random
-from itertools import combinations
+from itertools import combinations, permutations
 from pathlib import Path
 
 import numpy as np
@@ -9,7 +9,7 @@ import pytest
 
 import planner as pl
 from planner.models.passing_order import check_certificate, evaluate
-from planner.models.passing_order.certificate import CasesCertificate
+from planner.models.passing_order.certificate import CasesCertificate, bottleneck_bound, free_travel
 from planner.models.passing_order.plan import OrdersPlan
 from planner.models.passing_order.samples import draw, optimum
 from planner.models.passing_order.table import table, timeline, waited_for
@@ -157,6 +157,53 @@ def test_robots_overtake_in_halls_but_not_in_lanes(rule, value):
 
 def test_one_door_for_many_is_bounded_by_the_place():
     assert pl.solve(fleet(*["a2"] * 99, clearance="1 s"), "first_come").status == "optimal"
+
+
+@pytest.mark.parametrize(
+    ("paths", "objective", "value"),
+    [
+        (["1 a9"] * 16, "mean_arrival", 10 + 2 * 7.5),
+        (["1 a9"] * 30, "mean_arrival", 10 + 2 * 14.5),
+        (["1 a9"] * 30, "makespan", 10 + 2 * 29),
+        (["1 a9", "1 b9"] * 16, "mean_arrival", 10 + 2 * 7.5),
+        ([f"{9 - at} a{at + 1}" for at in range(9)], "makespan", 10 + 2 * 8),
+    ],
+)
+def test_lanes_are_bounded_by_their_headway(paths, objective, value):
+    lanes = {path[2]: {"following": True} for path in paths}
+    result = pl.solve(fleet(*paths, places=lanes, headway="2 s", objective=objective))
+    assert (result.status, result.value, result.bound_verified) == ("optimal", value, True)
+
+
+@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.slow)])
+def test_no_order_beats_the_queues_at_lanes(seeds):
+    for seed in seeds:
+        rng = np.random.default_rng(seed)
+        lanes = {name: {"following": True} for name in "ab"}
+        instance = pl.load(draw(rng) | {"places": lanes, "headway": f"{seed % 6} s"})
+        if (best := optimum(instance)) is not None:
+            view = instance.view
+            for places in permutations(view.stays_in, 2):
+                assert view.objective(bottleneck_bound(view, free_travel(view), places)) <= best
+
+
+@pytest.mark.parametrize("place", ["b", "unknown"])
+def test_a_hall_is_no_bottleneck(place):
+    instance = fleet("a1 b1", "a1 b1", places={"b": {"robots": 2}})
+    checked = check_certificate(instance, CasesCertificate(value=2.5, bottlenecks=[place]))
+    assert [each.code for each in checked.violations] == ["certificate-shape"]
+
+
+def test_cpsat_ends_at_its_default_effort(monkeypatch):
+    monkeypatch.setattr(by_cpsat, "EFFORT", 0.01)
+    monkeypatch.setattr(Search, "prove", lambda *_: None)
+    rng = np.random.default_rng(0)
+    paths = [
+        " ".join(f"{p}{rng.integers(1, 10)}" for p in rng.permutation([*"abcd"])) for _ in range(12)
+    ]
+    answer = by_cpsat.solve(fleet(*paths, waiting="between"), Run(Budget(cutoff=600, workers=1)))
+    assert answer.stopped_by == "time"
+    assert answer.certificate.value < answer.objective
 
 
 def test_old_orders_hold_for_what_is_left_of_the_paths():
