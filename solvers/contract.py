@@ -31,7 +31,7 @@ class Budget:
     workers: int | None = None
     """Solver threads; `None` uses the engine's default (CP-SAT: 8, others: 1)."""
     cutoff: float | None = None
-    """Seconds after which a run is stopped once it has a plan; ten times as many without one.
+    """Seconds after which a run is stopped once it has a plan; nine minutes more without one.
     Methods spread their work over `time_limit`, but not over this. `auto` sets it when there is no
     time limit."""
 
@@ -161,8 +161,8 @@ class Progress:
         return abs(self.objective - self.bound) / abs(self.bound)
 
 
-WITHOUT_PLAN = 10
-"""How many times its `cutoff` a run may take while it has no plan."""
+WITHOUT_PLAN = 540.0
+"""Seconds by which a run may pass its `cutoff` while it has no plan."""
 
 _ALIKE = 1e-9
 """Relative difference of two distances from the bound that is rounding."""
@@ -251,7 +251,7 @@ class Run:
         if cutoff is None:
             return False
         has_plan = self.has_plan or self.previous is not None
-        return self.elapsed() >= cutoff * (1 if has_plan else WITHOUT_PLAN)
+        return self.elapsed() >= cutoff + (0.0 if has_plan else WITHOUT_PLAN)
 
     @property
     def has_plan(self) -> bool:

@@ -1,25 +1,19 @@
-"""The policy of `auto`: further methods run while a gap and time remain, and the best is kept.
+"""The policy of `auto`: further methods run while a gap and time remain, and the best is kept."""
 
-A stage is one method with the verification of its answer. The plan, the certificate and a solver's
-bound may each come from a different stage.
-"""
-
-import itertools
-import math
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from planner.api.interrupts import held
-from planner.api.previous import improves
+from planner.api.previous import Previous
 from planner.api.request import Request
-from planner.api.running import Finished
+from planner.api.running import RECHECK, Finished
+from planner.api.stages import Stage, best_of, sign_of, weakness
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import BackendError, CapabilityError
 from planner.models.base.instance import Instance
-from planner.results.figures import Figures, weigh
 from planner.results.recheck import Findings, recheck
-from planner.solvers.contract import Answer, Budget, Method, Run
+from planner.solvers.contract import Answer, Budget, Method, Progress, Run, StopReason, TracePoint
 
 CUTOFF = 60.0
 """Seconds after which `auto` without a time limit stops its first method, once there is a plan."""
@@ -35,32 +29,6 @@ OVERTIME = 1.05
 Runner = Callable[..., Finished]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stage:
-    """A verified answer, and the method that found its plan."""
-
-    method: Method
-    answer: Answer
-    findings: Findings
-    solving: float
-    """Seconds in methods."""
-    verifying: float
-    """Seconds in the verification of their answers."""
-    build: float | None
-    notes: tuple[str, ...] = ()
-
-    def figures(self, tolerance: float) -> Figures:
-        """Return the status, bound and gap that a result would have."""
-        return weigh(
-            self.findings.evaluation,
-            self.findings.checked,
-            tolerance=tolerance,
-            solver_bound=self.answer.solver_bound,
-            solver_scope=self.answer.solver_scope,
-            claims_infeasible=self.answer.infeasible,
-        )
-
-
 def followers(methods: Sequence[Method], first: Method, instance: Instance) -> list[Method]:
     """Return the methods with which `auto` continues after `first`, in order."""
     return [
@@ -72,144 +40,205 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
     ]
 
 
-def run_stages(
-    methods: Sequence[Method],
-    instance: Instance,
-    asked: Request,
-    *,
-    previous: Plan | None,
-    start: float,
-    runner: Runner,
-    is_automatic: bool,
-) -> Stage:
-    """Run the first method, then the others until the gap is closed or the time is used.
+class Stages:
+    """Runs methods one after the other on one clock, and verifies each answer.
 
-    `start` is when the request began, by `time.perf_counter`. Only errors of the first method are
-    raised: later ones have a plan to fall back on.
+    `start` is when the request began, by `time.perf_counter`. `is_automatic` bounds the effort
+    where the request has no limit of its own.
     """
-    limit = asked.budget.time_limit
-    # Listeners see one run, whose incumbent never gets worse.
-    whole = Run(asked.budget, listener=asked.progress, elapsed=time.perf_counter() - start)
-    progress = whole.relay if len(methods) > 1 else asked.progress
 
-    def run(method: Method, warm: Plan | None) -> Stage:
+    def __init__(
+        self,
+        instance: Instance,
+        asked: Request,
+        previous: Previous | None,
+        *,
+        start: float,
+        runner: Runner,
+        is_automatic: bool,
+    ) -> None:
+        self._instance = instance
+        self._asked = asked
+        self._previous = previous
+        self._runner = runner
         budget = asked.budget
-        if limit is not None and method is not methods[-1]:
-            end = whole.elapsed() + FIRST_SHARE * (whole.remaining() or 0.0)
-            budget = replace(budget, time_limit=min(end, limit))
-        elif limit is None and method is not methods[0]:
-            budget = replace(budget, cutoff=whole.elapsed() + FURTHER)
-        elif limit is None and is_automatic and budget.cutoff is None:
-            budget = replace(budget, cutoff=whole.elapsed() + CUTOFF)
-        options = {key: value for key, value in asked.options.items() if key in method.options}
-        own = replace(asked, budget=budget, options=options, progress=progress)
-        finished = runner(method, instance, own, previous=warm, elapsed=whole.elapsed())
-        return _verified(method, instance, finished, limit, whole.elapsed())
+        self._has_default = is_automatic and budget.time_limit is None and budget.cutoff is None
+        self._whole = Run(budget, listener=asked.progress, elapsed=time.perf_counter() - start)
+        self._done: list[Stage] = []
+        self._notes: list[str] = []
+        self._sign = 1
+        """1 for minimising and -1 for maximising."""
 
-    best = run(methods[0], previous)
-    for method in methods[1:]:
-        figures = best.figures(asked.tolerance)
-        left = whole.remaining()
-        if _is_final(best, figures, asked.tolerance) or (left is not None and left < SHORTEST):
-            break
-        whole.report(method.name, answer=best.answer, bound=figures.bound)
+    def run(self, first: Method, further: Sequence[Method]) -> Stage:
+        """Run the first method, then the others until the gap is closed or the time is used.
+
+        Only errors of the first method are raised: later ones have its answer to fall back on.
+        """
+        old = self._previous
+        warm = old.plan if old is not None and (old.holds or first.replans) else None
+        self._run(first, warm, shares=bool(further))
         try:
-            best = _merged(best, run(method, best.answer.plan or previous), asked.tolerance)
+            stopped_by = self._continue(further)
+        except KeyboardInterrupt:
+            stopped_by = "interrupt"
+        with held() as presses:
+            best = self._merged(stopped_by)
+        if presses:
+            return replace(best, answer=replace(best.answer, stopped_by="interrupt"))
+        return best
+
+    def _continue(self, further: Sequence[Method]) -> StopReason | None:
+        """Run further methods; return `time` where there was none left for one that was due."""
+        for method in further:
+            if self._is_final():
+                return None
+            if self._is_late():
+                return "time"
+            self._follow(method, shares=method is not further[-1])
+        # Time that the others did not use goes back to a method that had to make way for them.
+        earlier = [each for each in self._done if further and each.method.name != further[-1].name]
+        cut = [each.method for each in earlier if each.stopped_by == "time"]
+        has_limit = self._whole.remaining() is not None
+        if cut and has_limit and not (self._is_late() or self._is_final()):
+            # With the same seed it would repeat its search.
+            self._follow(cut[0], shares=False, seed=self._asked.seed + 1)
+        return None
+
+    def _follow(self, method: Method, *, shares: bool, seed: int | None = None) -> None:
+        """Run a method from the best plan so far, and note what it gained."""
+        tolerance = self._asked.tolerance
+        before = self._best()
+        warm = None
+        if before.feasible is not None:
+            warm = before.answer.plan
+            answer = replace(before.answer, objective=before.feasible.objective.value)
+            self._whole.report(method.name, answer=answer, bound=before.figures(tolerance).bound)
+        try:
+            self._run(method, warm, shares=shares, seed=seed)
         except (BackendError, CapabilityError) as error:
-            note = f"auto could not continue with `{method.name}`: {error}"
-            best = replace(best, notes=(*best.notes, note))
-        best = replace(best, answer=replace(best.answer, trace=tuple(whole.trace)))
-    if is_automatic and limit is None and best.answer.stopped_by == "time":
-        note = "auto ended at its default effort; a time limit lets it search for longer."
-        best = replace(best, notes=(*best.notes, note))
-    return best
+            self._notes.append(f"auto could not continue with `{method.name}`: {error}")
+            return
+        after = self._best()
+        old, new = (weakness(each.figures(tolerance), self._sign) for each in (before, after))
+        gain = "a better bound" if new < old else "nothing better"
+        if after.answer.infeasible:
+            gain = "that there is no plan"
+        elif after.beats(before):
+            gain = "a better plan"
+        self._notes.append(f"auto continued with `{method.name}`, which found {gain}.")
 
+    def _run(
+        self, method: Method, warm: Plan | None, *, shares: bool, seed: int | None = None
+    ) -> None:
+        """Run and verify one method; if it `shares`, it leaves time for those behind it."""
+        asked, whole = self._asked, self._whole
+        budget, left = asked.budget, whole.remaining()
+        if left is not None and budget.time_limit is not None:
+            spared = 0.0
+            if self._done and warm is not None:
+                # There is a plan already, and the time of its verification is known.
+                method = replace(method, opening=None)
+                spared = min(self._done[-1].verifying, RECHECK * left)
+            if shares and (1 - FIRST_SHARE) * left >= 2 * SHORTEST:
+                spared = (1 - FIRST_SHARE) * left
+            budget = replace(budget, time_limit=budget.time_limit - spared)
+        elif self._has_default:
+            budget = replace(budget, cutoff=whole.elapsed() + (FURTHER if self._done else CUTOFF))
+        progress = whole.relay if shares or self._done else asked.progress
+        own = replace(
+            asked,
+            budget=budget,
+            seed=asked.seed if seed is None else seed,
+            options={key: value for key, value in asked.options.items() if key in method.options},
+            progress=self._relay if self._done and warm is not None else progress,
+        )
+        finished = self._runner(method, self._instance, own, previous=warm, elapsed=whole.elapsed())
+        self._verify(method, finished)
 
-def _verified(
-    method: Method, instance: Instance, finished: Finished, limit: float | None, elapsed: float
-) -> Stage:
-    rest = Run(Budget(time_limit=None if limit is None else OVERTIME * limit), elapsed=elapsed)
-    answer = finished.answer
-    # A plan that was found is not lost to a Ctrl-C that comes while it is verified.
-    with held(rest.stop) as presses:
-        findings = recheck(instance, answer, rest)
-    if presses and findings.stopped_by is None and answer.stopped_by in (None, "time"):
-        answer = replace(answer, stopped_by="interrupt")
-    return Stage(
-        method=method,
-        answer=answer,
-        findings=findings,
-        solving=finished.seconds,
-        verifying=rest.elapsed() - elapsed,
-        build=finished.build,
-    )
+    def _verify(self, method: Method, finished: Finished) -> None:
+        limit, began = self._asked.budget.time_limit, self._whole.elapsed()
+        rest = Run(Budget(time_limit=None if limit is None else OVERTIME * limit), elapsed=began)
+        answer = finished.answer
+        # A plan that was found is not lost to a Ctrl-C that comes while it is verified.
+        with held(rest.stop) as presses:
+            findings = recheck(self._instance, answer, rest)
+            if presses and answer.stopped_by in (None, "time", "gap"):
+                answer = replace(answer, stopped_by="interrupt")
+            stage = Stage(
+                method=method,
+                answer=answer,
+                findings=findings,
+                solving=finished.seconds,
+                verifying=rest.elapsed() - began,
+                build=finished.build,
+            )
+            self._done.append(stage)
+            self._sign = sign_of(self._instance.problem, self._known())
 
+    def _relay(self, progress: Progress, answer: Answer | None) -> None:
+        """Pass on a further method's progress, without plans and bounds that are worse."""
+        last = self._whole.trace[-1] if self._whole.trace else TracePoint(elapsed=0.0)
+        objective, bound = progress.objective, progress.bound
+        if last.objective is not None and objective is not None:
+            if self._sign * (objective - last.objective) > 0:
+                objective, answer = None, None
+        elif last.objective is not None:
+            answer = None
+        if last.bound is not None and bound is not None and self._sign * (bound - last.bound) < 0:
+            bound = None
+        self._whole.report(progress.phase, answer=answer, objective=objective, bound=bound)
 
-def _is_final(stage: Stage, figures: Figures, tolerance: float) -> bool:
-    """Return whether nothing is left to gain, the user wants to stop, or the answer is wrong."""
-    is_close = figures.gap is not None and figures.gap <= tolerance
-    is_cut = stage.answer.stopped_by in ("interrupt", "memory") or stage.findings.stopped_by
-    return is_close or figures.status == "infeasible" or bool(is_cut) or _is_defective(stage)
+    def _known(self) -> list[Stage]:
+        """Return the stages, and the user's previous plan as one more if it is feasible."""
+        done, old = self._done, self._previous
+        if old is None or not old.holds:
+            return done
+        findings = Findings(evaluation=old.evaluation)
+        return [*done, replace(done[0], answer=Answer(plan=old.plan), findings=findings)]
 
+    def _best(self) -> Stage:
+        return best_of(self._known(), self._sign, self._asked.tolerance)
 
-def _is_defective(stage: Stage) -> bool:
-    parts = (stage.findings.evaluation, stage.findings.checked)
-    return any(part is not None and part.violations for part in parts)
+    def _is_final(self) -> bool:
+        """Return whether nothing is left to gain, the user wants to stop, or an answer is wrong."""
+        last, best = self._done[-1], self._best()
+        figures = best.figures(self._asked.tolerance)
+        is_close = figures.gap is not None and figures.gap <= self._asked.tolerance
+        is_cut = last.stopped_by in ("interrupt", "memory") or last.findings.stopped_by is not None
+        is_wrong = best.is_defective or bool(figures.conflicts)
+        return is_close or figures.status == "infeasible" or is_cut or is_wrong
 
+    def _is_late(self) -> bool:
+        return self._whole.part().lacks(SHORTEST)
 
-def _merged(old: Stage, new: Stage, tolerance: float) -> Stage:
-    """Return the better plan of two stages with the strongest bounds that hold for it."""
-    spent = {"solving": old.solving + new.solving, "verifying": old.verifying + new.verifying}
-    if _is_defective(new):
-        return new  # The audit reports it; a defect is never hidden behind an earlier plan.
-    ours = new.findings.evaluation
-    theirs = old.findings.evaluation
-    is_better = ours is not None and (theirs is None or improves(ours, theirs, 1e-9))
-    owner = new if is_better or (theirs is None and new.answer.infeasible) else old
-    candidates = [
-        _combined(owner, proof, word) for proof, word in itertools.product((old, new), repeat=2)
-    ]
-    best = min(candidates, key=lambda stage: _weakness(stage.figures(tolerance)))
-    is_tighter = _weakness(best.figures(tolerance)) < _weakness(old.figures(tolerance))
-    gain = "a better plan" if is_better else "a better bound" if is_tighter else "nothing better"
-    answer = replace(
-        best.answer,
-        stopped_by=new.answer.stopped_by or new.findings.stopped_by,
-        deterministic=old.answer.deterministic and new.answer.deterministic,
-        backends={**old.answer.backends, **new.answer.backends},
-    )
-    if answer.stopped_by is None and best.figures(tolerance).status != "optimal":
-        answer = replace(answer, stopped_by=old.answer.stopped_by)
-    note = f"auto continued with `{new.method.name}`, which found {gain}."
-    return replace(best, answer=answer, notes=(*old.notes, note), build=old.build, **spent)
-
-
-def _combined(owner: Stage, proof: Stage, word: Stage) -> Stage:
-    """Return the plan of `owner` with the certificate of `proof` and the solver bound of `word`."""
-    if proof.findings.checked is None:
-        proof = owner
-    answer = replace(
-        owner.answer,
-        certificate=proof.answer.certificate,
-        solver_bound=word.answer.solver_bound,
-        solver=word.answer.solver,
-        solver_scope=word.answer.solver_scope,
-    )
-    if owner.answer.infeasible:
-        return owner
-    findings = replace(owner.findings, checked=proof.findings.checked)
-    return replace(owner, answer=answer, findings=findings)
-
-
-def _weakness(figures: Figures) -> tuple[float, ...]:
-    """Order the proofs of one plan: by status, then the verified gap, then a solver's gap."""
-    value = figures.objectives[0].value if figures.objectives else None
-
-    def distance(bound: float | None) -> float:
-        if bound is None:
-            return math.inf
-        return 0.0 if value is None else abs(value - bound)
-
-    verified = figures.bound if figures.bound_verified else figures.checked_bound
-    claimed = figures.bound if figures.solver_bound is None else figures.solver_bound
-    return figures.status not in ("optimal", "infeasible"), distance(verified), distance(claimed)
+    def _merged(self, stopped_by: StopReason | None) -> Stage:
+        """Return the best of all stages, with their times and with why the search ended."""
+        done, tolerance = self._done, self._asked.tolerance
+        best = best_of(done, self._sign, tolerance)
+        stopped_by = stopped_by or done[-1].stopped_by
+        if stopped_by is None and best.figures(tolerance).status not in ("optimal", "infeasible"):
+            # A longer limit might have let an earlier method find more.
+            stopped_by = next((each.stopped_by for each in done if each.stopped_by), None)
+        answer = replace(
+            best.answer,
+            stopped_by=stopped_by,
+            deterministic=all(
+                each.answer.deterministic and each.answer.stopped_by in (None, "gap")
+                for each in done
+            ),
+            backends={name: at for each in done for name, at in each.answer.backends.items()},
+            trace=tuple(self._whole.trace) if len(done) > 1 else best.answer.trace,
+        )
+        notes = list(self._notes)
+        if self._has_default and stopped_by == "time":
+            notes.append(
+                "auto ended at its default effort; a time limit lets it search for longer."
+            )
+        return replace(
+            best,
+            answer=answer,
+            notes=tuple(notes),
+            solving=sum(each.solving for each in done),
+            verifying=sum(each.verifying for each in done),
+            build=done[0].build,
+        )

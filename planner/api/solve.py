@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from planner.api.anytime import OVERTIME, Runner, followers, run_stages
+from planner.api.anytime import OVERTIME, Runner, Stages, followers
 from planner.api.interrupts import held
 from planner.api.previous import prefer_previous, revisit
 from planner.api.request import AUTO, Request, check_options, choose_method, request
@@ -127,17 +127,9 @@ def solve_loaded(
     check_options(chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
     notes = [choice] if choice is not None else []
-    warm = old.plan if old is not None and (old.holds or chosen.replans) else None
     further = followers(problem.solver_room().METHODS, chosen, instance) if method == AUTO else []
-    best = run_stages(
-        [chosen, *further] if may_continue else [chosen],
-        instance,
-        asked,
-        previous=warm,
-        start=start,
-        runner=runner,
-        is_automatic=method == AUTO,
-    )
+    stages = Stages(instance, asked, old, start=start, runner=runner, is_automatic=method == AUTO)
+    best = stages.run(chosen, further if may_continue else [])
     notes += best.notes
     limit = asked.budget.time_limit
     last = None if limit is None else OVERTIME * limit

@@ -1,5 +1,6 @@
 """What the verbs that solve share: their options, and how a result is saved and shown."""
 
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -23,6 +24,9 @@ from planner.cli.values import named_values
 
 if TYPE_CHECKING:
     from planner.results.result import Result
+
+FOR_BASELINES = 0.3
+"""Seconds that the headline's baselines get of the one by which a time limit may be passed."""
 
 
 class Solved(NamedTuple):
@@ -85,7 +89,7 @@ def run(
     from planner.api.interrupts import held
     from planner.cli.progress import progress as reporting
 
-    asked = named_values(options)
+    asked, start = named_values(options), time.monotonic()
     if files.is_stdout(output):
         output, as_json = None, True
     place = output or (None if as_json else default)
@@ -99,12 +103,18 @@ def run(
         found = solved.result
         if found.stopped_by == "interrupt":
             place = (output or default) if found.has_plan else None
-        _keep(solved, place, as_json=as_json)
+        limit = arguments.get("time_limit")
+        _keep(solved, place, None if limit is None else start + 1.1 * limit, as_json=as_json)
         return Exit.INTERRUPTED if presses else exit_code(found)
 
 
-def _keep(solved: Solved, place: Path | None, *, as_json: bool) -> None:
-    """Save the result, then show it: after Ctrl-C whoever reads stdout may be gone."""
+def _keep(solved: Solved, place: Path | None, due: float | None, *, as_json: bool) -> None:
+    """Save the result, then show it: after Ctrl-C whoever reads stdout may be gone.
+
+    `due` is when the command is to end, by `time.monotonic`.
+    """
+    from planner.results.headline import headline
+
     found = solved.result
     written: list[Path] = []
     try:
@@ -115,6 +125,8 @@ def _keep(solved: Solved, place: Path | None, *, as_json: bool) -> None:
             if as_json:
                 show.document(found.data())
             else:
+                if due is not None:
+                    headline(found, max(due - time.monotonic(), 0.0) + FOR_BASELINES)
                 solved.show(written[0] if written else None)
         finally:
             _tell(found, written)

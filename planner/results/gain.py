@@ -1,7 +1,10 @@
 """The gain of a plan over the baselines that its headline names."""
 
 import math
-from collections.abc import Callable
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from planner.catalog import get
@@ -55,23 +58,53 @@ def reached(instance: Instance, baseline: Baseline) -> Reached | None:
     return Reached(value, next(violations, None))
 
 
+@contextmanager
+def _within(seconds: float | None) -> Iterator[None]:
+    """Raise `TimeoutError` in the block after so many processor seconds.
+
+    A `Run` would not do: a baseline that it stops returns a worse plan, and many never poll it.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    if seconds is None or not is_main or not hasattr(signal, "setitimer"):
+        yield
+        return
+
+    def expire(number: int, frame: object) -> None:
+        raise TimeoutError
+
+    before = signal.signal(signal.SIGPROF, expire)
+    signal.setitimer(signal.ITIMER_PROF, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+        signal.signal(signal.SIGPROF, before)
+
+
 def gain_words(
     instance: Instance,
     parts: Headline,
     objective: Objective,
     method: str,
     text_of: Callable[[float], str],
+    seconds: float | None = None,
 ) -> str:
     """Return what follows the objective: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
 
-    `method` made the plan, and `text_of` writes a value of the objective.
+    `method` made the plan, and `text_of` writes a value of the objective. The baselines are given
+    up after `seconds` of processor time.
     """
     own = objective.value if parts.compared is None else parts.compared
     assert own is not None
     failed = ""
     feasible: dict[str, float] = {}
-    for baseline in parts.baselines:
-        found = None if baseline.method == method else reached(instance, baseline)
+    others = [baseline for baseline in parts.baselines if baseline.method != method]
+    try:
+        with _within(seconds):
+            outcomes = [reached(instance, baseline) for baseline in others]
+    except TimeoutError:
+        return "; the time limit left no time to compare with baselines (`planner explain` does)"
+    for baseline, found in zip(others, outcomes, strict=True):
         if found is None:
             continue
         if found.violation is None and found.value is not None:

@@ -4,6 +4,7 @@ import importlib
 import importlib.util
 import logging
 import re
+import weakref
 from collections.abc import Callable
 
 from planner.catalog import get
@@ -23,9 +24,22 @@ log = logging.getLogger(__name__)
 
 Hook = Callable[[Instance, Plan, Outcome], Headline]
 
+_KNOWN: dict[int, str] = {}
+"""Headlines by the `id` of a living result. A field would be copied, and compared by `==`."""
 
-def headline(result: Result) -> str:
-    """Return what a result says to do, or why it has no plan, in one or two sentences."""
+
+def headline(result: Result, seconds: float | None = None) -> str:
+    """Return what a result says to do, or why it has no plan, in one or two sentences.
+
+    It is computed once per result. `seconds` limits the processor time of its baselines.
+    """
+    if id(result) not in _KNOWN:
+        _KNOWN[id(result)] = _worded(result, seconds)
+        weakref.finalize(result, _KNOWN.pop, id(result), None)
+    return _KNOWN[id(result)]
+
+
+def _worded(result: Result, seconds: float | None) -> str:
     if result.is_infeasible:
         return _infeasible(result)
     if result.plan is None:
@@ -52,7 +66,7 @@ def headline(result: Result) -> str:
             result.problem, objective.name
         )
         return f"The plan of `{result.method}` has {label} {value}."
-    gain = gain_words(instance, parts, objective, result.method, text_of)
+    gain = gain_words(instance, parts, objective, result.method, text_of, seconds)
     return (
         f"{parts.decision}: {parts.outcome.replace('{}', value, 1)}{gain}. {parts.remark}".strip()
     )

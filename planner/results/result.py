@@ -144,7 +144,7 @@ class Result(Record):
     def headline(self) -> str:
         """The decision, its objective and the gain over the usual baseline, or why no plan exists.
 
-        One or two sentences of plain text, computed on request and not stored.
+        One or two sentences of plain text, computed on first use and not stored.
         """
         from planner.results.headline import headline
 

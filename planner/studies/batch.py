@@ -147,9 +147,10 @@ def _answer(
         with contextlib.suppress(ImportError):
             resolve(method.entry)
         run.report(BEGUN)
-        finished = run_method(method, instance, asked, within=run, **more)
-        run.report(ENDED)
-        return finished
+        try:
+            return run_method(method, instance, asked, within=run, **more)
+        finally:
+            run.report(ENDED)
 
     options = {key: value for key, value in batch.options.items() if key in method.options}
     asked = Request(budget=batch.budget, seed=task.seed, options=options, progress=run.listener)

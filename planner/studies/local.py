@@ -110,6 +110,7 @@ def _next(
     """Return the row of the first task, or what is left of it; `None` at the end of a request."""
     limit, run = batch.budget.time_limit or math.inf, Run(listener=listener)
     deadline, grace, stopped = limit + AROUND, TO_KEEP, math.inf
+    began = math.inf
     reason: StopReason | None = None
     while True:
         message = child.next_message(TICK)
@@ -119,7 +120,9 @@ def _next(
             return row
         if isinstance(message, Report):
             if message.progress.phase == BEGUN:
-                deadline, grace = now + 1.1 * limit + 0.5, TO_STOP
+                # The methods of `auto` share one limit, which starts with the first.
+                began = min(began, now)
+                deadline, grace = max(began + 1.1 * limit, now) + 0.5, TO_STOP
             elif message.progress.phase == ENDED:
                 deadline, grace = now + limit + AROUND, TO_KEEP
             run.relay(message.progress, message.answer)

@@ -10,7 +10,8 @@ def command(*, problem: str, as_json: bool) -> None:
     """List a problem's methods, their guarantees and options.
 
     An `exact` method proves optimality, given enough time. A `bounded` method also returns a bound;
-    a `heuristic` or `baseline` returns only a plan. `auto` chooses by size and structure.
+    a `heuristic` or `baseline` returns only a plan. `auto` chooses by size and structure,
+    and continues with further methods while a gap and time remain.
     """
     import planner as pl
     from planner.catalog import get

@@ -10,7 +10,7 @@ from pathlib import Path
 from planner_dummy import entry, solvers
 from planner_dummy.solvers import methods
 
-from planner.solvers.contract import Method
+from planner.solvers.contract import Choice, Method
 
 PROBLEM = replace(entry.PROBLEM, solvers="moody")
 METHODS = (
@@ -23,8 +23,35 @@ METHODS = (
         options={"log": "File with a line for each call.", "pause": "Seconds to wait."},
     ),
     *(replace(each, uses_seed=each.name == "draw") for each in solvers.METHODS),
+    Method(
+        name="follower",
+        proves="exact",
+        summary="Sorts after `first`, or not.",
+        entry="moody:follow",
+        isolated=True,
+        follows=lambda instance: instance.values[0] in FOLLOWED,
+    ),
 )
-choose = solvers.choose
+FOLLOWED = SORTS, RAISES, CRASHES, HANGS = 2000, 2001, 2002, 2003
+
+
+def choose(instance):
+    return (
+        Choice("first", "it is quick")
+        if instance.values[0] in FOLLOWED
+        else solvers.choose(instance)
+    )
+
+
+def follow(instance, run):
+    mood = instance.values[0]
+    if mood == RAISES:
+        raise RuntimeError("not today")
+    if mood == CRASHES:
+        os.kill(os.getpid(), signal.SIGSEGV)
+    if mood == HANGS:
+        ctypes.PyDLL(None).sleep(600)
+    return methods.sort(instance, run)
 
 
 def solve(instance, run):
