@@ -37,8 +37,9 @@ class TrainingTraffic(Record):
     """
 
     hosts: Hosts = ()
-    """The servers, as a list or a range such as `"gpu[01-16]"`; all of them if not given.
-    `flow_splitting` takes them in this order, and `rank_placement` chooses among them."""
+    """The servers, as a list or a range such as `"gpu[01-16]"`; if not given, all that have the
+    usual number of ports. `flow_splitting` takes the first `nodes` in this order, and
+    `rank_placement` chooses among them."""
     nodes: Count | None = None
     """Nodes of the job; all `hosts` if not given."""
     pipeline: Count = 1

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
+from planner.models.topologies.fabrics.faults.forwarding import check_forwarding
 from planner.models.topologies.fabrics.faults.graph import check_graph
 from planner.models.topologies.fabrics.faults.leaf_spine import check_fabric
 from planner.models.topologies.fabrics.faults.tiers import check_tiers
@@ -13,7 +14,7 @@ from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 def check_topology(topology: LeafSpine | Graph) -> Iterator[Issue]:
     """Yield every error of the field `topology`."""
     if isinstance(topology, LeafSpine):
-        yield from check_fabric(topology)
-        yield from check_tiers(topology)
+        issues = [*check_fabric(topology), *check_tiers(topology)]
     else:
-        yield from check_graph(topology)
+        issues = list(check_graph(topology))
+    yield from issues or check_forwarding(topology)

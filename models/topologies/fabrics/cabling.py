@@ -1,0 +1,225 @@
+"""Any fabric with hosts as switches and cables, and the paths that its forwarding tables give."""
+
+import functools
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.errors import CapabilityError, Issue
+from planner.models.base.grouping import rank_by
+from planner.models.topologies.fabrics.arrays import compile_fabric, compile_network
+from planner.models.topologies.fabrics.forwarding import Forwarding
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.servers import host_names, job_ports, server_ports
+from planner.models.topologies.naming import Naming
+from planner.models.topologies.training_traffic import TrainingTraffic
+
+FAULTS = {
+    "cabling-unsupported": (
+        "Forwarding tables and rank placement need hosts, each with one cable to a switch.",
+        "`planes` with `forwarding`",
+        "Describe each port as a host, and group the ports with `servers`.",
+    ),
+}
+
+
+@dataclass(frozen=True, eq=False)
+class Cabling:
+    """Switches, the working links between them (one per direction), and hosts. Rates in byte/s."""
+
+    switches: Naming
+    tail: IntArray
+    """Switch[link] that a link leaves."""
+    head: IntArray
+    """Switch[link] that a link enters."""
+    lane: IntArray
+    """Lane[link]: its position among the parallel links from `tail` to `head`."""
+    rate: FloatArray
+    """Rate[link]."""
+    hosts: Naming
+    host_switch: IntArray
+    """Switch[host]; -1 for a host without a working cable."""
+    host_rate: FloatArray
+    """Rate[host] per direction; infinite without a NIC limit, 0 without a working cable."""
+    servers: dict[str, IntArray]
+    """Host[rail] of each server."""
+
+    def job_ports(self, traffic: TrainingTraffic) -> tuple[tuple[str, ...], IntArray]:
+        """Return the servers that a job may use, and host[server, rail]."""
+        return job_ports(self.servers, traffic)
+
+    def find_links(self, tail: IntArray, head: IntArray, lane: IntArray) -> IntArray:
+        """Return the link with each tail, head and lane; -1 where there is none."""
+        keys, links = self._sorted_keys
+        wanted = self._key(tail, head, lane)
+        place = np.searchsorted(keys[:-1], wanted)
+        return np.where(keys[place] == wanted, links[place], -1)
+
+    def _key(self, tail: IntArray, head: IntArray, lane: IntArray) -> IntArray:
+        return (lane * len(self.switches) + tail) * len(self.switches) + head
+
+    @functools.cached_property
+    def _sorted_keys(self) -> tuple[IntArray, IntArray]:
+        """Keys in ascending order and their links; a last entry -1 serves keys beyond them."""
+        keys = self._key(self.tail, self.head, self.lane)
+        order = np.argsort(keys)
+        return np.append(keys[order], -1), np.append(order, -1)
+
+
+def switch_names(topology: LeafSpine | Graph) -> Naming:
+    """Return the names of the switches: leaves, then spines pod by pod, then cores."""
+    if isinstance(topology, Graph):
+        hosts = set(topology.hosts)
+        return Naming([node for node in topology.node_names() if node not in hosts], "switch")
+    above = spines = list(topology.spine_names())
+    if isinstance(topology, FatTree):
+        above = [f"pod{pod}/{spine}" for pod in range(topology.pods) for spine in spines]
+        above += [f"{spine}/core{k}" for spine in spines for k in range(topology.cores_per_spine)]
+    return Naming([*topology.leaf_names(), *above], "switch")
+
+
+def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
+    """Yield what `compile_cabling` cannot express, for a topology without other errors."""
+
+    def unsupported(field: str, what: str, fix: str = FAULTS["cabling-unsupported"][2]) -> Issue:
+        message = f"forwarding tables and rank placement need hosts with one cable each, but {what}"
+        return Issue(code="cabling-unsupported", loc=("topology", field), message=message, fix=fix)
+
+    if not len(host_names(topology)):
+        yield unsupported("hosts", "the topology has no hosts", "Add `hosts`.")
+    elif isinstance(topology, Graph):
+        hosts = set(topology.hosts)
+        cables = Counter(end for link in topology.links for end in (link.a, link.b))
+        in_arcs = {end for arc in topology.arcs for end in (arc.source, arc.target)}
+        back_to_back = {link.a for link in topology.links if link.a in hosts and link.b in hosts}
+        for what, found in (
+            ("has several", [host for host in topology.hosts if cables[host] > 1]),
+            ("has a one-way arc", sorted(hosts & in_arcs)),
+            ("is cabled to another host", sorted(back_to_back)),
+        ):
+            if found:
+                yield unsupported("hosts", f"`{found[0]}` {what}")
+    elif topology.planes is not None:
+        yield unsupported("planes", "`planes` gives them several")
+
+
+def compile_cabling(topology: LeafSpine | Graph) -> Cabling:
+    """Compile a topology that has passed `check_topology` and `check_cabling`."""
+    return _of_graph(topology) if isinstance(topology, Graph) else _of_fabric(topology)
+
+
+def _of_fabric(topology: LeafSpine) -> Cabling:
+    fabric, hosts = compile_fabric(topology), topology.host_names()
+    leaf, spine, lane = np.nonzero(fabric.up)
+    above = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
+    # Each group of links is (tail, head, lane, rate).
+    groups = [
+        (leaf, above, lane, fabric.up[leaf, spine, lane]),
+        (above, leaf, lane, fabric.down[leaf, spine, lane]),
+    ]
+    if fabric.core is not None:
+        pods, _, cores, _ = fabric.core.shape
+        pod, spine, core, lane = np.nonzero(fabric.core)
+        below = fabric.leaves + pod * fabric.spines + spine
+        above = fabric.leaves + pods * fabric.spines + spine * cores + core
+        rate = fabric.core[pod, spine, core, lane]
+        groups += [(below, above, lane, rate), (above, below, lane, rate)]
+    tail, head, lane, rate = map(np.concatenate, zip(*groups, strict=True))
+    usual = topology.nic_rate or np.inf
+    return Cabling(
+        switches=switch_names(topology),
+        tail=tail,
+        head=head,
+        lane=lane,
+        rate=rate,
+        hosts=hosts,
+        host_switch=fabric.host_leaf,
+        host_rate=np.array([topology.host_rates.get(host, usual) for host in hosts]),
+        servers=server_ports(topology),
+    )
+
+
+def _of_graph(graph: Graph) -> Cabling:
+    network, switches, hosts = compile_network(graph), switch_names(graph), host_names(graph)
+    nodes = np.array(list(graph.node_names()))
+    switch, host = switches.positions(nodes), hosts.positions(nodes)
+    tail, head, sender = switch[network.tail], switch[network.head], host[network.tail]
+    from_host = sender >= 0
+    host_switch, host_rate = np.full(len(hosts), -1), np.zeros(len(hosts))
+    host_switch[sender[from_host]] = head[from_host]
+    host_rate[sender[from_host]] = network.rate[from_host]
+    inner = (tail >= 0) & (head >= 0)
+    return Cabling(
+        switches=switches,
+        tail=tail[inner],
+        head=head[inner],
+        # Parallel links fail from the last one, so those that work keep their lanes.
+        lane=rank_by(tail[inner] * len(switches) + head[inner]),
+        rate=network.rate[inner],
+        hosts=hosts,
+        host_switch=host_switch,
+        host_rate=host_rate,
+        servers=server_ports(graph),
+    )
+
+
+def table_paths(
+    cabling: Cabling, forwarding: Forwarding, source_switch: IntArray, target_host: IntArray
+) -> IntArray:
+    """Return link[path, hop] from each switch to the switch of its target, padded with -1.
+
+    Raises `CapabilityError` where a path meets a missing entry, a loop or a link that is down.
+    """
+    switch_of_row = cabling.switches.positions(np.array(forwarding.switches))
+    row_of_switch = _inverse(switch_of_row, len(cabling.switches))
+    host_of_column = cabling.hosts.positions(np.array(forwarding.targets))
+    column_of_host = _inverse(host_of_column, len(cabling.hosts))
+    next_hop, lanes = forwarding.matrix("next_hop"), forwarding.matrix("lane")
+    # The paths that have not arrived, the switch that each has reached, and its target.
+    path, at, target = np.arange(len(source_switch)), source_switch, target_host
+
+    def refuse(is_bad: BoolArray, what: str, onward: IntArray | None = None) -> None:
+        if is_bad.any():
+            first = int(is_bad.argmax())
+            over = "" if onward is None else f" to `{cabling.switches[onward[first]]}`"
+            raise CapabilityError(
+                f"the forwarding table of `{cabling.switches[at[first]]}` "
+                + what.format(target=f"`{cabling.hosts[target[first]]}`", over=over)
+                + ". Dump the tables and the fabric again, at the same time."
+            )
+
+    if (at < 0).any() or (cabling.host_switch[target] < 0).any():
+        raise CapabilityError("a host that sends or receives has no working cable.")
+    hops: list[IntArray] = []
+    # Brent's cycle detection: a path that loops returns to where it was after 2^k hops.
+    visited = np.full(len(path), -1)
+    while True:
+        refuse(at == visited[path], "sends traffic for {target} around a loop")
+        if len(hops).bit_count() <= 1:
+            visited[path] = at
+        row, column = row_of_switch[at], column_of_host[target]
+        entry = next_hop[row, column]
+        refuse((row < 0) | (column < 0) | (entry < 0), "has no entry for {target}")
+        onward = switch_of_row[entry]
+        goes_on = onward != at
+        is_elsewhere = cabling.host_switch[target] != at
+        refuse(~goes_on & is_elsewhere, "delivers to {target}, which is cabled to another switch")
+        link = cabling.find_links(at, onward, lanes[row, column].astype(np.int64))
+        down = "sends traffic for {target} over a link{over} that is down or absent"
+        refuse(goes_on & (link < 0), down, onward)
+        if not goes_on.any():
+            return np.array(hops, dtype=np.int64).reshape(len(hops), len(source_switch)).T
+        hops.append(np.full(len(source_switch), -1))
+        hops[-1][path] = link
+        path, at, target = path[goes_on], onward[goes_on], target[goes_on]
+
+
+def _inverse(positions: IntArray, size: int) -> IntArray:
+    """Return where each of `size` numbers stands in `positions`; -1 for those that are absent."""
+    inverse = np.full(size, -1)
+    inverse[positions[positions >= 0]] = np.flatnonzero(positions >= 0)
+    return inverse

@@ -1,0 +1,115 @@
+"""Errors in a training job: its servers, its groups and its size."""
+
+from collections.abc import Iterator, Mapping, Sized
+
+from planner.models.base.errors import Issue
+from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.servers import job_servers, server_ports, usual_ports
+from planner.models.topologies.naming import Naming, unknown_node
+from planner.models.topologies.training_traffic import TrainingTraffic, phases
+
+FAULTS = {
+    "training-ports": (
+        "The servers of a training job differ in their number of ports.",
+        "one server with 3 ports among servers with 4",
+        "Leave the odd servers out of `hosts`.",
+    ),
+    "training-groups": (
+        "The stages or groups of a training job do not divide its nodes.",
+        "10 nodes with `pipeline: 4`",
+        "Change `nodes`, or the size of the group.",
+    ),
+}
+
+MOST_FLOWS = 4_000_000
+"""Flows between ports in one phase."""
+
+_LOC = ("workload", "training")
+_PHASES = ("data", "forward", "backward", "experts")
+_NAMED = 5
+"""Unknown or repeated servers that are reported one by one."""
+
+
+def check_training(
+    traffic: TrainingTraffic, topology: LeafSpine | Graph | Mapping[str, Sized]
+) -> Iterator[Issue]:
+    """Yield the errors of `workload.training` on a valid topology, or on servers with ports."""
+    servers = topology if isinstance(topology, Mapping) else server_ports(topology)
+    issues = list(_check_servers(traffic, servers))
+    if not issues:
+        names = job_servers(servers, traffic)
+        nodes = traffic.nodes or len(names)
+        issues = list(_check_groups(traffic, nodes, ports=len(servers[names[0]])))
+        if not issues and not phases(traffic, nodes):
+            message = "the job has no traffic between nodes"
+            fix = (
+                "Give `data_size` with several nodes per stage, `pipeline_size` with `pipeline`, "
+                "or `expert_size` with `expert_group`."
+            )
+            issues = [Issue(code="workload-empty", loc=_LOC, message=message, fix=fix)]
+    yield from issues
+
+
+def _check_servers(traffic: TrainingTraffic, servers: Mapping[str, Sized]) -> Iterator[Issue]:
+    loc, names = (*_LOC, "hosts"), job_servers(servers, traffic)
+    if not servers:
+        message, fix = "a training job needs hosts", "Give the topology `hosts`."
+        yield Issue(code="missing-key", loc=("topology", "hosts"), message=message, fix=fix)
+        return
+    for name in [name for name in names if name not in servers][:_NAMED]:
+        yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
+    for name in Naming(names, "server").repeated()[:_NAMED]:
+        message, fix = f"`{name}` is listed twice", "List each server once."
+        yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
+    known = {name: servers[name] for name in names if name in servers}
+    usual = usual_ports(known)
+    odd = [f"`{name}` has {len(ports)}" for name, ports in known.items() if len(ports) != usual]
+    if odd:
+        more = f", and {len(odd) - 20} more differ" if odd[20:] else ""
+        message = f"the job's servers need {counted(usual, 'port')} each, but {', '.join(odd[:20])}"
+        fix = "Remove these from `hosts`, or omit `hosts` to use all servers of the usual kind."
+        yield Issue(code="training-ports", loc=loc, message=message + more, fix=fix)
+    if (traffic.nodes or 0) > len(names):
+        message = f"the job has {traffic.nodes} nodes, but only {counted(len(names), 'server')}"
+        fix = f"Give at most {len(names)}, or list more `hosts`."
+        yield Issue(code="out-of-range", loc=(*_LOC, "nodes"), message=message, fix=fix)
+
+
+def _check_groups(traffic: TrainingTraffic, nodes: int, ports: int) -> Iterator[Issue]:
+    stages = traffic.pipeline
+    width, rest = divmod(nodes, stages)
+    if rest:
+        message = f"{counted(nodes, 'node')} cannot form {stages} equal stages"
+        fix = f"Set `nodes` to a multiple of {stages}, or change `pipeline`."
+        yield Issue(code="training-groups", loc=(*_LOC, "pipeline"), message=message, fix=fix)
+        return
+    sizes = {(*_LOC, "data_size"): traffic.data_size, (*_LOC, "expert_size"): traffic.expert_size}
+    # For each group: its place, the positions that it spans, and the flows that a port sends.
+    groups = [((*_LOC, "expert_group"), traffic.expert_group, traffic.expert_group - 1)]
+    taken = set(_PHASES)
+    for at, other in enumerate(traffic.other):
+        loc = (*_LOC, "other", at)
+        sizes[(*loc, "size")] = other.size
+        partners = 1 if other.pattern == "ring" else other.group - 1
+        groups.append(((*loc, "group"), other.group * other.stride, partners))
+        if other.name in taken:
+            message, fix = f"another phase is named `{other.name}`", "Rename this phase."
+            yield Issue(code="name-repeated", loc=(*loc, "name"), message=message, fix=fix)
+        taken.add(other.name)
+    for place, size in sizes.items():
+        if isinstance(size, tuple) and len(size) != stages:
+            message = f"this has {counted(len(size), 'value')} for {counted(stages, 'stage')}"
+            fix = "Give one value, or one per stage."
+            yield Issue(code="training-groups", loc=place, message=message, fix=fix)
+    for place, span, partners in groups:
+        flows = nodes * ports * max(partners, 1)
+        if width % span:
+            message = f"groups that span {span} nodes do not divide a stage of {width}"
+            fix = f"Set `nodes` to a multiple of {span * stages}, or change the group."
+            yield Issue(code="training-groups", loc=place, message=message, fix=fix)
+        elif flows > MOST_FLOWS:
+            message = f"this phase has {flows:,} flows; the limit is {MOST_FLOWS:,}"
+            fix = "Use smaller groups or fewer nodes."
+            yield Issue(code="out-of-range", loc=place, message=message, fix=fix)

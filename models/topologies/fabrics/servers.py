@@ -1,0 +1,71 @@
+"""The servers of a fabric, and those that a training job may use."""
+
+from collections import Counter
+from collections.abc import Mapping, Sized
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.naming import Naming
+from planner.models.topologies.training_traffic import TrainingTraffic
+
+
+def host_names(topology: LeafSpine | Graph) -> Naming:
+    """Return the names of the hosts."""
+    return Naming(topology.hosts, "host") if isinstance(topology, Graph) else topology.host_names()
+
+
+def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
+    """Return host[rail] of each server: first `servers`, then every other host by itself.
+
+    With `rails` alone, the server of `gpu01/0`, `gpu01/1` is `gpu01`; others are `server0`, ...
+    """
+    hosts = host_names(topology)
+    named = dict(topology.servers)
+    if not named and isinstance(topology, LeafSpine) and topology.rails is not None:
+        count = topology.rails.count
+        groups = [tuple(hosts[first : first + count]) for first in range(0, len(hosts), count)]
+        named = {ports[0].removesuffix("/0"): ports for ports in groups}
+        if count > 1 and not all(ports[0].endswith("/0") for ports in groups):
+            named = {f"server{number}": ports for number, ports in enumerate(groups)}
+    listed = {port for ports in named.values() for port in ports}
+    named |= {host: (host,) for host in hosts if host not in listed}
+    return {name: np.array([hosts.find(port) for port in ports]) for name, ports in named.items()}
+
+
+def usual_ports(servers: Mapping[str, Sized]) -> int:
+    """Return the ports per server of the kind of server that has the most ports in all."""
+    kinds = Counter(map(len, servers.values()))
+    return max(kinds, key=lambda ports: (ports * kinds[ports], ports), default=0)
+
+
+def job_servers(servers: Mapping[str, Sized], traffic: TrainingTraffic) -> tuple[str, ...]:
+    """Return the job's `hosts`, or else the servers with the usual number of ports.
+
+    The default leaves out storage and login nodes, unnamed ports and servers with a port down.
+    """
+    usual = usual_ports(servers)
+    return traffic.hosts or tuple(name for name, ports in servers.items() if len(ports) == usual)
+
+
+def job_ports(
+    servers: Mapping[str, IntArray], traffic: TrainingTraffic
+) -> tuple[tuple[str, ...], IntArray]:
+    """Return the servers that a job may use, and host[server, rail]; `nodes` may be fewer."""
+    names = job_servers(servers, traffic)
+    return names, np.array([servers[name] for name in names], dtype=np.int64)
+
+
+def job_notes(servers: Mapping[str, Sized], traffic: TrainingTraffic) -> list[str]:
+    """Return a note if servers are left out although the job does not give `hosts`."""
+    used = set(job_servers(servers, traffic))
+    others = [name for name in servers if name not in used]
+    if traffic.hosts or not others:
+        return []
+    return [
+        f"The job gives no `hosts`, so it may use the {counted(len(used), 'server')} with "
+        f"{counted(usual_ports(servers), 'port')}. Left out: {Naming(others, '').describe()}."
+    ]
