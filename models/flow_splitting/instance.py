@@ -15,6 +15,7 @@ from planner.models.flow_splitting.input.workload import Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.servers import job_notes, server_ports
 
 
 class FlowSplitting(Instance):
@@ -65,7 +66,10 @@ class FlowSplitting(Instance):
         return f"{', '.join(sizes)}; {counted(flows, 'flow')} in {times}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield a note where row 0 of a demand matrix could be mistaken for the node `0`."""
+        """Yield which servers a job leaves out, and if row 0 of a matrix is not the node `0`."""
+        for job in (self.workload, *self.workload.jobs):
+            if job.training is not None:
+                yield from job_notes(server_ports(self.topology), job.training)
         demands = self.workload.demands
         if not isinstance(self.topology, Graph) or demands is None or demands.matrix is None:
             return

@@ -30,6 +30,8 @@ from planner.models.topologies.fabrics.arrays import (
 )
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine, Rails
+from planner.models.topologies.fabrics.servers import job_ports, server_ports
+from planner.models.topologies.training_traffic import TrainingTraffic, phases
 
 
 @dataclass(frozen=True, eq=False)
@@ -104,6 +106,8 @@ def _compile_steps(
     """
     if workload.collective is not None:
         return _collective_steps(workload.collective, topology)
+    if workload.training is not None:
+        return _training_steps(workload.training, topology)
     if workload.jobs:
         traffic = _together(workload.jobs, topology, normalised=normalised)
     elif workload.flows:
@@ -147,6 +151,18 @@ def _collective_steps(collective: Collective, topology: LeafSpine | Graph) -> tu
 
     run = distinct(collective, len(hosts))
     return tuple(Step(phase.label, phase.times, traffic(phase)) for phase in run)
+
+
+def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> tuple[Step, ...]:
+    """Return a step per phase, in which port k of each node sends to port k of its partners."""
+    servers, ports = job_ports(server_ports(topology), training)
+    leaf = host_leaves(topology)
+    steps = []
+    for phase in phases(training, training.nodes or len(servers)):
+        source, target = ports[phase.source].ravel(), ports[phase.target].ravel()
+        sizes = np.repeat(phase.size, ports.shape[1])
+        steps.append(Step(phase.name, 1, Flows(leaf[source], leaf[target], sizes, source, target)))
+    return tuple(steps)
 
 
 def _listed(flows: Sequence[Flow], topology: LeafSpine | Graph) -> Flows:

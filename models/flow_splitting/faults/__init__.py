@@ -8,6 +8,7 @@ from planner.models.flow_splitting.faults.collective import check_collective
 from planner.models.flow_splitting.faults.workload import check_workload
 from planner.models.flow_splitting.input.workload import Workload
 from planner.models.topologies.fabrics.faults import check_topology
+from planner.models.topologies.fabrics.faults.training import check_training
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
@@ -16,7 +17,10 @@ def find_faults(
     topology: LeafSpine | Graph, workload: Workload, *, normalised: bool
 ) -> Iterator[Issue]:
     """Yield every fault of a topology and of what is sent over it."""
-    yield from check_topology(topology)
+    issues = list(check_topology(topology))
+    yield from issues
+    if issues and any(each.training for each in (workload, *workload.jobs)):
+        return  # The servers of an invalid topology are unknown.
     is_listed = workload.fluid or isinstance(topology, FatTree)
     is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes or topology.rails)
     yield from _check_sent(workload, topology, normalised=normalised, is_listed=is_listed)
@@ -27,7 +31,7 @@ def find_faults(
             message, fix = f"two jobs are named `{job.name}`", "Rename one of them."
             yield Issue(code="name-repeated", loc=(*loc, "name"), message=message, fix=fix)
         if len(job.alone().forms()) != 1:
-            message = "give exactly one of `flows`, `flow_table` and `collective`"
+            message = "give exactly one of `flows`, `flow_table`, `collective` and `training`"
             yield Issue(code="one-of", loc=loc, message=message, fix="Give each job one of them.")
             continue
         for issue in _check_sent(job.alone(), topology, normalised=normalised, is_listed=True):
@@ -40,3 +44,5 @@ def _check_sent(
     yield from check_workload(workload, topology, normalised=normalised)
     if workload.collective is not None:
         yield from check_collective(workload.collective, topology, is_listed=is_listed)
+    if workload.training is not None:
+        yield from check_training(workload.training, topology)

@@ -42,7 +42,7 @@ FAULTS = {
     ),
 }
 
-FORMS = ("flows", "flow_table", "demands", "collective", "jobs")
+FORMS = ("flows", "flow_table", "demands", "collective", "training", "jobs")
 AMOUNTS = ("uniform", "pairs", "matrix", "table")
 
 

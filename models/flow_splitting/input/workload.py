@@ -8,6 +8,7 @@ from planner.models.base.quantities import AnySize, Duration, LinkRate, Size
 from planner.models.base.record import Count, Index, Name, Record
 from planner.models.base.sidecar import Sidecar
 from planner.models.topologies.naming import Nodes
+from planner.models.topologies.training_traffic import TrainingTraffic
 
 
 class Flow(Record):
@@ -85,7 +86,7 @@ class Collective(Record):
 
 
 class Job(Record):
-    """One of several concurrent jobs. Give one of `flows`, `flow_table` and `collective`."""
+    """One of several concurrent jobs. Give exactly one field besides `name`."""
 
     name: Name
     """Name of the job."""
@@ -96,11 +97,16 @@ class Job(Record):
     collective: Collective | None = None
     """A collective. Jobs are not synchronised, so each connection is one flow with the bytes of
     all steps."""
+    training: TrainingTraffic | None = None
+    """A training job; the flows of all its phases count as concurrent."""
 
     def alone(self) -> "Workload":
         """Return the workload of this job by itself."""
         return Workload.model_construct(
-            flows=self.flows, flow_table=self.flow_table, collective=self.collective
+            flows=self.flows,
+            flow_table=self.flow_table,
+            collective=self.collective,
+            training=self.training,
         )
 
 
@@ -116,7 +122,7 @@ class Limits(Record):
 
 
 class Workload(Record):
-    """Exactly one of `flows`, `flow_table`, `demands`, `collective` and `jobs`."""
+    """Exactly one of `flows`, `flow_table`, `demands`, `collective`, `training` and `jobs`."""
 
     splitting: Literal["free", "equal", "whole"] = "free"
     """`free`: subflows of any size. `equal`: subflows of equal size. `whole`: unsplittable flows
@@ -133,6 +139,8 @@ class Workload(Record):
     """A traffic matrix between leaves, or between nodes of a graph."""
     collective: Collective | None = None
     """A collective operation over the hosts of a fabric. Not available on graphs."""
+    training: TrainingTraffic | None = None
+    """The traffic between the servers of a training job; each phase is a step."""
     jobs: tuple[Job, ...] = ()
     """Jobs that share the network; the time and the slowdown of each are reported."""
     fluid: bool = False
@@ -153,6 +161,7 @@ class Workload(Record):
             "flow_table": self.flow_table is not None,
             "demands": self.demands is not None,
             "collective": self.collective is not None,
+            "training": self.training is not None,
             "jobs": bool(self.jobs),
         }
         return [field for field, is_given in given.items() if is_given]
