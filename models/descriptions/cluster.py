@@ -143,6 +143,9 @@ class Cluster(Record):
     """Groups of identical nodes."""
     fabrics: Mapping[Name, Fabric] = {}
     """The switch topology of each fabric; a fabric that is not listed is non-blocking."""
+    groups: Mapping[Name, Hosts] = {}
+    """The hosts of each scheduler group, such as a switch of Slurm's `topology.conf`. Only
+    `rank_placement` uses them."""
     links: tuple[Link, ...] = ()
     """Trunks and distances between pools."""
     storage: Storage | None = None
@@ -185,6 +188,16 @@ class Cluster(Record):
         )
         return f"{counted(self.gpus, 'GPU')}: {', '.join(pools)}"
 
+    def nics_on(self, fabric: str) -> dict[str, PoolNic]:
+        """Return the working NICs on a fabric for each node of the job that has any."""
+        return {
+            host: nic
+            for pool in self.selected
+            for nic in pool.nics
+            if nic.fabric == fabric and nic.count
+            for host in pool.host_names
+        }
+
     def uplink_share(self, fabric: str) -> float | None:
         """Return the share of the NICs' rate that a fabric's uplinks carry when all nodes send.
 
@@ -193,6 +206,9 @@ class Cluster(Record):
         """
         if fabric not in self.fabrics:
             return 1.0
+        if (cabled := self.fabrics[fabric].cabled) is not None:
+            nic_rates = {host: nic.bandwidth for host, nic in self.nics_on(fabric).items()}
+            return min([1.0, *cabled.shares(nic_rates).values()])
         if (switches := self.fabrics[fabric].switches) is None:
             return None
         wired = [(pool, nic) for pool in self.pools for nic in pool.nics if nic.fabric == fabric]
@@ -221,7 +237,44 @@ class Cluster(Record):
                 message = f"the link joins `{link.a}` to itself"
                 yield Issue(code="loop", loc=("links", at), message=message, fix="Name two pools.")
         yield from self._unknown_names()
+        yield from self._uncabled_hosts()
+        yield from self._group_issues()
         yield from self._selection_issues()
+
+    def _uncabled_hosts(self) -> Iterator[Issue]:
+        """Yield the pools with nodes that are not servers of a fabric that lists its hosts."""
+        for at, pool in enumerate(self.pools):
+            for nic in pool.nics:
+                cabled = self.fabrics[nic.fabric].cabled if nic.fabric in self.fabrics else None
+                if cabled is None or not nic.count:
+                    continue
+                if unknown := [host for host in pool.host_names if host not in cabled.ports]:
+                    others = f", nor {len(unknown) - 1:,} more of this pool" if unknown[1:] else ""
+                    yield Issue(
+                        code="unknown-node",
+                        loc=("pools", at, "hosts"),
+                        message=f"the fabric `{nic.fabric}` has no server `{unknown[0]}`{others}",
+                        fix=f"Give the pool `hosts` that are servers of the fabric, such as "
+                        f"`{next(reversed(cabled.ports), '')}`, or add them to its `servers`.",
+                    )
+
+    def _group_issues(self) -> Iterator[Issue]:
+        """Yield the first error of each group."""
+        known = {host for pool in self.pools for host in pool.host_names} if self.groups else set()
+        group_of: dict[str, str] = {}
+        for name, hosts in self.groups.items():
+            loc = ("groups", name)
+            for host in hosts:
+                if host not in known:
+                    message = f"no pool has the host `{host}`"
+                    fix = "Add it to a pool, or remove it from the group."
+                    yield Issue(code="unknown-node", loc=loc, message=message, fix=fix)
+                    break
+                if host in group_of:
+                    message = f"the host `{host}` is already in the group `{group_of[host]}`"
+                    yield Issue(code="name-repeated", loc=loc, message=message, fix="Give it once.")
+                    break
+                group_of[host] = name
 
     def _unknown_names(self) -> Iterator[Issue]:
         pools = [pool.name for pool in self.pools]

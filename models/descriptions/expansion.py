@@ -24,6 +24,9 @@ FAULTS = {
     ),
 }
 
+_NOMINAL = 0.95
+"""Share of a NIC's rate from which a port counts as healthy: FDR's "56 Gbit/s" carries 54.5."""
+
 
 @dataclass(kw_only=True)
 class Expansion:
@@ -152,7 +155,7 @@ class Network:
 def network_of(cluster: Cluster, nic: PoolNic) -> Network:
     """Return the rate of some NICs, for a problem that does not model switches."""
     share = cluster.uplink_share(nic.fabric)
-    notes = []
+    notes = _wiring_notes(cluster, nic)
     if share is None:
         notes.append(
             f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
@@ -171,6 +174,40 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
             "models individual links."
         )
     return Network(nic, share or 1.0, notes)
+
+
+def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
+    """Return what one rate leaves out of a fabric that lists its hosts.
+
+    Raises `ExpansionError` if a switch of the job is cut off.
+    """
+    fabric = cluster.fabrics.get(nic.fabric)
+    if fabric is None or (cabled := fabric.cabled) is None:
+        return []
+    nics = cluster.nics_on(nic.fabric)
+    shares = cabled.shares({host: each.bandwidth for host, each in nics.items()})
+    if cut_off := [switch for switch, share in shares.items() if not share]:
+        message = f"the job has nodes on `{cut_off[0]}`, which has no working uplink"
+        fix = "Select other nodes with `hosts`, or restore a link."
+        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
+    notes = []
+    if shares and fabric.kind != "leaf_spine":
+        notes.append(
+            f"Of the fabric `{nic.fabric}`, only the uplinks of the job's own switches count: "
+            "bottlenecks beyond them are ignored. `flow_splitting` models all links."
+        )
+    slow = [
+        host
+        for host, each in nics.items()
+        if sum(cable.rate for cable in cabled.cables_of(host)) < _NOMINAL * each.node_bandwidth
+    ]
+    if slow:
+        others = f" and {len(slow) - 1:,} more" if slow[1:] else ""
+        notes.append(
+            f"The missing or slow ports of `{slow[0]}`{others} on `{nic.fabric}` are ignored: "
+            "every node is planned with its pool's `nics`. Give such nodes their own pool."
+        )
+    return notes
 
 
 def fastest_network(cluster: Cluster, pool: Pool) -> Network:

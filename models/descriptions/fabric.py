@@ -1,11 +1,20 @@
 """The switches of a fabric, and how much of the NICs' rate their uplinks carry."""
 
-from typing import Literal
+import functools
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from planner.models.base.quantities import LinkRate
 from planner.models.base.record import Count, Name, Record
+from planner.models.descriptions.cabled import (
+    Cabled,
+    Planes,
+    Rails,
+    SpineGroup,
+    cabled_graph,
+    cabled_leaf_spine,
+)
 
 PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
 """Further fields of a fabric that are accepted without importing `flow_splitting`."""
@@ -15,7 +24,10 @@ _IRREGULAR = ("failed_links", "failed_core_links", "link_overrides", "planes.fai
 
 
 class Fabric(Record):
-    """A topology of `flow_splitting` without its hosts, which come from the pools."""
+    """A topology of `flow_splitting`.
+
+    With `hosts`, the pools name its servers. Without, the nodes of the pools fill its leaves.
+    """
 
     model_config = ConfigDict(extra="allow")
 
@@ -43,10 +55,15 @@ class Fabric(Record):
         return [name for name in needed if not getattr(self, name, None)]
 
     @property
+    def lists_hosts(self) -> bool:
+        """Whether the fabric says itself where the servers are cabled."""
+        return bool(getattr(self, "hosts", None))
+
+    @property
     def irregular(self) -> list[str]:
-        """The fields that are given and that `switches` leaves out."""
+        """The fields that are given and that `switches`, or `cabled`, leaves out."""
         planes = getattr(self, "planes", None)
-        given = dict(self.model_extra or {})
+        given = {} if self.lists_hosts else dict(self.model_extra or {})
         if isinstance(planes, dict):
             given["planes.failed_ports"] = planes.get("failed_ports")
         return [name for name in _IRREGULAR if given.get(name)]
@@ -56,38 +73,36 @@ class Fabric(Record):
         """The fabric with all links intact; `None` for a graph, or where a field is invalid."""
         if self.kind == "graph" or self.missing:
             return None
+        try:
+            return Switches.model_validate(self._grouped() | {"leaves": _count(self.leaves or 0)})
+        except ValidationError:
+            return None
+
+    @functools.cached_property
+    def cabled(self) -> Cabled | None:
+        """The wiring of a fabric that `lists_hosts`; else `None`, as where a field is invalid."""
+        if not self.lists_hosts or self.missing:
+            return None
+        try:
+            if self.kind == "graph":
+                return cabled_graph(self.model_extra or {}, self.link_rate)
+            return cabled_leaf_spine(self._grouped() | {"spines": self.spines})
+        except ValidationError:
+            return None
+
+    def _grouped(self) -> dict[str, Any]:
+        """Return the further fields, with the spines as `spine_groups`."""
         extra = self.model_extra or {}
         spines = {
             "count": _count(self.spines or 0),
             "link_rate": f"{self.link_rate!r} B/s",
             "parallel_links": self.parallel_links,
         }
-        groups = extra.get("spine_groups") or [spines]
-        try:
-            return Switches.model_validate(
-                extra | {"leaves": _count(self.leaves or 0), "spine_groups": groups}
-            )
-        except ValidationError:
-            return None
+        return extra | {"spine_groups": extra.get("spine_groups") or [spines]}
 
 
 def _count(nodes: int | tuple[str, ...]) -> int:
     return nodes if isinstance(nodes, int) else len(nodes)
-
-
-class _SpineGroup(BaseModel):
-    count: Count
-    link_rate: LinkRate
-    parallel_links: Count = 1
-
-
-class _Planes(BaseModel):
-    count: Count
-    joined: bool = False
-
-
-class _Rails(BaseModel):
-    forward: bool = True
 
 
 class Switches(BaseModel):
@@ -97,10 +112,10 @@ class Switches(BaseModel):
     """
 
     leaves: int
-    spine_groups: tuple[_SpineGroup, ...]
+    spine_groups: tuple[SpineGroup, ...]
     hosts_per_leaf: Count | None = None
-    planes: _Planes | None = None
-    rails: _Rails | None = None
+    planes: Planes | None = None
+    rails: Rails | None = None
     pods: Count = 1
     cores_per_spine: Count | None = None
     core_rate: LinkRate | None = None

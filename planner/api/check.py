@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.loading import load_document, load_instance
+from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.instance import Instance
@@ -38,4 +38,4 @@ def checked(source: "InstanceSource", overrides: Overrides) -> "Instance | Clust
             raise
     from planner.loading.shared.sources import read_any_description
 
-    return read_any_description(load_document(source), overrides)
+    return read_any_description(source, overrides)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from planner.loading import load_document, load_instance
 from planner.loading.documents.document import from_data
-from planner.loading.shared.sources import catalog_entry, read_description
+from planner.loading.shared.sources import catalog_entry, read_cluster_file, read_description
 from planner.loading.validation.records import log, validate_record
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record
@@ -48,6 +48,7 @@ class Cluster(cluster.Cluster, _Checked):
             name: str | None = ...,
             source: str | None = ...,
             fabrics: Mapping[str, Mapping[str, Any] | Record] = ...,
+            groups: Mapping[str, str | Sequence[str]] = ...,
             links: Sequence[Mapping[str, Any] | Record] = ...,
             storage: Mapping[str, Any] | cluster.Storage | None = ...,
             pool: str | None = ...,
@@ -62,7 +63,7 @@ class Cluster(cluster.Cluster, _Checked):
     @classmethod
     def load(cls, path: str | Path) -> Self:
         """Read a file with `kind: cluster`; raises `InputError`."""
-        return read_description(load_document(path), cls)[1]
+        return read_cluster_file(path, cls)[1]
 
     @classmethod
     def named(cls, name: str) -> Self:

@@ -1,7 +1,9 @@
 """The `topology` from a fabric of the shared `cluster`; every NIC of the job is a host."""
 
+import functools
 import itertools
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
@@ -17,63 +19,115 @@ from planner.models.descriptions.expansion import (
     working_pools,
 )
 from planner.models.descriptions.fabric import Fabric
-from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import (
     device_names,
     gpu_bandwidth,
     links_between,
 )
-from planner.models.descriptions.transformer import Transformer
 from planner.models.topologies.fabrics.wiring import hosts_by_leaf, nic_on
 
-_LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate")
+_LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate", "nic_rate")
+_WITHOUT_RATES = ("hosts", "servers", "nodes", "forwarding")
 _RATE = TypeAdapter[float](LinkRate)
 _ALTERNATIVES = {
-    "hosts": ("hosts",),
-    "hosts_per_leaf": ("hosts",),
+    "hosts": ("hosts", "servers", "host_rates"),
+    "hosts_per_leaf": ("hosts", "servers", "host_rates"),
     "spines": ("spine_groups",),
     "spine_groups": ("spines", "link_rate", "parallel_links"),
 }
 """A field of the user's `topology`, and the derived fields that it excludes."""
 
 
-def expand(
-    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
-) -> Expansion:
-    """Return `topology`, and the `ranks` of a collective where the job has an order of its own."""
-    expansion = Expansion()
-    if cluster is None:
-        return expansion
+@dataclass(frozen=True)
+class JobFabric:
+    """The job's part of the topology that `topology_of` derives."""
+
+    servers: dict[str, tuple[str, ...]]
+    """The ports of each node, in rank order; empty on a graph without hosts."""
+    is_cabled: bool
+    """Whether the fabric lists its hosts; the topology then also has those outside the job."""
+
+    @property
+    def ports(self) -> list[str]:
+        """The hosts of the topology that the job has, node by node."""
+        return [port for ports in self.servers.values() for port in ports]
+
+
+def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]) -> JobFabric:
+    """Add `topology` to the expansion, and the `hosts` of a `workload.training` that has none.
+
+    Raises `ExpansionError` unless one fabric connects the job's nodes.
+    """
     pools = working_pools(cluster)
     nic = _common_nic(expansion, cluster, pools)
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
-    written = fabric.model_dump(mode="json", exclude_defaults=True)
-    topology = _achieved(written, nic.large_efficiency)
-    if nic.large_efficiency < 1:
+    efficiency = min(each.large_efficiency for each in cluster.nics_on(nic.fabric).values())
+    topology = _achieved(fabric.model_dump(mode="json", exclude_defaults=True), efficiency)
+    if efficiency < 1:
         expansion.notes.append(
-            f"NICs and links of `{nic.fabric}` carry {nic.large_efficiency:.0%} of their line "
+            f"NICs and links of `{nic.fabric}` carry {efficiency:.0%} of their line "
             "rate: the NICs' `efficiency` for large transfers."
         )
     if isinstance(rails := given_at(given, "topology.rails"), dict):
         fabric = fabric.model_copy(update={"rails": rails})
         topology.setdefault("rails", {})
-    if fabric.kind == "graph":
+    training = given_at(given, "workload.training")
+    is_training = isinstance(training, Mapping)
+    nodes = job_nodes(cluster)
+    servers: dict[str, tuple[str, ...]] = {}
+    if (cabled := fabric.cabled) is not None:
+        servers = {node: cabled.ports[node] for node in nodes}
+        if fabric.kind != "graph" and topology.get("nic_rate") is None:
+            topology |= _pool_rates(cluster, nic, servers, efficiency, topology)
+        rail_count = max(map(len, cabled.ports.values()))
+        _add_servers(expansion, topology, pools, nic, rail_count, is_training=is_training)
+    elif fabric.kind == "graph":
         expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
+        # A collective takes its ranks pool by pool.
+        ranked = nodes if is_training else [host for pool in pools for host in pool.host_names]
+        servers = {node: tuple(device_names([node], nic.count)) for node in ranked}
         topology["hosts"] = hosts_by_leaf(cluster, _with_own_leaves(fabric, given), nic)
         topology.pop("hosts_per_leaf", None)
-        topology["nic_rate"] = quantity(nic.bandwidth * nic.large_efficiency, RATE)
-        _add_servers(expansion, topology, pools, nic)
+        topology["nic_rate"] = quantity(nic.bandwidth * efficiency, RATE)
+        if is_training and nic.count > 1:
+            topology["servers"] = {node: list(ports) for node, ports in servers.items()}
+        _add_servers(expansion, topology, pools, nic, nic.count, is_training=is_training)
         _drop_foreign_ports(topology, cluster, nic)
-        if not any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf")):
-            _add_ranks(expansion, topology["hosts"], pools, nic, given)
     for own, excluded in _ALTERNATIVES.items():
         if given_at(given, f"topology.{own}") is not None:
             topology = {key: value for key, value in topology.items() if key not in excluded}
     expansion.fields["topology"] = topology
+    if is_training and "hosts" in topology and "hosts" not in training:
+        expansion.fields["workload"] = {"training": {"hosts": nodes}}
     expansion.sources |= {"topology": f'cluster.fabrics["{nic.fabric}"]', "workload": "cluster"}
     expansion.uses.add("cluster")
-    return expansion
+    return JobFabric(servers, is_cabled=cabled is not None)
+
+
+def job_nodes(cluster: Cluster) -> list[str]:
+    """Return the names of the job's nodes: in the order of `hosts`, else pool by pool."""
+    return list(cluster.hosts) or [host for pool in cluster.selected for host in pool.host_names]
+
+
+def _pool_rates(
+    cluster: Cluster,
+    nic: PoolNic,
+    servers: Mapping[str, tuple[str, ...]],
+    efficiency: float,
+    topology: Mapping[str, Any],
+) -> dict[str, Any]:
+    """Return `nic_rate` and `host_rates` from the pools, for a fabric that has no `nic_rate`."""
+    differing = {
+        port: quantity(own.bandwidth * efficiency, RATE)
+        for node, own in cluster.nics_on(nic.fabric).items()
+        if own.bandwidth != nic.bandwidth
+        for port in servers[node]
+    }
+    return {
+        "nic_rate": quantity(nic.bandwidth * efficiency, RATE),
+        "host_rates": differing | topology.get("host_rates", {}),
+    }
 
 
 def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) -> PoolNic:
@@ -91,7 +145,9 @@ def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...])
             "NICs `count: 0`."
         )
     nics = filter(None, (nic_on(pool, nic.fabric) for pool in pools))
-    if len({(each.count, each.bandwidth, each.large_efficiency) for each in nics}) > 1:
+    kinds = {(each.count, each.bandwidth, each.large_efficiency) for each in nics}
+    is_cabled = nic.fabric in cluster.fabrics and cluster.fabrics[nic.fabric].lists_hosts
+    if len(kinds) > 1 and not is_cabled:
         message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
         raise ExpansionError("cluster.pools", message, select)
     for one, other in itertools.combinations(pools, 2):
@@ -123,40 +179,61 @@ def _with_own_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
     return fabric.model_copy(update={"leaves": own.leaves or fabric.leaves})
 
 
-def _achieved(value: Any, efficiency: float, key: str = "") -> Any:
-    """Return fields of a fabric with every line rate replaced by what payload achieves."""
-    if isinstance(value, dict):
-        return {name: _achieved(each, efficiency, name) for name, each in value.items()}
-    if isinstance(value, list):
-        return [_achieved(each, efficiency) for each in value]
-    if key not in _LINK_RATES:
-        return value
-    try:
-        return quantity(_RATE.validate_python(value) * efficiency, RATE)
-    except ValidationError:
-        return value  # The validation of `topology` reports it, with its line.
+def _achieved(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
+    """Return the fields of a fabric with every line rate replaced by what payload achieves."""
+
+    @functools.cache
+    def scaled(rate: object) -> object:
+        try:
+            return quantity(_RATE.validate_python(rate) * efficiency, RATE)
+        except ValidationError:
+            return rate  # The validation of `topology` reports it, with its line.
+
+    def walk(value: Any, key: str) -> Any:
+        if key in _WITHOUT_RATES:
+            return value
+        if isinstance(value, dict):
+            is_rates = key == "host_rates"
+            return {name: walk(each, "rate" if is_rates else name) for name, each in value.items()}
+        if isinstance(value, list):
+            return [walk(each, "") for each in value]
+        return scaled(value) if key in _LINK_RATES else value
+
+    return {key: walk(value, key) for key, value in fields.items()}
 
 
 def _add_servers(
-    expansion: Expansion, topology: dict[str, Any], pools: tuple[Pool, ...], nic: PoolNic
+    expansion: Expansion,
+    topology: dict[str, Any],
+    pools: tuple[Pool, ...],
+    nic: PoolNic,
+    rail_count: int,
+    *,
+    is_training: bool,
 ) -> None:
-    """Add the rate within a node to the rails, and note what of the nodes is not modelled."""
+    """Add the rate within a node to the rails, and note what of the nodes is not modelled.
+
+    A training job gives its bytes per port and has no traffic within a node.
+    """
+    notes = []
     if isinstance(rails := topology.get("rails"), dict):
-        derived: dict[str, Any] = {"count": nic.count}
+        derived: dict[str, Any] = {"count": rail_count}
         if rate := min(filter(None, map(gpu_bandwidth, pools)), default=None):
             derived["scale_up_rate"] = quantity(rate, RATE)
         topology["rails"] = derived | rails
-        expansion.notes += [note for pool in pools for note in link_notes(pool)]
+        notes += [note for pool in pools for note in link_notes(pool)]
     elif nic.count > 1:
-        expansion.notes.append(
+        notes.append(
             "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
             "overestimated."
         )
     if any(pool.gpus_per_node != nic.count for pool in pools):
-        expansion.notes.append(
+        notes.append(
             f"A host is a NIC, not a GPU: a node has {nic.count}, and each sends the `size` of "
             "one rank."
         )
+    if not is_training:
+        expansion.notes += notes
     if any(pool.gpus_per_domain > pool.gpus_per_node for pool in pools):
         expansion.notes.append(
             "NVLink between nodes is not modelled: all traffic that leaves a node uses the fabric."
@@ -173,39 +250,3 @@ def _drop_foreign_ports(topology: dict[str, Any], cluster: Cluster, nic: PoolNic
     names = set(device_names(list(foreign), nic.count))
     kept = [port for port in ports if str(given_at(port, "host")) not in names]
     topology["planes"]["failed_ports"] = kept
-
-
-def _add_ranks(
-    expansion: Expansion,
-    wiring: Mapping[str, list[str]],
-    pools: tuple[Pool, ...],
-    nic: PoolNic,
-    given: Mapping[str, Any],
-) -> None:
-    """Say which hosts a collective runs on, and list them if their order is not the leaves'."""
-    collective = given_at(given, "workload.collective")
-    if not isinstance(collective, Mapping) and not given_at(given, "workload.jobs"):
-        return
-    nodes = [host for pool in pools for host in pool.host_names]
-    ranks = device_names(nodes, nic.count)
-    choices = ("ranks", "offset", "stride", "placement")
-    if not isinstance(collective, Mapping) or any(key in collective for key in choices):
-        expansion.notes.append(
-            f"`ranks`, `offset` and `stride` count the job's {len(ranks):,} NICs node by node, in "
-            "the order of the leaves."
-        )
-        return
-    expansion.notes.append(
-        f"The collective has {len(ranks):,} ranks, one per NIC of the job, from `{ranks[0]}` to "
-        f"`{ranks[-1]}`."
-    )
-    if collective.get("algorithm") == "ring" and nic.count > 1:
-        expansion.notes.append(
-            f"This is one ring, which leaves each node through one of its {nic.count} NICs. NCCL "
-            f"runs a ring per NIC and is up to {nic.count} times as fast; `stride: {nic.count}` "
-            f"with 1/{nic.count} of the `size` plans one of its rings."
-        )
-    first_nics = ranks[:: nic.count]
-    is_first = set(first_nics).__contains__
-    if list(filter(is_first, itertools.chain(*wiring.values()))) != first_nics:
-        expansion.fields["workload"] = {"collective": {"ranks": ranks}}

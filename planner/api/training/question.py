@@ -15,7 +15,7 @@ from planner.formats.yaml_writer import InstanceData, instance_text
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.changes.written import for_result, unabridged
-from planner.loading.shared.sources import catalog_entry, read_description
+from planner.loading.shared.sources import catalog_entry, read_cluster_file
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.sidecar import is_document
@@ -174,7 +174,7 @@ def _cluster(cluster: ClusterSource) -> str | dict[str, Any]:
         values = load_instance(cluster).data()
         links = {"links": values["links"]} if "links" in values else {}
         return {"pools": values["clusters"], **links}
-    document, _ = read_description(document, Cluster)
+    document, _ = read_cluster_file(cluster, Cluster, document)
     return dict(document.data)
 
 

@@ -167,13 +167,13 @@ def _download(repository: str) -> Path:
 
 def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
     """Return the field `cluster`; a file is copied into it, so that the instance stands alone."""
-    from planner.loading.shared.sources import read_description
+    from planner.loading.shared.sources import read_cluster_file
     from planner.models.descriptions.cluster import Cluster, cluster_fields_of
 
     name = options.text("cluster", CLUSTER)
     nodes = options.whole("nodes", 0, least=1, most=1_000_000)
     if is_document(name):
-        document, _ = read_description(load_document(name), Cluster)
+        document, _ = read_cluster_file(name, Cluster)
         return {"kind": "cluster", **document.data} | ({"nodes": nodes} if nodes else {})
     try:
         fields = cluster_fields_of(name)

@@ -1,6 +1,9 @@
-"""Reads the fabrics of a cluster in every spelling that a `flow_splitting` topology may have."""
+"""Reads the fabrics of a cluster as topologies of `flow_splitting`: spellings, errors, files."""
 
+import dataclasses
 import functools
+from collections.abc import Iterator
+from pathlib import PurePath
 from typing import Annotated, Any, cast
 
 from pydantic import BaseModel, create_model
@@ -8,8 +11,11 @@ from pydantic import BaseModel, create_model
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
-from planner.loading.documents.tree import at
+from planner.loading.documents.tree import at, put
+from planner.loading.validation.records import build_record
 from planner.loading.validation.spelling import respelled
+from planner.models.base.errors import Finding
+from planner.models.base.sidecar import SidecarReader
 from planner.models.descriptions.fabric import PLAIN_FABRIC, Fabric
 
 
@@ -22,6 +28,54 @@ def with_fabrics_respelled(document: Document, path: Path) -> Document:
     ):
         return document  # This spares importing that problem.
     return respelled(document, _holder(path))
+
+
+def topology_findings(
+    document: Document, path: Path, name: str, sidecars: SidecarReader | None
+) -> Iterator[Finding]:
+    """Yield the errors that a fabric of the cluster at `path` has as a topology.
+
+    Without `sidecars` its forwarding tables are left to the problems that use them.
+    """
+    from planner.models.topologies.fabrics.faults import check_topology
+
+    place = (*path, "fabrics", name)
+    fields = at(document.data, place)
+    if not isinstance(fields, dict):
+        return  # A cluster of the catalog.
+    if sidecars is None:
+        fields = {key: value for key, value in fields.items() if key != "forwarding"}
+    if fields.get("kind") != "graph":
+        fields = _with_pool_defaults(fields)
+    alone = dataclasses.replace(document, data=put(None, place, fields))
+    _, holder, findings = build_record(alone, _holder(path), sidecars)
+    yield from findings
+    if holder is not None:
+        topologies: Any = functools.reduce(getattr, map(str, place[:-1]), holder)
+        for issue in check_topology(topologies[name]):
+            yield document.finding(issue.code, (*place, *issue.loc[1:]), issue.message, issue.fix)
+
+
+def _with_pool_defaults(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return a leaf-spine fabric with valid stand-ins for what the expansion derives."""
+    rate = fields.get("link_rate") or at(fields, ("spine_groups", 0, "link_rate"))
+    if fields.get("nic_rate") is None and (fields.get("host_rates") or fields.get("planes")):
+        fields = fields | {"nic_rate": rate}
+    rails, servers = fields.get("rails"), fields.get("servers")
+    if isinstance(rails, dict) and isinstance(servers, dict):
+        count = max((len(each) for each in servers.values() if isinstance(each, list)), default=1)
+        fields = fields | {"rails": {"count": count} | rails}
+    return fields
+
+
+def with_tables_in(folder: PurePath, cluster: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a cluster file in `folder`, its data files named from outside that."""
+    for name in cluster.get("fabrics", ()) if folder.parts else ():
+        for matrix in ("next_hop", "lane"):
+            place = ("fabrics", name, "forwarding", matrix, "file")
+            if isinstance(file := at(cluster, place), str):
+                cluster = put(cluster, place, (folder / file).as_posix())
+    return cluster
 
 
 @functools.cache

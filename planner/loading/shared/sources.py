@@ -1,6 +1,8 @@
 """How a description is given: inline, by name, as `{base: NAME}` or as `{file: PATH}`."""
 
 import dataclasses
+import os
+import pathlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
@@ -9,11 +11,12 @@ from pydantic_core import PydanticCustomError
 
 from planner.catalog import get
 from planner.loading.changes.overrides import Overrides, apply_overrides, parse_overrides
-from planner.loading.documents.document import Document, from_text
+from planner.loading.data_files.sidecars import FolderReader
+from planner.loading.documents.document import Document, from_text, load_document
 from planner.loading.documents.paths import Path
 from planner.loading.documents.text import TextError, decode
 from planner.loading.documents.tree import at, put
-from planner.loading.shared.fabrics import with_fabrics_respelled
+from planner.loading.shared.fabrics import topology_findings, with_fabrics_respelled, with_tables_in
 from planner.loading.validation.records import log, validate_record
 from planner.loading.validation.schema import field_names, kinds_at
 from planner.loading.validation.versions import description_kind
@@ -101,11 +104,38 @@ class Descriptions(Record):
     models: tuple[_ListedModel, ...] = ()
 
 
-def read_description(document: Document, record: type[Description]) -> tuple[Document, Description]:
+def read_description(
+    document: Document, record: type[Description], sidecars: SidecarReader | None = None
+) -> tuple[Document, Description]:
     """Return the description that a whole file holds; raises `InputError`.
 
     The document comes back as a description, with notes, also where it was a `config.json`.
+    `sidecars` reads the forwarding tables of a cluster, which are not checked without it.
     """
+    document, description = _typed(document, record)
+    if isinstance(description, Cluster):
+        check_cluster(description, document, (), sidecars)
+    return document, description
+
+
+def read_cluster_file(
+    path: str | pathlib.Path, record: type[Description], loaded: Document | None = None
+) -> tuple[Document, Description]:
+    """Return the cluster of a file, with its data files named from the working directory.
+
+    Data files outside that directory keep their names, since no instance may point there.
+    `loaded` is the file's document, if it has been read already.
+    """
+    document, cluster = read_description(loaded or load_document(path), record)
+    folder = pathlib.Path(os.path.abspath(path)).parent  # noqa: PTH100  Keeps symbolic links.
+    if not folder.is_relative_to(pathlib.Path.cwd()):
+        return document, cluster
+    data = with_tables_in(folder.relative_to(pathlib.Path.cwd()), document.data)
+    return (document, cluster) if data is document.data else _typed(Document(data=data), record)
+
+
+def _typed(document: Document, record: type[Description]) -> tuple[Document, Description]:
+    """Return what `read_description` does, without the checks between the fields of a cluster."""
     kind = record.model_fields["kind"].default
     other = "transformer" if kind == "cluster" else "cluster"
     data = document.data
@@ -122,29 +152,36 @@ def read_description(document: Document, record: type[Description]) -> tuple[Doc
         raise document.error("description-kind", (), f"the file {holds}", fix)
     if "kind" not in document.data:
         document = document.changed({"kind": kind, **document.data})
-    document, description = validate_record(with_fabrics_respelled(document, ()), record)
-    if isinstance(description, Cluster):
-        check_cluster(description, document, ())
-    return document, description
+    return validate_record(with_fabrics_respelled(document, ()), record)
 
 
-def read_any_description(document: Document, overrides: Overrides) -> Cluster | Transformer:
+def read_any_description(path: str | pathlib.Path, overrides: Overrides) -> Cluster | Transformer:
     """Return the cluster or model that a file holds, changed, and log the notes on it."""
+    document = load_document(path)
+    sidecars = FolderReader(pathlib.Path(path).parent)
     record = Cluster if description_kind(document.data) == "cluster" else Transformer
-    document, description = read_description(document, record)
+    document, description = read_description(document, record, sidecars)
     if overrides:
         document = apply_overrides(document, parse_overrides(overrides), record, "--set")
-        document, description = read_description(document, record)
+        document, description = read_description(document, record, sidecars)
     for note in document.notes:
         log.warning("%s", note)
     return description
 
 
-def check_cluster(cluster: Cluster, document: Document, path: Path) -> None:
+def check_cluster(
+    cluster: Cluster, document: Document, path: Path, sidecars: SidecarReader | None = None
+) -> None:
     """Raise `InputError` with the errors between the fields of the cluster at `path`."""
     misspelt = list(_unknown_fabric_fields(cluster))
     explained = {each.loc[:-1] for each in misspelt}  # A misspelt field is also missing.
     findings = [
+        finding
+        for name, fabric in cluster.fabrics.items()
+        if fabric.lists_hosts and not fabric.missing and ("fabrics", name) not in explained
+        for finding in topology_findings(document, path, name, sidecars)
+    ]
+    findings += [
         document.finding(each.code, (*path, *each.loc), each.message, each.fix)
         for each in (*cluster.cross_check(), *misspelt)
         if each.loc not in explained
@@ -186,7 +223,9 @@ def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | 
     except PydanticCustomError as error:
         raise _placed(error, document, (*path, "file")) from None
     if path == ("cluster",):
-        file, _ = read_description(file, Cluster)
+        # The fields are checked against each other once overrides are applied.
+        file, _ = _typed(file, Cluster)
+        file = file.changed(with_tables_in(pathlib.PurePath(own["file"]).parent, file.data))
     else:
         file, _ = read_description(file, Transformer)
     beside = {key: value for key, value in own.items() if key != "file"}

@@ -1,0 +1,88 @@
+"""The fields of this problem from the shared `cluster`: the topology, and the job's ranks on it."""
+
+import itertools
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.expansion import Expansion, ExpansionError, given_at
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.topologies.fabrics.expand import JobFabric, topology_of
+
+_CHOICES = ("ranks", "offset", "stride", "placement")
+"""The fields with which a collective chooses its hosts."""
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return `topology`, and the hosts of a training job or the `ranks` of a collective."""
+    expansion = Expansion()
+    if cluster is None:
+        return expansion
+    fabric = topology_of(expansion, cluster, given)
+    collective = given_at(given, "workload.collective")
+    has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
+    has_own_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
+    if not has_ranks or has_own_hosts or not fabric.servers:
+        return expansion
+    if isinstance(collective, Mapping) and not any(key in collective for key in _CHOICES):
+        _add_ranks(expansion, fabric, collective)
+    elif fabric.is_cabled:
+        _choose_ranks(expansion, fabric, given["workload"])
+    else:
+        expansion.notes.append(
+            f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by "
+            "node, in the order of the leaves."
+        )
+    return expansion
+
+
+def _add_ranks(expansion: Expansion, fabric: JobFabric, collective: Mapping[str, Any]) -> None:
+    """Say which hosts a collective runs on, and list them unless the topology implies them."""
+    ranks = fabric.ports
+    expansion.notes.append(
+        f"The collective has {len(ranks):,} ranks, one per NIC of the job, from `{ranks[0]}` to "
+        f"`{ranks[-1]}`."
+    )
+    nics = max(map(len, fabric.servers.values()))
+    if collective.get("algorithm") == "ring" and nics > 1:
+        expansion.notes.append(
+            f"This is one ring, which leaves each node through one of its {nics} NICs. NCCL "
+            f"runs a ring per NIC and is up to {nics} times as fast; `stride: {nics}` "
+            f"with 1/{nics} of the `size` plans one of its rings."
+        )
+    if not fabric.is_cabled:
+        first_nics = ranks[::nics]
+        in_leaf_order = itertools.chain(*expansion.fields["topology"]["hosts"].values())
+        if list(filter(set(first_nics).__contains__, in_leaf_order)) == first_nics:
+            return
+    expansion.fields["workload"] = {"collective": {"ranks": ranks}}
+
+
+def _choose_ranks(expansion: Expansion, fabric: JobFabric, workload: Mapping[str, Any]) -> None:
+    """Apply `ranks`, `offset` and `stride` to the job's ports, as the topology has others too."""
+    collective = workload.get("collective")
+    if not isinstance(collective, Mapping) or "placement" in collective:
+        expansion.notes.append(
+            "With `jobs` or `placement`, a collective counts all hosts of the fabric, also those "
+            "outside the selected nodes. List its `ranks` to choose others."
+        )
+        return
+    offset = collective.get("offset", 0)
+    stride = collective.get("stride", 1)
+    count = collective.get("ranks")
+    least = ((offset, 0), (stride, 1), (1 if count is None else count, 1))
+    if not all(type(value) is int and value >= bound for value, bound in least):
+        return  # The ranks are named, or the validation of `workload` reports the error.
+    ranks = fabric.ports[offset::stride]
+    if len(ranks) < (count or 1):
+        message = f"`offset` and `stride` leave {len(ranks):,} of the job's NICs for the ranks"
+        fix = "Select more nodes, or lower `ranks`, `offset` or `stride`."
+        raise ExpansionError("workload.collective", message, fix, code="out-of-range")
+    others = {key: value for key, value in collective.items() if key not in _CHOICES}
+    expansion.rewritten["workload"] = {**workload, "collective": others | {"ranks": ranks[:count]}}
+    expansion.notes.append(
+        f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by node."
+    )
