@@ -1,0 +1,17 @@
+"""The rank order of a training job: fabric and job, the order, its value and its bounds."""
+
+from planner.models.rank_placement.certificate import CERTIFICATES, check_certificate
+from planner.models.rank_placement.evaluate import METRICS, evaluate
+from planner.models.rank_placement.instance import RankPlacement as Instance
+from planner.models.rank_placement.plan import PLANS
+from planner.models.rank_placement.table import table
+
+__all__ = [
+    "CERTIFICATES",
+    "METRICS",
+    "PLANS",
+    "Instance",
+    "check_certificate",
+    "evaluate",
+    "table",
+]

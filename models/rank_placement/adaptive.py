@@ -1,0 +1,126 @@
+"""Adaptive routing: flows balanced over all shortest paths, without a solver.
+
+Every switch starts by splitting a target's traffic in proportion to the rates of its links. Each
+round then lowers the weight of the links that are close to the busiest one, and a path's share
+follows the product of its weights (iterative scaling). Every round is a valid split, so the time
+is achievable. It can exceed that of the best split, which may also use longer paths.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.topologies.fabrics.cabling import Cabling
+
+_MOST_ROUNDS = 400
+_FEWEST_ROUNDS = 20
+_WORK = 20_000_000
+"""Rounds times arcs of one phase, between these two limits."""
+_MARGINS = (0.1, 0.001)
+"""How far below the busiest link's time a link loses weight, in the first and the last round."""
+_REMEMBERED = 1_000
+
+
+@dataclass(frozen=True, eq=False)
+class _Layer:
+    """The arcs from the (switch, target) pairs at one distance to the pairs one hop closer."""
+
+    demand: FloatArray
+    """Bytes[pair] that start here."""
+    tail: IntArray
+    head: IntArray
+    link: IntArray
+    share: FloatArray
+    """Share[arc] of its tail's rate towards the target."""
+
+
+class Balancer:
+    """Balances traffic between some switches. Parallel cables count as one link."""
+
+    def __init__(self, cabling: Cabling, ends: IntArray) -> None:
+        from scipy.sparse import csr_array
+
+        self._count = count = len(cabling.switches)
+        self._links = csr_array((cabling.rate, (cabling.tail, cabling.head)), (count, count))
+        self._ends = ends
+        self._known: dict[tuple[bytes, bytes, float], float] = {}
+        self.hops = np.full((count, len(ends)), -1, np.int32)
+        """Hops[switch, position of a target in `ends`]; -1 where there is no path."""
+        reached, distance = np.arange(count)[:, None] == ends, 0
+        adjacent = self._links.astype(bool).astype(np.float32)
+        while reached.any():
+            self.hops[reached] = distance
+            reached = (adjacent @ reached.astype(np.float32) > 0) & (self.hops < 0)
+            distance += 1
+
+    def time(self, source: IntArray, target: IntArray, size: FloatArray, floor: float) -> float:
+        """Return the seconds of the busiest link, but at least `floor`.
+
+        `source` and `target` are switch[flow, rail], and `size` is bytes[flow] on each rail.
+        """
+        crosses = source != target
+        if not crosses.any():
+            return floor
+        keys = np.searchsorted(self._ends, target[crosses]) * self._count + source[crosses]
+        pairs, pair = np.unique(keys, return_inverse=True)
+        demand = np.bincount(pair, np.broadcast_to(size[:, None], crosses.shape)[crosses])
+        key = (pairs.tobytes(), demand.tobytes(), floor)
+        if key not in self._known:
+            if len(self._known) >= _REMEMBERED:
+                self._known.clear()
+            self._known[key] = self._balance(self._layers(pairs, demand), floor)
+        return self._known[key]
+
+    def _layers(self, pairs: IntArray, demand: FloatArray) -> list[_Layer]:
+        """Return the shortest paths, farthest layer first; a pair is target x count + switch."""
+        first, heads = self._links.indptr, self._links.indices
+        hops = self.hops.T.ravel()
+        layers, current = [], pairs[hops[pairs] == hops[pairs].max()]
+        for distance in range(hops[pairs].max(), 0, -1):
+            switch = current % self._count
+            degree = first[switch + 1] - first[switch]
+            tail = np.repeat(np.arange(len(current)), degree)
+            link = np.arange(len(tail)) + (first[switch] - degree.cumsum() + degree)[tail]
+            onward = (current - switch)[tail] + heads[link]
+            closer = np.flatnonzero(hops[onward] == distance - 1)
+            tail, link, onward = tail[closer], link[closer], onward[closer]
+            starting = np.zeros(len(current))
+            here = hops[pairs] == distance
+            starting[np.searchsorted(current, pairs[here])] = demand[here]
+            is_next = np.zeros(len(hops), bool)
+            is_next[onward] = is_next[pairs[hops[pairs] == distance - 1]] = True
+            current, head = np.flatnonzero(is_next), (is_next.cumsum() - 1)[onward]
+            rate = self._links.data[link]
+            layers.append(_Layer(starting, tail, head, link, rate / np.bincount(tail, rate)[tail]))
+        return layers
+
+    def _balance(self, layers: list[_Layer], floor: float) -> float:
+        arcs = sum(len(layer.link) for layer in layers)
+        rounds = min(max(_WORK // arcs, _FEWEST_ROUNDS), _MOST_ROUNDS)
+        rate, best = self._links.data, np.inf
+        weight = np.ones(len(rate))
+        for margin in np.geomspace(*_MARGINS, rounds):
+            times = _loads(layers, weight) / rate
+            best = min(best, float(times.max()))
+            if best <= floor * (1 + 1e-12):
+                return floor
+            excess = np.maximum(times / (best * (1 - margin)), 1e-9)
+            # A path has one link per layer, so a larger step could overshoot.
+            weight = np.minimum(weight * excess ** (-1 / len(layers)), 1)
+        return best
+
+
+def _loads(layers: list[_Layer], weight: FloatArray) -> FloatArray:
+    """Return bytes[link] when a path's share is proportional to the product of its weights."""
+    splits, onward = [], np.ones(layers[-1].head.max() + 1)
+    for layer in reversed(layers):
+        through = layer.share * weight[layer.link] * onward[layer.head]
+        onward = np.bincount(layer.tail, through)
+        splits.append(through / onward[layer.tail])
+    loads, carried, heads = np.zeros(len(weight)), np.zeros(0), np.zeros(0, np.int64)
+    for layer, split in zip(layers, reversed(splits), strict=True):
+        passing = layer.demand + np.bincount(heads, carried, len(layer.demand))
+        carried, heads = passing[layer.tail] * split, layer.head
+        loads += np.bincount(layer.link, carried, len(weight))
+    return loads

@@ -1,0 +1,59 @@
+"""The nodes that a job may use, and the usual ways to order them.
+
+An `order` is an integer array with one entry per position: an index into `Allocation.names`.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.topologies.training_traffic import Phase
+
+
+def natural(name: str) -> list[str | int]:
+    """Return a sort key that compares numbers as numbers: `gpu9` before `gpu10`."""
+    return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", name))]
+
+
+@dataclass(frozen=True, eq=False)
+class Allocation:
+    """The candidate nodes, in the order of `workload.training.hosts`, and the job's traffic."""
+
+    names: Sequence[str]
+    leaves: Sequence[str]
+    """The leaf switch of each candidate's first port, or its group."""
+    pool: IntArray
+    """Pool of each candidate. Position i takes a candidate of the pool `pool[i]`."""
+    nodes: int
+    """Positions to fill."""
+    width: int
+    """Positions in a pipeline stage."""
+    phases: tuple[Phase, ...]
+
+    def fill(self, ranking: Iterable[int]) -> IntArray:
+        """Return the order that gives each position the next candidate of its pool in `ranking`."""
+        ranked = np.fromiter(ranking, np.int64)
+        order = np.empty(self.nodes, np.int64)
+        for pool in np.unique(self.pool[: self.nodes]):
+            positions = np.flatnonzero(self.pool[: self.nodes] == pool)
+            order[positions] = ranked[self.pool[ranked] == pool][: len(positions)]
+        return order
+
+    def as_given(self) -> IntArray:
+        """Return the order of `workload.training.hosts`."""
+        return np.arange(self.nodes)
+
+    def by_name(self) -> IntArray:
+        """Return the order of the names."""
+        return self.fill(sorted(range(len(self.names)), key=lambda at: natural(self.names[at])))
+
+    def by_leaf(self) -> IntArray:
+        """Return the order of the leaves' names, and within a leaf that of the nodes' names."""
+        keys = [
+            (natural(leaf), leaf, natural(name))
+            for leaf, name in zip(self.leaves, self.names, strict=True)
+        ]
+        return self.fill(sorted(range(len(keys)), key=keys.__getitem__))

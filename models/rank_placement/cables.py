@@ -1,0 +1,180 @@
+"""The candidate nodes on a fabric with cables, and the link loads of an order."""
+
+import functools
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.rank_placement.adaptive import Balancer
+from planner.models.rank_placement.allocation import Allocation
+from planner.models.topologies.fabrics.cabling import Cabling, table_paths
+from planner.models.topologies.fabrics.forwarding import Forwarding
+from planner.models.topologies.training_traffic import Phase
+
+_CUT_LEVELS = 2
+"""Leaves and pods."""
+
+
+@dataclass(frozen=True, eq=False)
+class Routes:
+    """The links that carry the flows from one node to another, over all rails."""
+
+    site: IntArray
+    """Site[candidate]. The nodes of a site have the same switch on every rail."""
+    link: NDArray[np.int32]
+    """Link[site of the source, target candidate, slot]; -1 in unused slots."""
+    rate: FloatArray
+    """Rate[link] in byte/s."""
+
+    def times(self, phase: Phase, order: IntArray) -> FloatArray:
+        """Return the seconds that each link needs for a phase."""
+        links = self.link[self.site[order[phase.source]], order[phase.target]]
+        sizes = np.repeat(phase.size, links.shape[1])
+        return np.bincount(links.ravel() + 1, sizes, len(self.rate) + 1)[1:] / self.rate
+
+
+@dataclass(frozen=True, eq=False)
+class Cut:
+    """A partition of the switches, such as into single switches or into pods."""
+
+    part: IntArray
+    """Part[switch]."""
+    out_rate: FloatArray
+    """Rate[part] of all links that leave it."""
+    in_rate: FloatArray
+    """Rate[part] of all links that enter it."""
+
+
+@dataclass(frozen=True, eq=False)
+class Cables:
+    """A job on a fabric. Times are in seconds, one per phase."""
+
+    allocation: Allocation
+    cabling: Cabling
+    ports: IntArray
+    """Host[candidate, rail]."""
+    forwarding: Forwarding | None
+    """The tables that traffic follows; `None` for adaptive routing."""
+
+    @functools.cached_property
+    def switch(self) -> IntArray:
+        """Switch[candidate, rail]."""
+        return self.cabling.host_switch[self.ports]
+
+    @functools.cached_property
+    def sites(self) -> tuple[IntArray, IntArray]:
+        """Switch[site, rail] and site[candidate]."""
+        switches, site = np.unique(self.switch, axis=0, return_inverse=True)
+        return switches, site.ravel()
+
+    @functools.cached_property
+    def node_rate(self) -> FloatArray:
+        """Rate[candidate] of its slowest port; all ports of a node carry the same bytes."""
+        return np.asarray(self.cabling.host_rate[self.ports].min(axis=1))
+
+    @functools.cached_property
+    def port_bytes(self) -> FloatArray:
+        """Bytes[phase, position] that a port sends or receives, whichever is more."""
+        nodes = self.allocation.nodes
+        both = [
+            [np.bincount(end, phase.size, nodes) for end in (phase.source, phase.target)]
+            for phase in self.allocation.phases
+        ]
+        return np.asarray(np.max(both, axis=1))
+
+    @functools.cached_property
+    def balancer(self) -> Balancer:
+        """Adaptive routing between the job's switches."""
+        return Balancer(self.cabling, np.unique(self.switch))
+
+    @functools.cached_property
+    def cuts(self) -> list[Cut]:
+        """The switches one by one, then joined with the tier above the leaves."""
+        from scipy.sparse import coo_array, csgraph
+
+        tail, head, count = self.cabling.tail, self.cabling.head, len(self.cabling.switches)
+        is_low = np.isin(np.arange(count), self.cabling.host_switch)
+        part, cuts = np.arange(count), []
+        for _ in range(_CUT_LEVELS):
+            if cuts and (part[self.switch] == part[self.switch[0]]).all():
+                break
+            crosses = part[tail] != part[head]
+            rate = self.cabling.rate[crosses]
+            rates = (np.bincount(part[end[crosses]], rate, count) for end in (tail, head))
+            cuts.append(Cut(part, *rates))
+            low = is_low[tail] | is_low[head]
+            joined = coo_array((np.ones(low.sum()), (tail[low], head[low])), (count, count))
+            part = csgraph.connected_components(joined, directed=False)[1].astype(np.int64)
+        return cuts
+
+    @functools.cached_property
+    def cut_routes(self) -> Routes:
+        """Routes with one link out of, and one into, each part of a cut. No routing is faster."""
+        site_switch, site = self.sites
+        slots, rates = [], []
+        for cut in self.cuts:
+            source = cut.part[site_switch].astype(np.int32)[:, None]
+            target = cut.part[self.switch].astype(np.int32)[None]
+            for end, rate in ((source, cut.out_rate), (target, cut.in_rate)):
+                slots.append(np.where(source != target, end + len(rates) * len(rate), -1))
+                # No route uses a part without links, as the candidates are connected.
+                rates.append(np.where(rate > 0, rate, np.inf))
+        return Routes(site, np.concatenate(slots, axis=2), np.concatenate(rates))
+
+    @functools.cached_property
+    def routes(self) -> Routes:
+        """The paths of the tables, or `cut_routes`; raises `CapabilityError` for a broken path."""
+        if self.forwarding is None:
+            return self.cut_routes
+        site_switch, site = self.sites
+        rails = []
+        for switches, targets in zip(site_switch.T, self.ports.T, strict=True):
+            sources, row = np.unique(switches, return_inverse=True)
+            pairs = np.repeat(sources, len(targets)), np.tile(targets, len(sources))
+            links = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
+            rails.append(links.reshape(len(sources), len(targets), links.shape[1])[row])
+        return Routes(site, np.concatenate(rails, axis=2), self.cabling.rate)
+
+    def nic_times(self, order: IntArray) -> FloatArray:
+        """Return the times of the busiest ports."""
+        return np.asarray((self.port_bytes / self.node_rate[order]).max(axis=1))
+
+    def route_times(self, routes: Routes, order: IntArray) -> FloatArray:
+        """Return the times of the busiest port or link of some routes."""
+        links = [routes.times(phase, order).max(initial=0) for phase in self.allocation.phases]
+        return np.maximum(self.nic_times(order), links)
+
+    def adaptive_times(self, order: IntArray) -> FloatArray:
+        """Return the times when flows are balanced over all shortest paths."""
+        switch, least = self.switch[order], self.route_times(self.cut_routes, order)
+        return np.array(
+            [
+                self.balancer.time(switch[phase.source], switch[phase.target], phase.size, floor)
+                for phase, floor in zip(self.allocation.phases, least, strict=True)
+            ]
+        )
+
+    def times(self, order: IntArray) -> FloatArray:
+        """Return the times under the instance's routing."""
+        if self.forwarding is None:
+            return self.adaptive_times(order)
+        return self.route_times(self.routes, order)
+
+    def crossing(self, order: IntArray) -> float:
+        """Return the bytes per step, over all rails, that leave the leaf of their source."""
+        switch = self.switch[order]
+        return sum(
+            float(phase.size @ (switch[phase.source] != switch[phase.target]).sum(axis=1))
+            for phase in self.allocation.phases
+        )
+
+    def best_of(self, orders: Sequence[IntArray]) -> IntArray:
+        """Return the fastest order; of equally fast ones the first with the least `crossing`."""
+        times = np.array([self.times(order).sum() for order in orders])
+        fastest = np.flatnonzero(times <= times.min() * (1 + 1e-10))
+        return min(
+            (orders[at] for at in fastest), key=lambda order: np.float32(self.crossing(order))
+        )

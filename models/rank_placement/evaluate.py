@@ -1,0 +1,64 @@
+"""What a rank order is worth."""
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.evaluation import Evaluation, Metric, Objective
+from planner.models.base.measures import Measure
+from planner.models.base.quantities import DURATION, SIZE
+from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.instance import RankPlacement
+from planner.models.rank_placement.plan import OrderPlan, violations
+
+TIME = "communication_time"
+METRICS = {
+    TIME: Measure(
+        meaning="Sum over the phases of a step of the time of the busiest link or NIC.",
+        unit=DURATION,
+    ),
+    "nic_time": Measure(
+        meaning="Communication time if only the NICs were limiting.",
+        unit=DURATION,
+        label="NIC time",
+        is_main=True,
+    ),
+    "adaptive_time": Measure(
+        meaning="With `routing: tables`, the time of the same order under adaptive routing.",
+        unit=DURATION,
+        is_main=True,
+    ),
+    "phase_times": Measure(
+        meaning="Communication time of each phase.",
+        unit=DURATION,
+        names=lambda instance: [phase.name for phase in instance.allocation.phases],
+    ),
+    "leaf_crossing": Measure(
+        meaning="Bytes per step that leave their leaf, over all rails.", unit=SIZE, is_main=True
+    ),
+    "routing": Measure(meaning="`tables` or `adaptive`.", is_main=True),
+}
+_MODEL = (
+    "The objective is communication time from a link-load model. It is not step time, and was not "
+    "measured on hardware. Overlap with computation and other jobs' traffic are left out."
+)
+
+
+def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
+    """Return the objective of an order; it is unknown unless each position has its own node."""
+    broken = violations(instance.allocation, plan)
+    is_order = all(each.code == "order-pool" for each in broken)
+    order = plan.order(instance.allocation) if is_order else None
+    return _on_cables(instance.cables, order).model_copy(update={"violations": broken})
+
+
+def _on_cables(cables: Cables, order: IntArray | None) -> Evaluation:
+    metrics: dict[str, Metric] = {"routing": "adaptive" if cables.forwarding is None else "tables"}
+    total = None
+    if order is not None:
+        times = cables.times(order)
+        total = float(times.sum())
+        metrics["nic_time"] = float(cables.nic_times(order).sum())
+        if cables.forwarding is not None:
+            metrics["adaptive_time"] = float(cables.adaptive_times(order).sum())
+        metrics["phase_times"] = times.tolist()
+        metrics["leaf_crossing"] = cables.crossing(order)
+    objective = Objective(name=TIME, value=total, unit="s")
+    return Evaluation(objectives=(objective,), metrics=metrics, notes=(_MODEL,))

@@ -1,0 +1,17 @@
+"""Catalog entry of rank placement."""
+
+from planner.catalog.problem import Problem
+
+PROBLEM = Problem(
+    name="rank_placement",
+    title="Rank order of a training job",
+    summary="Choose the nodes of a job and their order to minimise congestion in the fabric.",
+    task="training",
+    models="planner.models.rank_placement",
+    solvers="planner.solvers.rank_placement",
+    combinatorial=False,
+    samples="planner.models.rank_placement.samples:draw",
+    enumerate_optimum="planner.models.rank_placement.enumeration:optimum",
+    from_table="planner.models.rank_placement.table:from_table",
+    instances="instances/rank_placement",
+)

@@ -1,0 +1,22 @@
+"""Methods for the rank order of a training job."""
+
+from planner.solvers.contract import Method
+
+METHODS = (
+    Method(
+        name="search",
+        proves="bounded",
+        summary="Local search from the usual orders; never worse than any of them.",
+        entry=f"{__name__}.search:solve",
+        fits=lambda instance: "it is never worse than the usual orders",
+        uses_seed=True,
+    ),
+    *(
+        Method(name=name, proves="baseline", summary=summary, entry=f"{__name__}.baselines:{name}")
+        for name, summary in {
+            "by_leaf": "Nodes sorted by their leaf switch or group, then by name.",
+            "by_name": "Nodes sorted by name, with numbers compared as numbers.",
+            "as_given": "Nodes in the order of `workload.training.hosts`.",
+        }.items()
+    ),
+)
