@@ -81,6 +81,22 @@ class Choice:
     why: str
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contender:
+    """A named row of `compare`, as listed by a solver package's `contenders(instance)`."""
+
+    name: str
+    meaning: str
+    """For the legend below the table."""
+    method: str = "auto"
+    changes: Mapping[str, Any] = field(default_factory=dict)
+    """Values by path; the row is the result for the instance with these changes."""
+    is_default: bool = False
+    """Whether it is run if no methods are named. If none is, all methods are run instead."""
+    time_limit: float | None = None
+    """Seconds, unless the user gives a limit."""
+
+
 def first_fit(methods: Sequence[Method], instance: Any) -> Choice | None:
     """Return the first method that takes the instance and suits it; `None` where there is none."""
     for method in methods:

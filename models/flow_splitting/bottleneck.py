@@ -235,7 +235,8 @@ def _lost(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tuple[str, s
         names = {labels.ends[end] for _, end in ends}
         for edge in topology.failed_links:
             if names & {edge.a, edge.b}:
-                yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is down"
+                state = "down" if edge.links is None else "partly down"
+                yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {state}"
         return
     if fabric is None:
         return

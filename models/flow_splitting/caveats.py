@@ -81,15 +81,8 @@ def share_words(share: float) -> str:
 
 def _rate_fields(topology: Graph) -> list[str]:
     """Return the field that sets the rate of each arc, in the order of `compile_network`."""
-    down = {frozenset((edge.a, edge.b)) for edge in topology.failed_links}
-    fields = []
-    for number, link in enumerate(topology.links):
-        if frozenset((link.a, link.b)) not in down:
-            fields += 2 * [f"topology.links[{number}].rate"]
-    for number, arc in enumerate(topology.arcs):
-        if frozenset((arc.source, arc.target)) not in down:
-            fields.append(f"topology.arcs[{number}].rate")
-    return fields
+    links = [f"topology.links[{at}].rate" for at in topology.working_links() for _ in range(2)]
+    return links + [f"topology.arcs[{at}].rate" for at in topology.working_arcs()]
 
 
 def omission_warnings(

@@ -1,5 +1,6 @@
 """Failures for what-if studies; each comes on top of those that the instance has."""
 
+import logging
 from collections.abc import Iterable, Iterator
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -10,6 +11,9 @@ from planner.models.base.record import Count, Index, Share
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.routes import Routes
+from planner.models.topologies.fabrics.graph import Graph
+
+log = logging.getLogger(__name__)
 
 Variants = Iterator[tuple[str, dict[str, Any]]]
 
@@ -23,7 +27,7 @@ class _Link(NamedTuple):
 
 
 def single_link_failures(instance: FlowSplitting) -> Variants:
-    """Each link or port fails in turn: one of parallel links on a fabric, all on a graph."""
+    """Each link or port fails in turn: one of parallel links, but all on a graph without hosts."""
     for ends, link in {link.ends: link for link in _working(instance)}.items():
         yield " - ".join(ends), _failing(instance, [link])
 
@@ -54,6 +58,9 @@ def random_failures(
 
 
 def _working(instance: FlowSplitting) -> Iterator[_Link]:
+    if isinstance(instance.topology, Graph) and instance.topology.hosts:
+        yield from _switch_cables(instance.topology)
+        return
     fabric, network, labels = instance.view.fabric, instance.view.network, Labels(instance)
     if network is not None:
         for pair in np.unique(np.sort([network.tail, network.head], axis=0).T, axis=0).tolist():
@@ -75,6 +82,20 @@ def _working(instance: FlowSplitting) -> Iterator[_Link]:
                 yield _Link(
                     ends, "failed_links", entry | ({"links": 1} if fabric.port is None else plane)
                 )
+
+
+def _switch_cables(graph: Graph) -> Iterator[_Link]:
+    """Yield the working links between the switches of a graph with hosts."""
+    log.warning(
+        "Only cables between switches fail: a host's own cable cuts off that host, and no other."
+    )
+    hosts = set(graph.hosts)
+    # One spelling per pair, that of `failed_links` if it is there, so that failures add up.
+    spelled = {frozenset((edge.a, edge.b)): (edge.a, edge.b) for edge in graph.failed_links}
+    for link in (graph.links[at] for at in graph.working_links()):
+        if link.a not in hosts and link.b not in hosts:
+            a, b = spelled.setdefault(frozenset((link.a, link.b)), (link.a, link.b))
+            yield _Link((a, b), "failed_links", {"a": a, "b": b, "links": 1})
 
 
 def _failing(instance: FlowSplitting, links: Iterable[_Link]) -> dict[str, Any]:

@@ -29,7 +29,7 @@ from planner.results.shown import (
     quantity,
 )
 from planner.results.wording import source_words, status_words
-from planner.solvers.contract import Budget, Listener, Method, Proves, StopReason
+from planner.solvers.contract import Budget, Contender, Listener, Method, Proves, StopReason
 
 if TYPE_CHECKING:
     import pandas
@@ -56,6 +56,8 @@ class Row(Record):
     seconds: float | None = None
     message: str | None = None
     warnings: tuple[PlanWarning, ...] = ()
+    meaning: str | None = None
+    """What the row stands for, where the problem has a legend."""
 
     def __str__(self) -> str:
         value = ""
@@ -127,7 +129,7 @@ class Comparison(Record):
                 None if row.gap is None else percent(row.gap),
                 row.verified,
                 None if row.seconds is None else quantity(row.seconds, "s"),
-                row.message or "",
+                row.message or row.meaning or "",
             )
             for row in self.rows
         ]
@@ -159,6 +161,8 @@ def compare(
         An instance, the path of its file, or its data.
     methods
         Names of methods; if not given, every method of the problem that supports the instance.
+        `flow_splitting` also has the rows `pinned` and `adaptive`; with forwarding tables or a
+        training job they are the default, next to `tables` and `ecmp`.
     time_limit, gap, workers, budget, seed, progress, overrides
         As in `solve`, for each method.
     options
@@ -188,18 +192,18 @@ def compare(
     loaded = instance_of(instance, overrides)
     problem = problem_of(loaded)
     kinds: dict[str, Method] = {method.name: method for method in problem.solver_room().METHODS}
-    names = list(dict.fromkeys(methods)) if methods is not None else _able(problem, loaded)
+    lineup = _lineup(problem, loaded, methods)
     # Before the first method runs, which may take long.
-    chosen = [find_method(problem, name) for name in names if name != AUTO]
-    _check_options(list(kinds.values()) if AUTO in names else chosen, asked.options)
+    chosen = [find_method(problem, each.method) for each in lineup if each.method != AUTO]
+    _check_options(chosen if len(chosen) == len(lineup) else list(kinds.values()), asked.options)
     results: dict[str, Result] = {}
     messages: dict[str, str] = {}
-    for name in names:
-        _run(name, problem, loaded, asked, results, messages)
-        if name in results and results[name].stopped_by == "interrupt":
+    for each in lineup:
+        _run(each, problem, loaded, asked, results, messages)
+        if each.name in results and results[each.name].stopped_by == "interrupt":
             break
     results = _with_baselines(results, kinds)
-    return _table(loaded, names, kinds, results, messages)
+    return _table(loaded, lineup, kinds, results, messages)
 
 
 def baseline_of(result: Result) -> Baseline:
@@ -224,10 +228,19 @@ def _with_baselines(
     }
     found = {}
     for name, result in results.items():
-        others = {other: row for other, row in baselines.items() if other != name}
+        alike = _alike(result, results)
+        others = {
+            other: row for other, row in baselines.items() if other != name and other in alike
+        }
         listed = {**result.baselines, **others}
         found[name] = result.model_copy(update={"baselines": listed}).sealed()
     return found
+
+
+def _alike(result: Result, results: Mapping[str, Result]) -> dict[str, Result]:
+    """Return the results for the same instance; a bound says nothing about a changed one."""
+    digest = result.instance.sha256
+    return {name: other for name, other in results.items() if other.instance.sha256 == digest}
 
 
 def _check_options(methods: Sequence[Method], options: Mapping[str, Any]) -> None:
@@ -244,40 +257,65 @@ def _able(problem: Problem, instance: Instance) -> list[str]:
     return [m.name for m in methods if m.instead is None and m.refuses(instance) is None]
 
 
+def _lineup(problem: Problem, instance: Instance, methods: Sequence[str] | None) -> list[Contender]:
+    """Return the rows to run. Plain methods have a legend only next to a changed instance."""
+    hook = getattr(problem.solver_room(), "contenders", None)
+    offered: dict[str, Contender] = {each.name: each for each in hook(instance)} if hook else {}
+    if methods is None:
+        defaults = [name for name, each in offered.items() if each.is_default]
+        methods = defaults or _able(problem, instance)
+    if not any(name in offered and offered[name].changes for name in methods):
+        offered = {}
+    return [
+        offered.get(name) or Contender(name=name, method=name, meaning="")
+        for name in dict.fromkeys(methods)
+    ]
+
+
 def _run(
-    name: str,
+    contender: Contender,
     problem: Problem,
     instance: Instance,
     asked: Request,
     results: dict[str, Result],
     messages: dict[str, str],
 ) -> None:
+    name = contender.name
+    if contender.changes:
+        instance = instance_of(instance, contender.changes)
+    if asked.budget.time_limit is None:
+        asked = replace(asked, budget=replace(asked.budget, time_limit=contender.time_limit))
     try:
-        method, _ = choose_method(problem, instance, name)
+        method, _ = choose_method(problem, instance, contender.method)
         own = {key: value for key, value in asked.options.items() if key in method.options}
-        results[name] = solve_loaded(instance, name, replace(asked, options=own))
+        results[name] = solve_loaded(instance, contender.method, replace(asked, options=own))
     except (CapabilityError, BackendError) as error:
         messages[name] = str(error)
 
 
 def _table(
     instance: Instance,
-    names: Sequence[str],
+    lineup: Sequence[Contender],
     kinds: Mapping[str, Method],
     results: Mapping[str, Result],
     messages: Mapping[str, str],
 ) -> Comparison:
-    best = _strongest(list(results.values()))
+    # Of the strongest bounds for each instance, only the weakest is valid for every row.
+    strongest = (_strongest(list(_alike(each, results).values())) for each in results.values())
+    best = _weakest([each for each in strongest if each is not None])
     rows = []
-    for name in names:
+    for contender in lineup:
+        name = contender.name
         if name not in results:
             proves = kinds[name].proves if name in kinds else None
             rows.append(
                 Row(method=name, proves=proves, message=messages.get(name, "not run: interrupted"))
             )
         else:
-            own = _speaking_of(results[name], list(results.values()), instance)
-            rows.append(_row(name, kinds[results[name].method], results[name], own))
+            alike = list(_alike(results[name], results).values())
+            own = _speaking_of(results[name], alike, instance)
+            row = _row(name, kinds[results[name].method], results[name], own)
+            rows.append(row.model_copy(update={"meaning": contender.meaning or None}))
     return Comparison(
         problem=instance.problem,
         name=instance.name,
@@ -324,10 +362,20 @@ def _speaking_of(result: Result, results: Sequence[Result], instance: Instance) 
 def _strongest(results: Sequence[Result]) -> Result | None:
     """Return the result with the strongest bound; a re-checked one counts before a solver's."""
     known = [result for result in results if result.bound is not None]
-    senses = {result.objective.sense for result in results if result.objective is not None}
-    sign = -1.0 if senses == {"max"} else 1.0
+    sign = _sign(results)
     return max(
         known,
         key=lambda result: (result.bound_verified, sign * (result.bound or 0.0)),
         default=None,
     )
+
+
+def _weakest(results: Sequence[Result]) -> Result | None:
+    sign = _sign(results)
+    return min(results, key=lambda result: sign * (result.bound or 0.0), default=None)
+
+
+def _sign(results: Sequence[Result]) -> float:
+    """Return the factor with which a stronger bound is a larger number."""
+    senses = {result.objective.sense for result in results if result.objective is not None}
+    return -1.0 if senses == {"max"} else 1.0

@@ -114,6 +114,7 @@ def _figures(row: "Row", found: "Comparison") -> dict[str, str]:
 
 def _remarks(found: "Comparison") -> Iterator[str]:
     """Yield whose bound is another, which figures are means, and which methods did not run."""
+    yield from (f"{row.method}: {row.meaning}" for row in found.rows if row.meaning)
     scopes = {row.bound_scope for row in found.rows if _is_marked(row)}
     for scope in sorted(filter(None, scopes)):
         yield f"{MARK} among {plans_with(scope)}"
@@ -136,8 +137,14 @@ def _other_bounds(found: "Comparison") -> Iterator[str]:
     for row in found.rows:
         if row.objective is not None and row.best_bound != found.bound:
             bound = shown.judged(row.best_bound, found.problem, row.objective)
-            methods.setdefault(bound, []).append(row.method)
+            if found.bound_scope or bound != shown.judged(
+                found.bound, found.problem, row.objective
+            ):
+                methods.setdefault(bound, []).append(row.method)
     for bound, names in methods.items():
         whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")
+        if found.bound_scope is None:
+            yield f"{', '.join(names)}: status and ratio refer to the bound for such plans, {bound}"
+            continue
         text = f"{whose} not among the {plans_with(found.bound_scope)}"
         yield f"{', '.join(names)}: {text}; the best bound on {it} is {bound}"

@@ -1,9 +1,10 @@
-"""The headline: how flows are pinned or split, against ECMP."""
+"""The headline: how flows are pinned or split, against the fabric's tables or ECMP."""
 
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.caveats import FULL, share_words
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
+from planner.solvers.flow_splitting.baselines import tables
 from planner.solvers.flow_splitting.baselines.ecmp import DRAWS
 from planner.solvers.headline import LOWER, Baseline, Headline, Outcome
 
@@ -26,6 +27,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     split = outcome.metrics["split_flows"]
     if outcome.method == "ecmp":
         decision = f"Hash {counted(flows, 'flow')} with ECMP (one random sample)"
+    elif outcome.method == "tables":
+        decision = f"Route {counted(flows, 'flow')} by the forwarding tables"
     elif split is None:
         decision = f"Spread {counted(flows, 'flow')} over the spines"
     elif split:
@@ -33,9 +36,15 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         decision = f"Pin {counted(flows, 'flow')} to paths, {splits}"
     else:
         decision = f"Pin {counted(flows, 'flow')} to one path each"
-    return Headline(
-        decision=decision, outcome="completion time {}", baselines=_hashed(instance, flows)
-    )
+    baselines = _static(instance, flows, outcome) or _hashed(instance, flows)
+    return Headline(decision=decision, outcome="completion time {}", baselines=baselines)
+
+
+def _static(instance: FlowSplitting, flows: int, outcome: Outcome) -> list[Baseline]:
+    """Return the fabric's own tables, unless they are outdated by a failure or take too long."""
+    if outcome.method == "tables" or flows > MOST_HASHES or tables.refuses(instance) is not None:
+        return []
+    return [Baseline(name="the fabric's forwarding tables", method="tables")]
 
 
 def _hashed(instance: FlowSplitting, flows: int) -> list[Baseline]:

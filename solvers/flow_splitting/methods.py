@@ -12,7 +12,14 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Method
 from planner.solvers.flow_splitting import colouring, rules
 from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
-from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt, wcmp_limits
+from planner.solvers.flow_splitting.baselines import (
+    ecmp,
+    ethereal,
+    greedy_online,
+    lpt,
+    tables,
+    wcmp_limits,
+)
 from planner.solvers.flow_splitting.equal import equal_parts, equal_search
 from planner.solvers.flow_splitting.exact import by_cpsat, by_milp
 from planner.solvers.flow_splitting.graphs import (
@@ -359,6 +366,13 @@ METHODS = (
         wins_on="fat_tree_512_halving_doubling",
     ),
     *map(_on_two_tiers, _PLAIN),
+    Method(
+        name="tables",
+        proves="baseline",
+        summary="Static routing: the paths of the fabric's own `forwarding` tables.",
+        entry=f"{_ROOM}.baselines.tables:solve",
+        refuses=tables.refuses,
+    ),
     Method(
         name="fewest_changes",
         proves="bounded",

@@ -179,17 +179,14 @@ def _port_rates(topology: LeafSpine) -> FloatArray | None:
 def compile_network(topology: Graph) -> ArcNetwork:
     """Turn a graph into arc arrays: links first (a to b, then b to a), then one-way arcs."""
     names = topology.node_names()
-    down = {frozenset((edge.a, edge.b)) for edge in topology.failed_links}
     rows: list[tuple[int, int, float, float]] = []
-    for link in topology.links:
-        if frozenset((link.a, link.b)) not in down:
-            a, b = _position(names.find(link.a)), _position(names.find(link.b))
-            rate = link.rate or topology.link_rate or 0.0
-            rows += [(a, b, rate, link.latency), (b, a, rate, link.latency)]
-    for arc in topology.arcs:
-        if frozenset((arc.source, arc.target)) not in down:
-            ends = _position(names.find(arc.source)), _position(names.find(arc.target))
-            rows.append((*ends, arc.rate or topology.link_rate or 0.0, arc.latency))
+    for link in (topology.links[at] for at in topology.working_links()):
+        a, b = _position(names.find(link.a)), _position(names.find(link.b))
+        rate = link.rate or topology.link_rate or 0.0
+        rows += [(a, b, rate, link.latency), (b, a, rate, link.latency)]
+    for arc in (topology.arcs[at] for at in topology.working_arcs()):
+        ends = _position(names.find(arc.source)), _position(names.find(arc.target))
+        rows.append((*ends, arc.rate or topology.link_rate or 0.0, arc.latency))
     table = np.array(rows, dtype=float).reshape(-1, 4)
     return ArcNetwork(
         nodes=len(names),

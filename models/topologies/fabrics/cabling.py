@@ -10,7 +10,7 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, Issue
 from planner.models.base.grouping import rank_by
-from planner.models.topologies.fabrics.arrays import compile_fabric, compile_network
+from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
@@ -144,22 +144,34 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
 
 
 def _of_graph(graph: Graph) -> Cabling:
-    network, switches, hosts = compile_network(graph), switch_names(graph), host_names(graph)
-    nodes = np.array(list(graph.node_names()))
-    switch, host = switches.positions(nodes), hosts.positions(nodes)
-    tail, head, sender = switch[network.tail], switch[network.head], host[network.tail]
-    from_host = sender >= 0
+    switches, hosts = switch_names(graph), host_names(graph)
+    # Every connection in each of its directions, those that are down included: they hold a lane.
+    given = [link for link in graph.links for _ in range(2)] + list(graph.arcs)
+    ends = [pair for link in graph.links for pair in ((link.a, link.b), (link.b, link.a))]
+    ends += [(arc.source, arc.target) for arc in graph.arcs]
+    tail_name, head_name = np.array(ends, dtype=str).reshape(-1, 2).T
+    rate = np.array([each.rate or graph.link_rate for each in given], dtype=float)
+    works = np.concatenate(
+        [
+            np.isin(np.arange(2 * len(graph.links)) // 2, graph.working_links()),
+            np.isin(np.arange(len(graph.arcs)), graph.working_arcs()),
+        ]
+    )
+    tail, head = switches.positions(tail_name), switches.positions(head_name)
+    sender = hosts.positions(tail_name)
+    from_host = works & (sender >= 0)
     host_switch, host_rate = np.full(len(hosts), -1), np.zeros(len(hosts))
     host_switch[sender[from_host]] = head[from_host]
-    host_rate[sender[from_host]] = network.rate[from_host]
-    inner = (tail >= 0) & (head >= 0)
+    host_rate[sender[from_host]] = rate[from_host]
+    inner = np.flatnonzero((tail >= 0) & (head >= 0))
+    lane = rank_by(tail[inner] * len(switches) + head[inner])
+    kept = inner[works[inner]]
     return Cabling(
         switches=switches,
-        tail=tail[inner],
-        head=head[inner],
-        # Parallel links fail from the last one, so those that work keep their lanes.
-        lane=rank_by(tail[inner] * len(switches) + head[inner]),
-        rate=network.rate[inner],
+        tail=tail[kept],
+        head=head[kept],
+        lane=lane[works[inner]],
+        rate=rate[kept],
         hosts=hosts,
         host_switch=host_switch,
         host_rate=host_rate,
@@ -189,7 +201,7 @@ def table_paths(
             raise CapabilityError(
                 f"the forwarding table of `{cabling.switches[at[first]]}` "
                 + what.format(target=f"`{cabling.hosts[target[first]]}`", over=over)
-                + ". Dump the tables and the fabric again, at the same time."
+                + ". Tables are valid only for the cabling with which they were dumped."
             )
 
     if (at < 0).any() or (cabling.host_switch[target] < 0).any():

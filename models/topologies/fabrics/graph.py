@@ -6,7 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from planner.models.base.quantities import Duration, LinkRate
-from planner.models.base.record import Name, Record
+from planner.models.base.record import Count, Name, Record
 from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.naming import Naming, Nodes
 
@@ -44,6 +44,9 @@ class FailedEdge(Record):
     """Node at one end."""
     b: Name
     """Node at the other end."""
+    links: Count | None = None
+    """Only this many of the parallel links are down: the fastest first, and of equally fast ones
+    the last."""
 
 
 class Graph(Record):
@@ -72,3 +75,20 @@ class Graph(Record):
     def node_names(self) -> Naming:
         """Return the names of the nodes."""
         return Naming(self.nodes, "node")
+
+    def working_links(self) -> list[int]:
+        """Return the positions in `links` of those that are not down."""
+        bundles: dict[frozenset[str], list[int]] = {}
+        for at, link in enumerate(self.links):
+            bundles.setdefault(frozenset((link.a, link.b)), []).append(at)
+        down: set[int] = set()
+        for edge in self.failed_links:
+            bundle = bundles.get(frozenset((edge.a, edge.b)), [])
+            by_rate = sorted(bundle, key=lambda at: self.links[at].rate or self.link_rate or 0.0)
+            down.update(by_rate[::-1][: edge.links])
+        return [at for at in range(len(self.links)) if at not in down]
+
+    def working_arcs(self) -> list[int]:
+        """Return the positions in `arcs` of those that are not down."""
+        down = {frozenset((edge.a, edge.b)) for edge in self.failed_links if edge.links is None}
+        return [at for at, arc in enumerate(self.arcs) if {arc.source, arc.target} not in down]

@@ -52,6 +52,9 @@ def command(
 
     Each method gets the same limits, and each plan is compared with the best bound that any of them
     proved. Randomised methods show the mean and the 5th and 95th percentiles of their samples.
+
+    For a flow_splitting instance with forwarding tables or a training job, the default rows are
+    tables, ecmp, pinned (one planned path per flow) and adaptive (ideal adaptive routing).
     """
     import planner as pl
     from planner.cli.progress import progress as reporting

@@ -1,5 +1,6 @@
 """Faults of a graph: nodes and links that do not exist, loops and missing rates."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
@@ -47,8 +48,8 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
 
 def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
     """Check that what is down was there; ends that are no nodes are reported elsewhere."""
-    joined = {frozenset((link.a, link.b)) for link in graph.links}
-    joined |= {frozenset((arc.source, arc.target)) for arc in graph.arcs}
+    parallel = Counter(frozenset((link.a, link.b)) for link in graph.links)
+    joined = parallel.keys() | {frozenset((arc.source, arc.target)) for arc in graph.arcs}
     for position, edge in enumerate(graph.failed_links):
         ends = frozenset((edge.a, edge.b))
         is_pair = len(ends) == 2 and all(names.find(end) is not None for end in ends)
@@ -58,6 +59,14 @@ def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
                 loc=(*loc, position),
                 message=f"no link or arc joins `{edge.a}` and `{edge.b}`",
                 fix="Name two nodes that are joined, or remove the entry.",
+            )
+        elif is_pair and (edge.links or 0) > parallel[ends]:
+            yield Issue(
+                code="out-of-range",
+                loc=(*loc, position, "links"),
+                message=f"{edge.links} links are down between `{edge.a}` and `{edge.b}`, where "
+                f"there are {parallel[ends]}",
+                fix=f"Give at most {parallel[ends]}, or leave `links` out if all are down.",
             )
 
 

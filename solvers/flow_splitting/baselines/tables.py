@@ -1,0 +1,100 @@
+"""Static routing: every flow takes the path that the fabric's own forwarding tables give."""
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.errors import CapabilityError
+from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import FlowPlan
+from planner.models.flow_splitting.routes import Routed, Routes
+from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import Fabric
+from planner.models.topologies.fabrics.cabling import Cabling, compile_cabling, table_paths
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.answer import (
+    answer_for,
+    completion_time,
+    is_listable,
+    simple_proofs,
+    unreachable_answer,
+)
+from planner.solvers.flow_splitting.caching import once
+from planner.solvers.flow_splitting.routed.plans import plan_of
+
+
+def refuses(instance: FlowSplitting) -> str | None:
+    """Return why the tables do not route this workload, or `None`."""
+    if instance.topology.forwarding is None:
+        return "the topology has no `forwarding` tables"
+    found = _attempt(instance)
+    return found if isinstance(found, str) else None
+
+
+def solve(instance: FlowSplitting, run: Run) -> Answer:
+    """Return the paths of the tables."""
+    if (unreachable := unreachable_answer(instance)) is not None:
+        return unreachable
+    found = _attempt(instance)
+    if isinstance(found, str):
+        raise CapabilityError(found)
+    plan, link_times = found
+    objective = completion_time(instance.view, link_times)
+    return answer_for(instance, plan, simple_proofs(instance.view), objective=objective)
+
+
+@once
+def _attempt(instance: FlowSplitting) -> tuple[FlowPlan, list[float]] | str:
+    """Return the plan and the time of the busiest link in each step, or why there is no plan."""
+    try:
+        return _follow(instance)
+    except CapabilityError as error:
+        return str(error).rstrip(".")
+
+
+def _follow(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
+    view, forwarding = instance.view, instance.topology.forwarding
+    if forwarding is None:
+        raise CapabilityError("the topology has no `forwarding` tables")
+    for step in view.steps:
+        if not is_listable(step):
+            raise CapabilityError(f"step `{step.label}` has too many flows to list")
+        if (step.flows.target_host < 0).any():
+            raise CapabilityError("forwarding tables lead to hosts, and some flows end at a switch")
+    cabling = compile_cabling(instance.topology)
+    assert view.fabric is not None
+    steps, link_times = [], []
+    for step in view.steps:
+        flows = step.flows
+        source, _, size = flows.crossing
+        paths = table_paths(cabling, forwarding, source, flows.target_host[flows.crosses])
+        path, hop = np.nonzero(paths >= 0)
+        load = sum_by(paths[path, hop], size[path], len(cabling.rate))
+        link_times.append(float((load / cabling.rate).max(initial=0.0)))
+        steps.append(_up_and_down(view.fabric, cabling, flows, paths))
+    return plan_of(Routes(view.fabric), steps), link_times
+
+
+def _up_and_down(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) -> Routed:
+    """Return link[flow that leaves its leaf, hop] as the routes of a leaf-spine or fat-tree."""
+    source, target, size = flows.crossing
+    if not len(source):
+        return Routed(flows.crosses, flows.crosses, size)
+    hops = (paths >= 0).sum(axis=1)
+    changes_pod = fabric.pod(source) != fabric.pod(target)
+    for path in np.flatnonzero(hops != np.where(changes_pod, 4, 2))[:1]:
+        raise CapabilityError(
+            f"the forwarding tables take a detour from `{cabling.switches[source[path]]}` to "
+            f"`{cabling.hosts[flows.target_host[flows.crosses[path]]]}`, which a plan for this "
+            "kind of topology cannot express; describe the fabric as a `graph`"
+        )
+    first, last = paths[:, 0], paths[np.arange(len(paths)), hops - 1]
+    # Switches are numbered leaves first, then spines pod by pod, then cores spine by spine.
+    spine = (cabling.head[first] - fabric.leaves) % fabric.spines
+    core = np.zeros_like(spine)
+    if fabric.core is not None:
+        pods, spines, cores, _ = fabric.core.shape
+        top = cabling.head[paths[changes_pod, 1]]
+        core[changes_pod] = (top - fabric.leaves - pods * spines) % cores
+    route = Routes(fabric).number(cabling.lane[first], spine, core, cabling.lane[last])
+    return Routed(flows.crosses, route, size)
