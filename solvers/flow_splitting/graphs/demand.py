@@ -8,11 +8,13 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.solvers.flow_splitting.graphs.clos import Clos
+from planner.solvers.flow_splitting.graphs.trees import Paths, Trees
 
 
 @dataclass(frozen=True, eq=False)
 class Demand:
-    """The commodities of a network: pairs of a source and a node it sends to."""
+    """What the sources of a network send to each node."""
 
     network: ArcNetwork
     sources: IntArray
@@ -33,3 +35,44 @@ def demand_of(network: ArcNetwork, flows: Flows) -> Demand:
     place = row * network.nodes + flows.target[crossing]
     amount = sum_by(place, flows.size[crossing], len(sources), network.nodes)
     return Demand(network, sources, amount)
+
+
+@dataclass(frozen=True, eq=False)
+class Commodities:
+    """Groups of flows that have the same ends and start on the same path."""
+
+    demand: Demand
+    flows: Flows
+    of_flow: IntArray
+    """Commodity[flow of `flows.crosses`]."""
+    place: IntArray
+    """Row * nodes + node[commodity], as in `Demand.amount`."""
+    amount: FloatArray
+    first: Paths
+    """The path that each commodity starts on."""
+    clos: Clos | None = None
+    """The fabric, where `flows` are those between its switches."""
+
+    def with_hosts(self, flow: IntArray, paths: Paths) -> tuple[IntArray, Paths]:
+        """Return flows and their paths from end to end, see `Clos.with_hosts`."""
+        return (flow, paths) if self.clos is None else self.clos.with_hosts(flow, paths)
+
+
+def on_trees(demand: Demand, flows: Flows, trees: Trees) -> Commodities:
+    """Return a commodity per pair of nodes, on the tree of its source."""
+    place, of_flow = np.unique(_places(demand, flows), return_inverse=True)
+    amount = demand.amount.ravel()[place]
+    return Commodities(demand, flows, of_flow, place, amount, trees.paths(place))
+
+
+def on_rows(clos: Clos, rows: IntArray) -> Commodities:
+    """Return a commodity per path in use, from the row of `clos.table` that each flow takes."""
+    flows, demand = clos.flows, demand_of(clos.network, clos.flows)
+    used, example, of_flow = np.unique(rows, return_index=True, return_inverse=True)
+    place, amount = _places(demand, flows)[example], sum_by(of_flow, flows.crossing[2], len(used))
+    return Commodities(demand, flows, of_flow, place, amount, clos.paths(used), clos)
+
+
+def _places(demand: Demand, flows: Flows) -> IntArray:
+    source, target, _ = flows.crossing
+    return np.searchsorted(demand.sources, source) * demand.network.nodes + target

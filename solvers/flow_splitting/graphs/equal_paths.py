@@ -16,13 +16,14 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Part, Run, StopReason
-from planner.solvers.flow_splitting.answer import certificate_for, unreachable_answer
+from planner.solvers.flow_splitting.answer import answer_for, certificate_for, unreachable_answer
 from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs import cut_search, greedy_paths
+from planner.solvers.flow_splitting.graphs.clos_routing import ClosRouting
 from planner.solvers.flow_splitting.graphs.cut_program import COLUMNS, CutProgramme
 from planner.solvers.flow_splitting.graphs.cut_routing import CutRouting
 from planner.solvers.flow_splitting.graphs.exact_paths import FLOWS
-from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch
+from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.multi_commodity import LARGEST
 from planner.solvers.flow_splitting.graphs.path_set import PathSet
 from planner.solvers.flow_splitting.graphs.paths_plan import utilisation
@@ -57,9 +58,15 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         raise CapabilityError(refusal)
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
+    start = None
+    if (fabric := clos_of(instance.view)) is not None:
+        clos, cut = fabric
+        start = route_clos(instance.view, clos, cut.value, run)
+        if (split := start.split()) is not None:
+            return answer_for(instance, split, [cut], objective=utilisation(network, split))
     if (best := greedy_paths.opening(instance, run)) is not None:
         return best
-    search = _Search(instance.view, network, run)
+    search = _Search(instance.view, network, run, start)
     for act in (search.improve, search.enumerate, search.solve, search.recreate, search.save):
         if run.stopping() is None:
             act()
@@ -76,7 +83,9 @@ def _part(run: Run, share: float) -> Run:
 class _Search:
     """The best cuts and the best bound so far."""
 
-    def __init__(self, view: View, network: ArcNetwork, run: Run) -> None:
+    def __init__(
+        self, view: View, network: ArcNetwork, run: Run, start: ClosRouting | None
+    ) -> None:
         self.view, self.network, self.run = view, network, run
         self.flows = listed(view.steps[0])
         self.proof: StepProof = best_simple_proof(view, view.steps[0])
@@ -85,7 +94,7 @@ class _Search:
         """Whether the claim is only the solver's word."""
         self.stopped_by: StopReason | None = None
         self.claim = self.proof.value
-        flow = FlowSearch(view, network, _part(run, SHARE))
+        flow = FlowSearch(view, network, _part(run, SHARE), start)
         flow.improve(reports=False)
         self.backends |= flow.generation.master.backends
         self._learn(flow.proof())

@@ -2,6 +2,7 @@
 
 import math
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.bounds import best_simple_proof
@@ -15,9 +16,10 @@ from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.flow_splitting.answer import certificate_for, unreachable_answer
 from planner.solvers.flow_splitting.exact.lots import group
 from planner.solvers.flow_splitting.explicit import listed
-from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch
+from planner.solvers.flow_splitting.graphs.clos_routing import ClosRouting
+from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.path_program import PathProgramme
-from planner.solvers.flow_splitting.graphs.paths_plan import widest_paths
+from planner.solvers.flow_splitting.graphs.paths_plan import flow_paths
 from planner.solvers.flow_splitting.graphs.rerouting import TRIES, Routing, recreate
 from planner.solvers.flow_splitting.graphs.trees import Paths
 
@@ -56,6 +58,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     for act in (
         search.improve_first,
         search.bound_by_lp,
+        search.meet_the_lp,
         search.follow_the_lp,
         search.enumerate,
         search.recreate,
@@ -75,15 +78,35 @@ class _Search:
     def __init__(self, view: View, network: ArcNetwork, run: Run) -> None:
         self.view, self.network, self.run = view, network, run
         self.flows: Flows = listed(view.steps[0])
-        self.proof: StepProof = best_simple_proof(view, view.steps[0])
+        fabric = clos_of(view)
+        self.proof: StepProof = fabric[1] if fabric else best_simple_proof(view, view.steps[0])
         self.claim = self.proof.value
-        self.best = Routing(network, self.flows)
-        self.best.place_longest_first(run)
-        self.suggested: Paths | None = None
+        self.start: ClosRouting | None = None
+        self.best = self._on_shortest_paths() or self._longest_first()
+        self.suggested: tuple[IntArray, Paths] | None = None
         self.stopped_by: StopReason | None = None
         self.backends: dict[str, str] = {}
         self.solver: str | None = None
         self.is_searched = False
+
+    def _longest_first(self) -> Routing:
+        routing = Routing(self.network, self.flows)
+        routing.place_longest_first(self.run)
+        return routing
+
+    def _on_shortest_paths(self) -> Routing | None:
+        """Return the flows of a fabric placed to meet the bound; `None` on other graphs."""
+        if (fabric := clos_of(self.view)) is None:
+            return None
+        self.start = route_clos(self.view, fabric[0], self.claim, self.run)
+        plan = self.start.whole()
+        return self._routing(plan.flow, Paths(plan.path_start, plan.arcs))
+
+    def _routing(self, flow: IntArray, paths: Paths) -> Routing:
+        routing = Routing(self.network, self.flows)
+        for number, path in zip(flow.tolist(), paths.lists(), strict=True):
+            routing.put(number, path)
+        return routing
 
     def is_open(self) -> bool:
         """Return whether plan and bound differ."""
@@ -95,21 +118,23 @@ class _Search:
 
     def bound_by_lp(self) -> None:
         """Bound by the flow LP, and keep the widest path of each flow in its solution."""
-        search = FlowSearch(self.view, self.network, self.run)
+        search = FlowSearch(self.view, self.network, self.run, self.start)
         search.improve(reports=False)
         self.backends |= search.generation.master.backends
         better = search.proof()
         if better.value > self.proof.value:
             self.proof = better
             self.claim = max(self.claim, better.value)
-        self.suggested = widest_paths(search.generation.master, self.flows)
+        self.suggested = flow_paths(search.generation.master, 1)
 
     def follow_the_lp(self) -> None:
         """Start from the widest paths of the flow LP instead."""
-        routing = Routing(self.network, self.flows)
         if self.suggested is not None:
-            for flow, path in zip(self.flows.crosses.tolist(), self.suggested.lists(), strict=True):
-                routing.put(flow, path)
+            self._improve(self._routing(*self.suggested))
+
+    def meet_the_lp(self) -> None:
+        """On a fabric, place the flows again with the bound of the LP as their time."""
+        if (routing := self._on_shortest_paths()) is not None:
             self._improve(routing)
 
     def enumerate(self) -> None:

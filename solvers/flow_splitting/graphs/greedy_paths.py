@@ -18,6 +18,7 @@ from planner.solvers.flow_splitting.answer import (
 from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs.demand import demand_of
 from planner.solvers.flow_splitting.graphs.exact_paths import FLOWS
+from planner.solvers.flow_splitting.graphs.flow_search import clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.paths_plan import no_paths, tree_plan, utilisation
 from planner.solvers.flow_splitting.graphs.rerouting import Routing
 from planner.solvers.flow_splitting.graphs.trees import shortest_trees
@@ -64,12 +65,18 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 def opening(instance: FlowSplitting, run: Run) -> Answer | None:
     """Report whole flows on their fastest paths, then longest first where that takes no time.
 
+    On a fabric they are spread over all shortest paths instead.
     A plan is returned if it meets its bound: with no flow cut, it has the fewest parts as well.
     Nothing is reported where some traffic has no path.
     """
     view, network = instance.view, instance.view.network
     if is_infeasible(instance) or network is None:
         return None
+    if (fabric := clos_of(view)) is not None:
+        clos, cut = fabric
+        plan = route_clos(view, clos, cut.value, Part(run, HASTE)).whole()
+        known = _report(view, network, plan, cut, run)
+        return run.incumbent if known.parts_at is not None else None
     known = first_plan(instance, network, run)
     if known.parts_at is not None:
         return run.incumbent

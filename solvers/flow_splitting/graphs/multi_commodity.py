@@ -13,7 +13,7 @@ from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs.column_generation import CLOSED
 from planner.solvers.flow_splitting.graphs.fewer_parts import MOST as MOST_PARTS
 from planner.solvers.flow_splitting.graphs.fewer_parts import with_fewer_parts
-from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch
+from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.paths_plan import no_paths, utilisation
 
 LARGEST = 30_000_000
@@ -44,7 +44,13 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return unreachable
     if not len(listed(view.steps[0]).crosses):
         return answer_for(instance, no_paths(), simple_proofs(view), objective=0.0)
-    search = FlowSearch(view, view.network, run)
+    start = None
+    if (fabric := clos_of(view)) is not None:
+        clos, cut = fabric
+        start = route_clos(view, clos, cut.value, run)
+        if (split := start.split()) is not None:
+            return answer_for(instance, split, [cut], objective=utilisation(view.network, split))
+    search = FlowSearch(view, view.network, run, start)
     # A gap that is asked for is met with room to spare for rounding.
     search.improve(gap=max(CLOSED, run.budget.gap / 2 if run.budget.gap > CONTINUOUS else 0.0))
     plan, proof = search.plan(), search.proof()

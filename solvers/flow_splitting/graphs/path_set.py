@@ -9,7 +9,8 @@ from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, 
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
-from planner.solvers.flow_splitting.graphs.trees import Paths, join
+from planner.solvers.flow_splitting.graphs.paths_plan import flow_paths
+from planner.solvers.flow_splitting.graphs.trees import Paths
 
 MOST = 16
 """Most paths of a pair of nodes, unless all are known."""
@@ -47,13 +48,8 @@ class PathSet:
 
     def add_master(self, master: PathMaster) -> None:
         """Add the paths of column generation, those that carry most first."""
-        demand, (first, later) = master.demand, master.sizes()
-        everywhere = np.flatnonzero(demand.amount)
-        place = np.concatenate([everywhere, master.place])
-        order = np.argsort(-np.concatenate([first[everywhere], later]), kind="stable")
-        row, node = np.divmod(place[order], self.network.nodes)
-        pair = np.searchsorted(self._keys, demand.sources[row] * self.network.nodes + node)
-        self.add(pair, join([master.trees.paths(everywhere), master.paths]).take(order))
+        flow, paths = flow_paths(master, MOST)
+        self.add(self.pair[flow], paths)
 
     def complete(self) -> None:
         """Add all simple paths, where these are few."""

@@ -8,73 +8,62 @@ from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPaths
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
-from planner.solvers.flow_splitting.graphs.demand import Demand
-from planner.solvers.flow_splitting.graphs.trees import Paths, Trees, join
+from planner.solvers.flow_splitting.graphs.demand import Commodities, Demand, on_trees
+from planner.solvers.flow_splitting.graphs.trees import Paths, Trees, join, spans
 from planner.solvers.flow_splitting.packing.cutting import NEGLIGIBLE, wrap_around
 
 
-def master_plan(master: PathMaster, flows: Flows) -> ExplicitPathsPlan:
+def master_plan(master: PathMaster) -> ExplicitPathsPlan:
     """Return the plan of the shares in a master."""
-    demand = master.demand
-    amount, (first, later) = demand.amount.ravel(), master.sizes()
-    by_tree = np.flatnonzero(first > NEGLIGIBLE * amount)
-    by_path = np.flatnonzero(later > NEGLIGIBLE * amount[master.place])
-    return paths_plan(
-        demand,
-        flows,
-        np.concatenate([by_tree, master.place[by_path]]),
-        np.concatenate([first[by_tree], later[by_path]]),
-        join([master.trees.paths(by_tree), master.paths.take(by_path)]),
-    )
+    commodity, size, paths = _all_paths(master)
+    used = np.flatnonzero(size > NEGLIGIBLE * master.commodities.amount[commodity])
+    return _paths_plan(master.commodities, commodity[used], size[used], paths.take(used))
 
 
 def tree_plan(demand: Demand, trees: Trees, flows: Flows) -> ExplicitPathsPlan:
     """Return the plan of whole flows down a tree per source."""
-    place = np.flatnonzero(demand.amount)
-    return paths_plan(demand, flows, place, demand.amount.ravel()[place], trees.paths(place))
+    pairs = on_trees(demand, flows, trees)
+    return _paths_plan(pairs, np.arange(len(pairs.amount)), pairs.amount, pairs.first)
 
 
-def widest_paths(master: PathMaster, flows: Flows) -> Paths:
-    """Return for each flow that leaves its node the path most of its pair takes."""
-    demand, (first, later) = master.demand, master.sizes()
-    everywhere = np.flatnonzero(demand.amount)
-    place = np.concatenate([everywhere, master.place])
-    size = np.concatenate([first[everywhere], later])
-    order = np.lexsort((-size, place))
-    # `everywhere` is sorted, so it numbers the pairs as `np.unique` does.
-    widest = order[np.unique(place[order], return_index=True)[1]]
-    paths = join([master.trees.paths(everywhere), master.paths]).take(widest)
-    crossing = flows.crosses
-    row = np.searchsorted(demand.sources, flows.source[crossing])
-    wanted = row * demand.network.nodes + flows.target[crossing]
-    return paths.take(np.searchsorted(everywhere, wanted))
+def flow_paths(master: PathMaster, most: int) -> tuple[IntArray, Paths]:
+    """Return flow[path] and up to `most` paths per flow, those that carry most first."""
+    commodities, (commodity, size, paths) = master.commodities, _all_paths(master)
+    order = np.lexsort((-size, commodity))
+    first = np.searchsorted(commodity[order], commodities.of_flow)
+    count = np.minimum(np.bincount(commodity), most)[commodities.of_flow]
+    flow, at = spans(first, count)
+    return commodities.with_hosts(commodities.flows.crosses[flow], paths.take(order[at]))
 
 
-def paths_plan(
-    demand: Demand, flows: Flows, place: IntArray, size: FloatArray, paths: Paths
+def _all_paths(master: PathMaster) -> tuple[IntArray, FloatArray, Paths]:
+    """Return the commodity and the amount of each path, first or later, and the paths."""
+    first = master.commodities.first
+    commodity = np.concatenate([np.arange(len(first)), master.commodity])
+    return commodity, np.concatenate(master.sizes()), join([first, master.paths])
+
+
+def _paths_plan(
+    commodities: Commodities, commodity: IntArray, size: FloatArray, paths: Paths
 ) -> ExplicitPathsPlan:
-    """Cut the flows of each pair where its paths end (McNaughton's wrap-around rule).
+    """Cut the flows of each commodity where its paths end (McNaughton's wrap-around rule).
 
     Parameters
     ----------
-    place
-        Place (row * nodes + node) each path leads to; every place with an amount has a path.
+    commodity
+        Commodity[path]; every commodity has a path.
     size
         Amount on each path.
     """
-    crossing = flows.crosses
-    row = np.searchsorted(demand.sources, flows.source[crossing])
-    wanted = row * demand.network.nodes + flows.target[crossing]
-    order = np.argsort(wanted, kind="stable")
-    # The widest path of a pair first, so that few flows are cut.
-    listed = np.lexsort((-size, place))
+    flows, order = commodities.flows, np.argsort(commodities.of_flow, kind="stable")
+    crossing = flows.crosses[order]
+    # The widest path of a commodity first, so that few flows are cut.
+    listed = np.lexsort((-size, commodity))
     number, path, amount = wrap_around(
-        wanted[order], flows.size[crossing[order]], place[listed], size[listed]
+        commodities.of_flow[order], flows.size[crossing], commodity[listed], size[listed]
     )
-    used = paths.take(listed[path])
-    return ExplicitPathsPlan(
-        flow=crossing[order][number], size=amount, path_start=used.start, arcs=used.arcs
-    )
+    flow, used = commodities.with_hosts(crossing[number], paths.take(listed[path]))
+    return used.plan(flow, np.append(amount, flows.size[flow[len(amount) :]]))
 
 
 def no_paths() -> ExplicitPathsPlan:

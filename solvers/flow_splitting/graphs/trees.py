@@ -9,6 +9,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.proofs.metric import shortest_arcs
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
@@ -40,6 +41,24 @@ class Paths:
         start = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int64)
         place = np.arange(start[-1]) - np.repeat(start[:-1] - self.start[which], lengths)
         return Paths(start, self.arcs[place])
+
+    def lengths(self, length: FloatArray) -> FloatArray:
+        """Return the length of each path, for length[arc]; no path is empty."""
+        return np.add.reduceat(length[self.arcs], self.start[:-1])
+
+    def plan(self, flow: IntArray, size: FloatArray) -> ExplicitPathsPlan:
+        """Return the plan with size[path] of flow[path] on each path, in the order of the flows."""
+        order = np.argsort(flow, kind="stable")
+        paths = self.take(order)
+        return ExplicitPathsPlan(
+            flow=flow[order], size=size[order], path_start=paths.start, arcs=paths.arcs
+        )
+
+
+def spans(first: IntArray, count: IntArray) -> tuple[IntArray, IntArray]:
+    """Return (i, first[i] + k) for each i and each k below count[i], as two arrays."""
+    span = np.repeat(np.arange(len(count)), count)
+    return span, np.arange(len(span)) + (first - np.cumsum(count) + count)[span]
 
 
 def join(pieces: Sequence[Paths]) -> Paths:
