@@ -39,19 +39,21 @@ class Balancer:
     """Balances traffic between some switches. Parallel cables count as one link."""
 
     def __init__(self, cabling: Cabling, ends: IntArray) -> None:
-        from scipy.sparse import csr_array
-
         self._count = count = len(cabling.switches)
-        self._links = csr_array((cabling.rate, (cabling.tail, cabling.head)), (count, count))
+        pairs, link = np.unique(cabling.tail * count + cabling.head, return_inverse=True)
+        self._tail, self._head = np.divmod(pairs, count)
+        self._rate = np.bincount(link, cabling.rate)
         self._ends = ends
         self._known: dict[tuple[bytes, bytes, float], float] = {}
         self.hops = np.full((count, len(ends)), -1, np.int32)
         """Hops[switch, position of a target in `ends`]; -1 where there is no path."""
+        tails, first = np.unique(self._tail, return_index=True)
         reached, distance = np.arange(count)[:, None] == ends, 0
-        adjacent = self._links.astype(bool).astype(np.float32)
-        while reached.any():
+        while reached.any():  # Breadth first, from all targets at once, one bit each.
             self.hops[reached] = distance
-            reached = (adjacent @ reached.astype(np.float32) > 0) & (self.hops < 0)
+            onward = np.bitwise_or.reduceat(np.packbits(reached, axis=1)[self._head], first)
+            reached[tails] = np.unpackbits(onward, axis=1, count=len(ends))
+            reached &= self.hops < 0
             distance += 1
 
     def time(self, source: IntArray, target: IntArray, size: FloatArray, floor: float) -> float:
@@ -74,7 +76,7 @@ class Balancer:
 
     def _layers(self, pairs: IntArray, demand: FloatArray) -> list[_Layer]:
         """Return the shortest paths, farthest layer first; a pair is target x count + switch."""
-        first, heads = self._links.indptr, self._links.indices
+        first = np.searchsorted(self._tail, np.arange(self._count + 1))
         hops = self.hops.T.ravel()
         layers, current = [], pairs[hops[pairs] == hops[pairs].max()]
         for distance in range(hops[pairs].max(), 0, -1):
@@ -82,7 +84,7 @@ class Balancer:
             degree = first[switch + 1] - first[switch]
             tail = np.repeat(np.arange(len(current)), degree)
             link = np.arange(len(tail)) + (first[switch] - degree.cumsum() + degree)[tail]
-            onward = (current - switch)[tail] + heads[link]
+            onward = (current - switch)[tail] + self._head[link]
             closer = np.flatnonzero(hops[onward] == distance - 1)
             tail, link, onward = tail[closer], link[closer], onward[closer]
             starting = np.zeros(len(current))
@@ -91,14 +93,14 @@ class Balancer:
             is_next = np.zeros(len(hops), bool)
             is_next[onward] = is_next[pairs[hops[pairs] == distance - 1]] = True
             current, head = np.flatnonzero(is_next), (is_next.cumsum() - 1)[onward]
-            rate = self._links.data[link]
+            rate = self._rate[link]
             layers.append(_Layer(starting, tail, head, link, rate / np.bincount(tail, rate)[tail]))
         return layers
 
     def _balance(self, layers: list[_Layer], floor: float) -> float:
         arcs = sum(len(layer.link) for layer in layers)
         rounds = min(max(_WORK // arcs, _FEWEST_ROUNDS), _MOST_ROUNDS)
-        rate, best = self._links.data, np.inf
+        rate, best = self._rate, np.inf
         weight = np.ones(len(rate))
         for margin in np.geomspace(*_MARGINS, rounds):
             times = _loads(layers, weight) / rate

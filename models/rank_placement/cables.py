@@ -93,8 +93,6 @@ class Cables:
     @functools.cached_property
     def cuts(self) -> list[Cut]:
         """The switches one by one, then joined with the tier above the leaves."""
-        from scipy.sparse import coo_array, csgraph
-
         tail, head, count = self.cabling.tail, self.cabling.head, len(self.cabling.switches)
         is_low = np.isin(np.arange(count), self.cabling.host_switch)
         part, cuts = np.arange(count), []
@@ -106,8 +104,7 @@ class Cables:
             rates = (np.bincount(part[end[crosses]], rate, count) for end in (tail, head))
             cuts.append(Cut(part, *rates))
             low = is_low[tail] | is_low[head]
-            joined = coo_array((np.ones(low.sum()), (tail[low], head[low])), (count, count))
-            part = csgraph.connected_components(joined, directed=False)[1].astype(np.int64)
+            part = _components(count, np.r_[tail[low], head[low]], np.r_[head[low], tail[low]])
         return cuts
 
     @functools.cached_property
@@ -178,3 +175,11 @@ class Cables:
         return min(
             (orders[at] for at in fastest), key=lambda order: np.float32(self.crossing(order))
         )
+
+
+def _components(count: int, tail: IntArray, head: IntArray) -> IntArray:
+    """Return the lowest switch that each is connected to, by links listed in both directions."""
+    lowest = np.arange(count)
+    while (lowest[tail] != lowest[head]).any():
+        np.minimum.at(lowest, head, lowest[tail])
+    return lowest
