@@ -19,7 +19,13 @@ from planner.models.descriptions.cabled import (
 PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
 """Further fields of a fabric that are accepted without importing `flow_splitting`."""
 
-_IRREGULAR = ("failed_links", "failed_core_links", "link_overrides", "planes.failed_ports")
+_IRREGULAR = (
+    "failed_links",
+    "failed_core_links",
+    "link_overrides",
+    "planes.failed_ports",
+    "host_rates",
+)
 """Fields that make single links differ from the rest."""
 
 

@@ -15,8 +15,8 @@ from planner.models.flow_splitting.certificate import BoundsCertificate, Unreach
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
-from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import AllPairs, Step, host_loads
+from planner.models.flow_splitting.timing import host_times, nic_time
+from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
@@ -98,12 +98,21 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
                 f"{needs[1]}."
             ),
         )
-    return Reason(
-        code="busiest",
-        constraint="topology.nic_rate",
-        where=_busiest_host(instance) or "NICs",
-        message=f"The NICs are the bottleneck: they need {needs[0]}, the fabric {needs[1]}.",
-    )
+    hosts = _busiest_hosts(instance)
+    message = f"The NICs are the bottleneck: they need {needs[0]}, the fabric {needs[1]}."
+    topology = instance.topology
+    if isinstance(topology, LeafSpine) and hosts and set(hosts) <= topology.host_rates.keys():
+        own, usual = topology.host_rates[hosts[0]], topology.nic_rate or math.inf
+        others = f" In all, {len(hosts):,} hosts of `host_rates` need this long."
+        message += f" `{hosts[0]}` runs at {100 * own / usual:.3g}% of `nic_rate`."
+        return Reason(
+            code="busiest",
+            constraint="topology.host_rates",
+            where=hosts[0],
+            message=message + (others if hosts[1:] else ""),
+        )
+    where = hosts[0] if len(hosts) == 1 else "NICs"
+    return Reason(code="busiest", constraint="topology.nic_rate", where=where, message=message)
 
 
 def _link_reason(found: Evaluation) -> list[Reason]:
@@ -120,15 +129,11 @@ def _link_reason(found: Evaluation) -> list[Reason]:
     ]
 
 
-def _busiest_host(instance: FlowSplitting) -> str | None:
-    """Return the host that binds the step whose NICs need longest; `None` if there are several."""
+def _busiest_hosts(instance: FlowSplitting) -> list[str]:
+    """Return the hosts that bind the step whose NICs need longest."""
     view, topology = instance.view, instance.topology
     step = max(view.steps, key=lambda each: each.repeat * (nic_time(view, each) or 0.0))
-    if view.fabric is None or not isinstance(topology, LeafSpine):
-        return None
-    if isinstance(step.traffic, AllPairs):
-        return None
-    sent, received = host_loads(step.traffic, len(view.fabric.host_leaf))
-    load = np.maximum(sent, received)
-    most = np.flatnonzero(load >= load.max() * (1 - COMBINATORIAL))
-    return topology.host_names()[int(most[0])] if len(most) == 1 else None
+    if view.fabric is None or view.fabric.nic is None or not isinstance(topology, LeafSpine):
+        return []
+    times, names = host_times(step.traffic, view.fabric), topology.host_names()
+    return [names[int(host)] for host in np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))]

@@ -37,7 +37,7 @@ class Numbering:
 def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key that equal fabrics with their traffic share.
 
-    `None` for graphs, fat-trees, planes, rails, budgets, jobs and fluid times.
+    `None` for graphs, fat-trees, planes, rails, forwarding tables, budgets, jobs and fluid times.
     """
     view, fabric = instance.view, instance.view.fabric
     steps = [step.traffic for step in view.steps]
@@ -45,6 +45,8 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
         return None
     workload, rails = instance.workload, getattr(instance.topology, "rails", None)
     if fabric.is_tiered or rails or view.limits or workload.jobs or workload.fluid:
+        return None
+    if instance.topology.forwarding is not None:
         return None
     links = np.concatenate([fabric.up, fabric.down], axis=2)
     rate = float(links.max()) or 1.0
@@ -68,6 +70,9 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
         else:
             pair = place[traffic.source] * len(place) + place[traffic.target]
             columns = [pair, traffic.size, below[traffic.source_host], below[traffic.target_host]]
+        if fabric.host_rate is not None:
+            ends = traffic.nics if isinstance(traffic, Flows) else (traffic.host,)
+            columns += [np.append(fabric.host_rate / rate, 0.0)[hosts] for hosts in ends]
         orders.append(np.argsort(columns[0], kind="stable"))
         for column in columns:
             key.update(column[orders[-1]].tobytes())

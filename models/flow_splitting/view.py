@@ -29,7 +29,8 @@ from planner.models.topologies.fabrics.arrays import (
     host_leaves,
 )
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine, Rails
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.rails import RailMap, compile_rails
 from planner.models.topologies.fabrics.servers import job_ports, server_ports
 from planner.models.topologies.training_traffic import TrainingTraffic, phases
 
@@ -59,7 +60,8 @@ def compile_view(
     """Compile a topology and a workload in which no fault was found."""
     steps = _compile_steps(workload, topology, normalised=normalised)
     if isinstance(topology, LeafSpine) and topology.rails is not None:
-        steps = tuple(_on_rails(step, topology.rails, host_leaves(topology)) for step in steps)
+        rails = compile_rails(topology)
+        steps = tuple(_on_rails(step, rails, topology.rails.scale_up_rate) for step in steps)
     return View(
         fabric=compile_fabric(topology) if isinstance(topology, LeafSpine) else None,
         network=compile_network(topology) if isinstance(topology, Graph) else None,
@@ -70,15 +72,15 @@ def compile_view(
     )
 
 
-def _on_rails(step: Step, rails: Rails, leaf: IntArray) -> Step:
+def _on_rails(step: Step, rails: RailMap, scale_up_rate: float | None) -> Step:
     """Return the step with every flow starting at the leaf of the NIC that sends it."""
-    flows, count = step.flows, rails.count
-    source, target = flows.source_host, flows.target_host
-    relay = source - source % count + flows.target % count
-    relay = np.where((source >= 0) & (rails.forward | (relay == target)), relay, source)
-    flows = replace(flows, source=np.where(source >= 0, leaf[relay], flows.source), relay=relay)
+    flows = step.flows
+    relay = rails.relays(flows.source_host, flows.target_host, flows.target)
+    flows = replace(
+        flows, source=np.where(relay >= 0, rails.leaf[relay], flows.source), relay=relay
+    )
     most = max(np.bincount(end + 1, flows.size)[1:].max(initial=0) for end in flows.scale_up())
-    return replace(step, traffic=flows, floor=float(most / (rails.scale_up_rate or np.inf)))
+    return replace(step, traffic=flows, floor=float(most / (scale_up_rate or np.inf)))
 
 
 def _together(jobs: Sequence[Job], topology: LeafSpine | Graph, *, normalised: bool) -> Flows:

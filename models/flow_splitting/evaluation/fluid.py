@@ -139,8 +139,8 @@ def sharings(instance: FlowSplitting, plan: FlowPlan) -> list[Sharing]:
         local = np.setdiff1d(np.arange(len(flows)), routes.routed)
         flow, rate = np.append(parts.flow, local), routes.rate
         links = routes.links(flow, np.append(parts.routed(routes).route, 0 * local))
-        for hosts, limit in ((flows.nics, view.fabric.nic), (flows.scale_up(), inside)):
-            for host in hosts if limit else ():
+        for hosts, limit in ((flows.nics, view.fabric.nic_rates), (flows.scale_up(), inside)):
+            for host in hosts if limit is not None else ():
                 links = np.vstack([links, np.where(host < 0, 0, len(rate) + host)[flow]])
                 rate = np.append(rate, np.full(len(view.fabric.host_leaf), limit))
         found.append(Sharing(flow, np.append(parts.size, flows.size[local]), links, rate))

@@ -41,6 +41,13 @@ class Fabric:
     """Rate[host, plane] per direction where there are planes; these are the lanes then."""
     keeps_lane: bool = False
     """Whether the lanes are planes that never meet."""
+    host_rate: FloatArray | None = None
+    """Rate[host] per direction, where some hosts differ from `nic`."""
+
+    @property
+    def nic_rates(self) -> FloatArray | float | None:
+        """Rate[host], or one rate for all hosts; `None` for no limit."""
+        return self.nic if self.host_rate is None else self.host_rate
 
     @property
     def is_tiered(self) -> bool:
@@ -150,7 +157,16 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
         core=_core_rates(topology, width if keeps_lane else 1),
         port=_port_rates(topology),
         keeps_lane=keeps_lane,
+        host_rate=_host_rates(topology) if topology.host_rates else None,
     )
+
+
+def _host_rates(topology: LeafSpine) -> FloatArray:
+    hosts = topology.host_names()
+    rate = np.full(len(hosts), topology.nic_rate or 0.0)
+    for host, own in topology.host_rates.items():
+        rate[_position(hosts.find(host))] = own
+    return rate
 
 
 def _core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
@@ -170,7 +186,7 @@ def _port_rates(topology: LeafSpine) -> FloatArray | None:
     planes, hosts = topology.planes, topology.host_names()
     if planes is None:
         return None
-    rate = np.full((len(hosts), planes.count), (topology.nic_rate or 0.0) / planes.count)
+    rate = np.repeat(_host_rates(topology)[:, None] / planes.count, planes.count, axis=1)
     for port in planes.failed_ports:
         rate[_position(hosts.find(port.host)), port.plane] = 0.0
     return rate
@@ -207,6 +223,10 @@ def _kinds(rates: FloatArray) -> Kinds:
 def host_leaves(topology: LeafSpine) -> IntArray:
     """Return leaf[host], in the order of the host names."""
     leaves = topology.leaf_names()
+    if topology.has_irregular_rails:
+        below = (topology.hosts or {}).items()
+        leaf_of = {host: _position(leaves.find(leaf)) for leaf, hosts in below for host in hosts}
+        return np.array([leaf_of[host] for host in topology.host_names()], dtype=np.int64)
     if topology.rails is not None:
         server, rail = np.divmod(np.arange(len(topology.host_names())), topology.rails.count)
         if topology.hosts is None:

@@ -1,5 +1,6 @@
 """Leaf-spine fabrics and fat-trees as a user writes them."""
 
+import math
 from collections.abc import Mapping
 from typing import Literal
 
@@ -80,7 +81,7 @@ class Rails(Record):
 
     Hosts are numbered server by server. `count` consecutive leaves, one per rail, serve
     `hosts_per_leaf` servers; with `hosts`, the k-th hosts of these leaves form one server.
-    Intra-server traffic uses no NIC.
+    With `hosts` and `servers`, any wiring is allowed. Intra-server traffic uses no NIC.
     """
 
     count: Count
@@ -135,7 +136,7 @@ class LeafSpine(Record):
     """The hosts whose rate differs from `nic_rate`."""
     servers: Mapping[Name, tuple[Name, ...]] = {}
     """The ports of each server, in rail order; a port is a host. A host that is not listed is a
-    server with one port."""
+    server with one port. Traffic within a server uses the fabric unless `rails` is given."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
 
@@ -149,6 +150,11 @@ class LeafSpine(Record):
             return Naming(sum(group.count for group in self.spine_groups), "spine")
         return Naming(self.spines or 0, "spine")
 
+    @property
+    def has_irregular_rails(self) -> bool:
+        """Whether `servers`, and not the order of the leaves, says which ports form a server."""
+        return self.rails is not None and self.hosts is not None and bool(self.servers)
+
     def rail_groups(self) -> list[list[tuple[str, ...]]]:
         """Return the named `hosts` of each leaf, for each group of leaves with one per rail."""
         count = self.rails.count if self.rails else 1
@@ -157,14 +163,18 @@ class LeafSpine(Record):
 
     def host_names(self) -> Naming:
         """Return the names of the hosts, in leaf order; on rails server by server."""
-        if self.hosts is not None and self.rails is not None:
+        if self.hosts is not None and self.rails is not None and not self.servers:
             servers = (
                 server for group in self.rail_groups() for server in zip(*group, strict=False)
             )
             return Naming([host for server in servers for host in server], "host")
         if self.hosts is not None:
-            order = self.leaf_names()
-            return Naming([host for leaf in order for host in self.hosts.get(leaf, ())], "host")
+            names = [host for leaf in self.leaf_names() for host in self.hosts.get(leaf, ())]
+            if self.has_irregular_rails:
+                ports = (port for ports in self.servers.values() for port in ports)
+                position = {port: at for at, port in enumerate(ports)}
+                names.sort(key=lambda host: position.get(host, math.inf))
+            return Naming(names, "host")
         return Naming((self.hosts_per_leaf or 0) * len(self.leaf_names()), "host")
 
 

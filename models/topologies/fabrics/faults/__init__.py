@@ -6,6 +6,7 @@ from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.faults.forwarding import check_forwarding
 from planner.models.topologies.fabrics.faults.graph import check_graph
 from planner.models.topologies.fabrics.faults.leaf_spine import check_fabric
+from planner.models.topologies.fabrics.faults.servers import check_servers
 from planner.models.topologies.fabrics.faults.tiers import check_tiers
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -17,4 +18,5 @@ def check_topology(topology: LeafSpine | Graph) -> Iterator[Issue]:
         issues = [*check_fabric(topology), *check_tiers(topology)]
     else:
         issues = list(check_graph(topology))
+    issues += check_servers(topology)
     yield from issues or check_forwarding(topology)

@@ -112,10 +112,13 @@ def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
                 fix="Give every node a unique name.",
             )
     for leaf in fabric.hosts or {}:
-        if fabric.leaf_names().find(leaf) is None:
-            yield Issue(
-                code="unknown-node",
-                loc=(*loc, "hosts", leaf),
-                message=f"there is no leaf `{leaf}`",
-                fix=fabric.leaf_names().way_out(leaf, "leaf"),
+        if groups["leaves"].find(leaf) is not None:
+            continue
+        message, fix = f"there is no leaf `{leaf}`", groups["leaves"].way_out(leaf, "leaf")
+        if groups["spines"].find(leaf) is not None:
+            message = f"`{leaf}` is a spine, and a `{fabric.kind}` has hosts only on its leaves"
+            fix = (
+                "Write the fabric as `kind: graph`: switches and hosts in `nodes`, the hosts again "
+                f"in `hosts`, and each cable in `links`, such as `{{a: HOST, b: {leaf}}}`."
             )
+        yield Issue(code="unknown-node", loc=(*loc, "hosts", leaf), message=message, fix=fix)

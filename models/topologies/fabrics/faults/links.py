@@ -47,6 +47,8 @@ def _rates(value: object, loc: Loc) -> Iterator[tuple[Loc, float]]:
             item, at = getattr(value, name), (*loc, field.alias or name)
             if isinstance(item, float) and name.endswith("rate"):
                 yield at, item
+            elif name == "host_rates":
+                yield from (((*at, host), rate) for host, rate in item.items())
             elif isinstance(item, tuple):
                 yield from _rates(item, at)
     elif isinstance(value, Iterable) and not isinstance(value, str):

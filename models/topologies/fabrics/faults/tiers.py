@@ -19,14 +19,17 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
         if planes and link.links is not None:
             loc = ("failed_links", at, "links")
             yield _issue("one-of", loc, "planes have no parallel links", "Name the `plane`.")
-    if fabric.rails is not None:
+    if fabric.rails is not None and not fabric.has_irregular_rails:
         yield from _divides(("rails", "count"), fabric.rails.count, fabric)
         if fabric.hosts_per_leaf is None and fabric.hosts is None:
             fix = "Give `hosts_per_leaf` or `hosts`."
             yield _issue("missing-key", ("hosts_per_leaf",), "rails need hosts", fix)
         elif fabric.hosts and any(len({*map(len, group)}) > 1 for group in fabric.rail_groups()):
             message = "the leaves that serve the same servers have different numbers of hosts"
-            fix = f"Give every server one host on each of {fabric.rails.count} neighbouring leaves."
+            fix = (
+                f"Give every server one host on each of {fabric.rails.count} neighbouring leaves, "
+                "or list the ports of each server in `servers`."
+            )
             yield _issue("out-of-range", ("hosts",), message, fix)
     if planes is not None:
         routes *= planes.count ** (1 + planes.joined)
