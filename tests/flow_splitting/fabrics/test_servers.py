@@ -31,7 +31,7 @@ def test_a_slow_host_sets_the_time_and_is_named():
     result = pl.solve(load(PLAIN | {"host_rates": {"c": 1}}))
     assert result.value == pytest.approx(3 * 2 / 1)
     assert result.status == "optimal"
-    reason = result.why[0]
+    reason = pl.explain(result).reasons[0]
     assert (reason.constraint, reason.where) == ("topology.host_rates", "c")
     assert "25% of `nic_rate`" in reason.message
     assert pl.verify(result).ok
