@@ -2,6 +2,7 @@
 
 from planner.models.rank_placement.certificate import CERTIFICATES, check_certificate
 from planner.models.rank_placement.evaluate import METRICS, evaluate
+from planner.models.rank_placement.explain import explain
 from planner.models.rank_placement.instance import RankPlacement as Instance
 from planner.models.rank_placement.plan import PLANS
 from planner.models.rank_placement.table import table
@@ -13,5 +14,6 @@ __all__ = [
     "Instance",
     "check_certificate",
     "evaluate",
+    "explain",
     "table",
 ]

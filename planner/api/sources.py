@@ -6,9 +6,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Union
 
 from planner.catalog import Problem, get
+from planner.catalog.problem import resolve
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
+from planner.loading.documents.files import read_text
 from planner.loading.documents.objects import as_data
+from planner.loading.documents.text import tidy
+from planner.loading.limits import DOCUMENT_BYTES
 from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError, refuse
@@ -33,6 +37,7 @@ ResultSource = Result | str | Path
 PlanSource = Union[Plan, Result, str, Path, Mapping[str, Any], "Array"]
 
 _TABLES = (".csv", ".tsv")
+_DOCUMENTS = (".json", ".yaml", ".yml", ".toml")
 _RESULT_KEYS = {"format", "instance", "provenance"}
 
 
@@ -84,6 +89,11 @@ def plan_of(source: PlanSource, instance: Instance) -> Plan:
     stored = stored_result(path)
     if stored is not None:
         return _plan_in(stored.result(), problem)
+    if problem.from_text is not None and path.suffix.lower() not in _TABLES + _DOCUMENTS:
+        text = tidy(read_text(path, DOCUMENT_BYTES))
+        listed: Plan | None = resolve(problem.from_text)(instance, text)
+        if listed is not None:
+            return listed
     values = None if path.suffix.lower() in _TABLES else load_document(path).data
     if not isinstance(values, Mapping):
         message = f"{quote(path.name)} contains a table or text, not a plan"

@@ -62,6 +62,9 @@ class Problem:
     from_table: str | None = None
     """`module:function` `(instance, EditedTable) -> Plan`: reads an edited plan table back. `None`
     where the table only summarises the plan."""
+    from_text: str | None = None
+    """`module:function` `(instance, text) -> Plan | None`: reads a plan from a plain text file,
+    such as a host file. It returns `None` for text in another form."""
     pictures: str | None = None
     """Module with `pictures(result)`, if that is not `planner.pictures.<name>`."""
     instances: str | None = None

@@ -10,8 +10,10 @@ PROBLEM = Problem(
     models="planner.models.rank_placement",
     solvers="planner.solvers.rank_placement",
     combinatorial=False,
+    expand="planner.models.rank_placement.expand:expand",
     samples="planner.models.rank_placement.samples:draw",
     enumerate_optimum="planner.models.rank_placement.enumeration:optimum",
     from_table="planner.models.rank_placement.table:from_table",
+    from_text="planner.models.rank_placement.table:from_host_file",
     instances="instances/rank_placement",
 )

@@ -1,0 +1,36 @@
+"""`topology`, the candidates and their pools, from the shared `cluster`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.descriptions.cluster import Cluster
+from planner.models.descriptions.expansion import Expansion, given_at
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.topologies.fabrics.expand import job_nodes, topology_of
+
+
+def expand(
+    cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
+) -> Expansion:
+    """Return the cluster's fabric, or its scheduler groups if it has none."""
+    expansion = Expansion()
+    if cluster is None:
+        return expansion
+    if given_at(given, "topology.kind") == "groups" or (cluster.groups and not cluster.fabrics):
+        groups = {name: list(hosts) for name, hosts in cluster.groups.items()}
+        expansion.fields["topology"] = {"kind": "groups", "groups": groups}
+        expansion.fields["workload"] = {"training": {"hosts": job_nodes(cluster)}}
+        expansion.sources |= {"topology": "cluster.groups", "workload": "cluster"}
+        expansion.uses.add("cluster")
+    else:
+        topology_of(expansion, cluster, given)
+    # A layout is planned for the GPUs of each stage, so only equal nodes may change places.
+    kinds = [(pool.gpu, pool.gpus_per_node) for pool in cluster.selected]
+    pools: dict[int, list[str]] = {}
+    for kind, pool in zip(kinds, cluster.selected, strict=True):
+        pools.setdefault(kinds.index(kind), []).extend(pool.host_names)
+    if len(listed := [hosts for hosts in pools.values() if hosts]) > 1:
+        expansion.fields["limits"] = {"pools": listed}
+        expansion.sources["limits"] = "cluster.pools"
+    return expansion

@@ -1,0 +1,65 @@
+"""Which link or NIC sets the time of each phase."""
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.artefacts import Certificate
+from planner.models.base.evaluation import Reason
+from planner.models.base.quantities import DURATION, LINK_RATE
+from planner.models.base.readable import readable
+from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.instance import RankPlacement
+from planner.models.rank_placement.plan import OrderPlan, violations
+
+REASONS = {
+    "phase-nic": ("A NIC sets the time of a phase.", "`data` takes 160 ms at 400 Gbit/s"),
+    "phase-link": ("A link between switches sets the time of a phase.", "two flows on one uplink"),
+}
+
+
+def explain(
+    instance: RankPlacement, plan: OrderPlan, certificate: Certificate | None
+) -> list[Reason]:
+    """Return the bottleneck of each phase, the one with the most time to gain first."""
+    if violations(instance.allocation, plan):
+        return []
+    cables, order = instance.cables, plan.order(instance.allocation)
+    times, nic_times = cables.times(order), cables.nic_times(order)
+    reasons = []
+    for at in np.argsort(nic_times - times, kind="stable").tolist():
+        name = cables.allocation.phases[at].name
+        takes = f"`{name}` takes {readable(times[at], DURATION)}"
+        if times[at] <= nic_times[at] * (1 + 1e-9):
+            node = order[(cables.port_bytes[at] / cables.node_rate[order]).argmax()]
+            rate = readable(cables.node_rate[node], LINK_RATE)
+            message = f"{takes}, limited by the NIC of `{cables.allocation.names[node]}` ({rate})."
+            code, field = "phase-nic", "workload.training"
+        else:
+            nic = f"; its NICs need {readable(nic_times[at], DURATION)}" if nic_times[at] else ""
+            message = f"{takes}{nic}. {_busiest(cables, order, at, times[at])}"
+            code, field = "phase-link", "topology"
+        reasons.append(Reason(code=code, constraint=field, where=name, message=message))
+    return reasons
+
+
+def _busiest(cables: Cables, order: IntArray, at: int, time: float) -> str:
+    """Return a sentence on the links that take `time` in the phase `at`."""
+    job, cabling, routes = cables.allocation, cables.cabling, cables.routes
+    phase = job.phases[at]
+    times = routes.times(phase, order)
+    link = int(times.argmax())
+    if cables.forwarding is None:
+        if times[link] < time * (1 - 1e-3):
+            return "Links above the leaves are the bottleneck."
+        # Cut routes have a link per cut, direction and part, in this order.
+        level, is_inward, part = np.unravel_index(
+            link, (len(cables.cuts), 2, len(cabling.switches))
+        )
+        place = f"{'the pod of ' * bool(level)}`{cabling.switches[int(part)]}`"
+        return f"The links {'into' if is_inward else 'out of'} {place} are full."
+    sources, targets = order[phase.source], order[phase.target]
+    flows = np.flatnonzero((routes.link[routes.site[sources], targets] == link).any(axis=1))
+    pairs = [f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]]
+    more = f" and {len(flows) - 3:,} more" if len(flows) > 3 else ""
+    tail, head = (cabling.switches[int(end[link])] for end in (cabling.tail, cabling.head))
+    return f"The link from `{tail}` to `{head}` carries {', '.join(pairs)}{more}."
