@@ -8,7 +8,7 @@ from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
 from planner.models.rank_placement.bound import time_bound
 from planner.models.rank_placement.enumeration import optimum
-from planner.models.rank_placement.evaluate import TIME
+from planner.models.rank_placement.evaluate import TIME, TRAFFIC
 from planner.models.rank_placement.instance import RankPlacement
 
 
@@ -31,6 +31,8 @@ CERTIFICATES = (CountingCertificate, EnumerationCertificate)
 
 def counting_bound(instance: RankPlacement) -> tuple[str, float]:
     """Return the name of the objective, and a value that no order beats."""
+    if instance.grouping:
+        return TRAFFIC, instance.grouping.bound[0]
     return TIME, time_bound(instance.cables)
 
 

@@ -24,10 +24,13 @@ def all_orders(job: Allocation) -> list[IntArray] | None:
 def best_order(instance: RankPlacement) -> IntArray | None:
     """Return an optimal order; `None` where there are too many."""
     orders = all_orders(instance.allocation)
-    return None if orders is None else instance.cables.best_of(orders)
+    return None if orders is None else (instance.grouping or instance.cables).best_of(orders)
 
 
 def optimum(instance: RankPlacement) -> float | None:
     """Return the least objective; `None` where there are too many orders."""
     order = best_order(instance)
-    return None if order is None else float(instance.cables.times(order).sum())
+    if order is None:
+        return None
+    by_phase = instance.grouping.leaving if instance.grouping else instance.cables.times
+    return float(by_phase(order).sum())

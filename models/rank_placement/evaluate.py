@@ -5,10 +5,12 @@ from planner.models.base.evaluation import Evaluation, Metric, Objective
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan, violations
 
 TIME = "communication_time"
+TRAFFIC = "group_traffic"
 METRICS = {
     TIME: Measure(
         meaning="Sum over the phases of a step of the time of the busiest link or NIC.",
@@ -34,7 +36,25 @@ METRICS = {
         meaning="Bytes per step that leave their leaf, over all rails.", unit=SIZE, is_main=True
     ),
     "routing": Measure(meaning="`tables` or `adaptive`.", is_main=True),
+    TRAFFIC: Measure(
+        meaning="On `groups`: bytes per port and step that leave their group, over all nodes.",
+        unit=SIZE,
+        label="traffic between groups",
+    ),
+    "total_traffic": Measure(
+        meaning="On `groups`: bytes per port and step that all nodes send.", unit=SIZE, is_main=True
+    ),
+    "phase_traffic": Measure(
+        meaning="On `groups`: the traffic between groups in each phase.",
+        unit=SIZE,
+        names=lambda instance: [phase.name for phase in instance.allocation.phases],
+    ),
+    "groups_used": Measure(meaning="On `groups`: groups with a node of the job.", is_main=True),
 }
+_NO_TIME = (
+    "The objective is traffic in bytes, and says nothing about time. A time needs the cables and "
+    "their rates: import the fabric's `ibnetdiscover` output or a cable sheet."
+)
 _MODEL = (
     "The objective is communication time from a link-load model. It is not step time, and was not "
     "measured on hardware. Overlap with computation and other jobs' traffic are left out."
@@ -46,7 +66,22 @@ def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
     broken = violations(instance.allocation, plan)
     is_order = all(each.code == "order-pool" for each in broken)
     order = plan.order(instance.allocation) if is_order else None
-    return _on_cables(instance.cables, order).model_copy(update={"violations": broken})
+    groups = instance.grouping
+    found = _on_groups(groups, order) if groups else _on_cables(instance.cables, order)
+    return found.model_copy(update={"violations": broken})
+
+
+def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
+    sent = sum(float(phase.size.sum()) for phase in grouping.allocation.phases)
+    metrics: dict[str, Metric] = {"total_traffic": sent}
+    total = None
+    if order is not None:
+        leaving = grouping.leaving(order)
+        total = float(leaving.sum())
+        metrics["phase_traffic"] = leaving.tolist()
+        metrics["groups_used"] = len(set(grouping.group[order].tolist()))
+    objective = Objective(name=TRAFFIC, value=total, unit="B")
+    return Evaluation(objectives=(objective,), metrics=metrics, notes=(_NO_TIME,))
 
 
 def _on_cables(cables: Cables, order: IntArray | None) -> Evaluation:

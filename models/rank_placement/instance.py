@@ -14,6 +14,7 @@ from planner.models.base.record import Record
 from planner.models.descriptions.hostlist import Hosts
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.groups import Grouping, Groups
 from planner.models.topologies.fabrics.cabling import check_cabling, compile_cabling
 from planner.models.topologies.fabrics.faults import check_topology
 from planner.models.topologies.fabrics.faults.training import check_training
@@ -55,14 +56,15 @@ class RankPlacement(Instance):
     """Choose the nodes of a training job and their rank order.
 
     The objective is the communication time of a training step: the sum over its phases of the time
-    that the busiest link or NIC needs.
+    that the busiest link or NIC needs. On `groups`, which have no rates, it is the traffic between
+    the groups.
     """
 
     problem: Literal["rank_placement"]
     """Name of the problem in the catalog."""
     units: Literal["physical"] = "physical"
     """Quantities carry their unit."""
-    topology: Annotated[LeafSpine | FatTree | Graph, Field(discriminator="kind")]
+    topology: Annotated[LeafSpine | FatTree | Graph | Groups, Field(discriminator="kind")]
     """The network."""
     workload: Workload
     """The traffic."""
@@ -75,11 +77,22 @@ class RankPlacement(Instance):
     @functools.cached_property
     def allocation(self) -> Allocation:
         """The candidates and the job's phases."""
-        return self.cables.allocation
+        return (self.grouping or self.cables).allocation
+
+    @functools.cached_property
+    def grouping(self) -> Grouping | None:
+        """The job on a topology of `groups`; `None` on one with cables."""
+        if not isinstance(self.topology, Groups):
+            return None
+        traffic = self.workload.training
+        names = traffic.hosts or list(self.topology.group_of)
+        groups = [self.topology.group_of[name] for name in names]
+        return Grouping(self._allocate(names, groups), traffic)
 
     @functools.cached_property
     def cables(self) -> Cables:
         """The job on a topology with cables."""
+        assert not isinstance(self.topology, Groups)
         cabling = compile_cabling(self.topology)
         names, ports = cabling.job_ports(self.workload.training)
         leaves = [cabling.switches[at] for at in cabling.host_switch[ports[:, 0]].tolist()]
@@ -98,23 +111,40 @@ class RankPlacement(Instance):
         """Return for example `96 of 109 nodes on 8 leaves, 4 stages`."""
         job = self.allocation
         chosen = f"{job.nodes:,} of " if job.nodes < len(job.names) else ""
-        leaves = counted(len(set(job.leaves)), "leaf", "leaves")
+        nouns = ("group", "groups") if self.grouping else ("leaf", "leaves")
+        leaves = counted(len(set(job.leaves)), *nouns)
         stages = counted(job.nodes // job.width, "stage")
         return f"{chosen}{counted(len(job.names), 'node')} on {leaves}, {stages}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield which servers are not candidates, if the user has not listed the candidates."""
-        yield from job_notes(self.cables.cabling.servers, self.workload.training)
+        if not isinstance(self.topology, Groups):
+            yield from job_notes(self.cables.cabling.servers, self.workload.training)
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the first check that finds any; each relies on those before it."""
         topology = self.topology
+        if isinstance(topology, Groups):
+            yield from self._check_groups(topology)
+            return
         yield from (
             list(check_topology(topology))
             or list(check_cabling(topology))
             or list(check_training(self.workload.training, topology))
             or list(self._check_pools(self.cables.cabling.servers))
             or list(self._check_paths())
+        )
+
+    def _check_groups(self, topology: Groups) -> Iterator[Issue]:
+        if self.routing is not None:
+            message = "`groups` have no cables to route over"
+            fix = "Remove `routing`, or import the fabric's `ibnetdiscover` output."
+            yield Issue(code="out-of-range", loc=("routing",), message=message, fix=fix)
+        servers = dict.fromkeys(topology.group_of, range(1))
+        yield from (
+            list(topology.issues())
+            or list(check_training(self.workload.training, servers))
+            or list(self._check_pools(servers))
         )
 
     def _check_pools(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:

@@ -20,7 +20,7 @@ def table(instance: RankPlacement, plan: OrderPlan) -> Table:
         Column("position", position),
         Column("host", np.array(plan.hosts, dtype=object)),
         Column("stage", position // job.width),
-        Column("leaf", pick(job.leaves, plan.order(job))),
+        Column("group" if instance.grouping else "leaf", pick(job.leaves, plan.order(job))),
     ]
     return Table.of("nodes", columns)
 

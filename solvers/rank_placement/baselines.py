@@ -7,7 +7,8 @@ from planner.solvers.contract import Answer, Run
 
 def by_leaf(instance: RankPlacement, run: Run) -> Answer:
     """Return the order of topology-aware schedulers."""
-    return Answer(plan=OrderPlan.of(instance.allocation, instance.allocation.by_leaf()))
+    order = instance.grouping.best_fit() if instance.grouping else instance.allocation.by_leaf()
+    return Answer(plan=OrderPlan.of(instance.allocation, order))
 
 
 def by_name(instance: RankPlacement, run: Run) -> Answer:

@@ -4,10 +4,13 @@ from planner.models.rank_placement.certificate import CountingCertificate, count
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan
 from planner.solvers.contract import Answer, Run
+from planner.solvers.rank_placement.groups import solve_on_groups
 
 
 def solve(instance: RankPlacement, run: Run) -> Answer:
     """Return the best order found, with a bound."""
+    if instance.grouping:
+        return solve_on_groups(instance.grouping, run)
     return _on_cables(instance, run)
 
 

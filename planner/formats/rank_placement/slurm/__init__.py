@@ -1,0 +1,1 @@
+"""Readers of the files that Slurm writes and reads."""
