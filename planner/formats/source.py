@@ -160,11 +160,14 @@ class Source:
     def _read(self) -> str:
         if not self.path.is_file():
             self.stop("import-missing", "there is no such file", "Check the name of the source.")
+        try:
+            return pasted_text(self._content())
+        except TextError as error:
+            self.stop("import-encoding", error.message, error.fix, line=error.line)
+
+    def _content(self) -> bytes:
         size = self.path.stat().st_size
         if size > LARGEST:
             message = f"the file has {size} bytes, more than {LARGEST}"
             self.stop("import-size", message, "Check that this is the right kind of file.")
-        try:
-            return pasted_text(self.path.read_bytes())
-        except TextError as error:
-            self.stop("import-encoding", error.message, error.fix, line=error.line)
+        return self.path.read_bytes()

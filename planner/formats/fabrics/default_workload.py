@@ -1,5 +1,6 @@
 """A first workload for an imported fabric, so that it can be solved before anything is edited."""
 
+from collections.abc import Sequence
 from fractions import Fraction
 
 from planner.formats.fabrics.units import size_text
@@ -22,27 +23,35 @@ LISTED = 128
 """Hosts for which every pair is still listed as a flow, on graphs."""
 
 
-def default_workload(shape: Shape, options: Options) -> tuple[dict[str, object], str]:
-    """Return the field `workload` and the comment that tells where it comes from."""
+def default_workload(
+    shape: Shape, options: Options, ranks: Sequence[str] = ()
+) -> tuple[dict[str, object], str]:
+    """Return the field `workload` and the comment that tells where it comes from.
+
+    `ranks` are the hosts that take part, in order; all hosts if it is empty.
+    """
     asked = options.choice("workload", CHOICES, "auto")
     size = Fraction(options.quantity("size", SIZE, "16 MB"))
-    fill = _on_leaf_spine if shape.is_leaf_spine else _on_graph
-    workload, what = fill(shape, asked, size)
+    if shape.runs_collectives:
+        workload, what = _collective(len(ranks or shape.hosts), ranks, asked, size)
+    else:
+        workload, what = _on_graph(shape, asked, size)
     if asked == "auto":
         what += ". The file has no traffic, so this is a default: replace it with your own workload"
     return workload, what + "."
 
 
-def _on_leaf_spine(shape: Shape, asked: str, size: Fraction) -> tuple[dict[str, object], str]:
-    hosts = len(shape.hosts)
+def _collective(
+    hosts: int, ranks: Sequence[str], asked: str, size: Fraction
+) -> tuple[dict[str, object], str]:
     if asked == "auto":
         asked = "ring" if hosts & (hosts - 1) else "halving_doubling"
     operation = "all_to_all" if asked == "all_to_all" else "all_reduce"
     algorithm = "direct" if asked == "all_to_all" else asked
     title = operation.replace("_", "-").capitalize()
     collective = {"operation": operation, "algorithm": algorithm, "size": size_text(size)}
-    what = f"{title} ({algorithm}) of {size_text(size)} over all {hosts} hosts"
-    return {"collective": collective}, what
+    what = f"{title} ({algorithm}) of {size_text(size)} over {'' if ranks else 'all '}{hosts} hosts"
+    return {"collective": collective | ({"ranks": list(ranks)} if ranks else {})}, what
 
 
 def _on_graph(shape: Shape, asked: str, size: Fraction) -> tuple[dict[str, object], str]:

@@ -1,4 +1,4 @@
-"""Turns any wiring into a general graph with named nodes."""
+"""Turns any wiring into a topology: a leaf-spine fabric where that is exact, else a graph."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -6,8 +6,17 @@ from fractions import Fraction
 from itertools import groupby
 from operator import attrgetter
 
+from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
 from planner.formats.fabrics.units import rate_text, time_text
 from planner.formats.fabrics.wiring import Shape, Wiring
+
+
+def shape_of(wiring: Wiring, *, name: Callable[[int], str] | None = None) -> Shape:
+    """Return the wiring as a leaf-spine fabric, or else as a graph with the reason as a note."""
+    try:
+        return recognise(wiring)
+    except NotLeafSpine as reason:
+        return as_graph(wiring, name=name, notes=(f"Not a leaf-spine fabric: {reason}.",))
 
 
 def as_graph(
@@ -16,7 +25,7 @@ def as_graph(
     name: Callable[[int], str] | None = None,
     notes: tuple[str, ...] = (),
 ) -> Shape:
-    """Return the wiring as a graph; nodes are `host7` and `switch9` unless `name` says otherwise.
+    """Return the wiring as a graph; unnamed nodes are `host7` and `switch9`, or given by `name`.
 
     The most frequent rate becomes `link_rate`; parallel cables stay apart.
     """
@@ -25,7 +34,7 @@ def as_graph(
     def usual_name(device: int) -> str:
         return f"host{device}" if device in is_host else f"switch{device}"
 
-    call = name or usual_name
+    call = wiring.names.__getitem__ if wiring.names else name or usual_name
     kinds = groupby(wiring.cables, attrgetter("rate", "latency"))
     runs = [(rate, latency, list(cables)) for (rate, latency), cables in kinds]
     counts: Counter[Fraction] = Counter()
@@ -37,11 +46,13 @@ def as_graph(
         figures = {} if rate == usual else {"rate": rate_text(rate)}
         figures |= {"latency": time_text(latency)} if latency else {}
         links += [{"a": call(cable.a), "b": call(cable.b), **figures} for cable in cables]
-    topology = {
+    topology: dict[str, object] = {
         "kind": "graph",
         "nodes": [call(device) for device in (*wiring.hosts, *wiring.switches)],
         "link_rate": rate_text(usual),
         "links": links,
     }
     hosts = tuple(call(host) for host in sorted(wiring.hosts))
+    if wiring.names:
+        topology |= {"hosts": list(hosts), **wiring.server_field()}
     return Shape(topology=topology, hosts=hosts, notes=notes)

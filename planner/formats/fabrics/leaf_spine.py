@@ -1,7 +1,8 @@
 """Recognises a leaf-spine fabric in a wiring, with its failures and odd links."""
 
+import itertools
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -27,32 +28,43 @@ class _Tiers:
     spines: tuple[int, ...]
     below: Mapping[int, list[int]]
     """Hosts by leaf."""
-    nic: Fraction
+    nics: Mapping[int, Fraction]
+    """Rate by host."""
     bundles: Mapping[tuple[int, int], Bundle]
 
 
 def recognise(wiring: Wiring) -> Shape:
     """Return the wiring as a leaf-spine topology; raise `NotLeafSpine` with the reason otherwise.
 
-    Leaves are the switches with hosts, ordered by their first host; spines the other switches, by
-    number. A pair without a link is a failed link, a repeated link a parallel link.
+    Leaves are the switches with hosts, ordered by name or else by their first host; spines the
+    other switches, by number. A pair without a link is a failed link, a repeated link a parallel
+    link.
     """
     tiers = _tiers(wiring)
+    names = dict(enumerate(wiring.names)) or {
+        **{leaf: f"leaf{place}" for place, leaf in enumerate(tiers.leaves)},
+        **{spine: f"spine{place}" for place, spine in enumerate(tiers.spines)},
+        **{host: f"host{host}" for host in wiring.hosts},
+    }
+    usual = _usual_bundles(tiers, all_alike=bool(wiring.names))
     topology: dict[str, object] = {"kind": "leaf_spine", "leaves": len(tiers.leaves)}
-    usual = _usual_bundles(tiers)
     topology |= _spine_fields(tiers, usual)
-    fields, hosts = _host_fields(tiers)
-    topology |= fields
-    topology["nic_rate"] = rate_text(tiers.nic)
-    latencies = [cable.latency for cable in wiring.cables]
-    topology["latency"] = time_text(max(latencies))
-    topology |= _odd_links(tiers, usual)
-    notes = [
-        f"Device numbers: leaves {ranges(list(tiers.leaves))}, spines "
-        f"{ranges(list(tiers.spines))}, hosts {ranges(list(wiring.hosts))}, in this order."
-    ]
-    if len(set(latencies)) > 1:
-        notes.append("The links have different latencies; `latency` is the largest of them.")
+    topology |= _host_fields(tiers, names)
+    notes = []
+    if wiring.names:
+        topology["leaves"] = [names[leaf] for leaf in tiers.leaves]
+        topology["spines"] = [names[spine] for spine in tiers.spines]
+    else:
+        latencies = [cable.latency for cable in wiring.cables]
+        topology["latency"] = time_text(max(latencies))
+        notes.append(
+            f"Device numbers: leaves {ranges(list(tiers.leaves))}, spines "
+            f"{ranges(list(tiers.spines))}, hosts {ranges(list(wiring.hosts))}, in this order."
+        )
+        if len(set(latencies)) > 1:
+            notes.append("The links have different latencies; `latency` is the largest of them.")
+    topology |= _odd_links(tiers, usual, names) | wiring.server_field()
+    hosts = tuple(names[host] for host in sorted(wiring.hosts))
     return Shape(topology=topology, hosts=hosts, notes=tuple(notes))
 
 
@@ -60,7 +72,7 @@ def _tiers(wiring: Wiring) -> _Tiers:
     """Sort the switches into leaves and spines."""
     is_host = set(wiring.hosts)
     leaf_of: dict[int, int] = {}
-    nics = []
+    nics = {}
     fabric = []
     for cable in wiring.cables:
         ends = [end for end in (cable.a, cable.b) if end in is_host]
@@ -71,42 +83,59 @@ def _tiers(wiring: Wiring) -> _Tiers:
         if len(ends) == 2 or host in leaf_of:
             raise NotLeafSpine(f"host {host} is not attached to exactly one switch by one link")
         leaf_of[host] = switch
-        nics.append(cable.rate)
+        nics[host] = cable.rate
     if len(leaf_of) < len(is_host) or not is_host:
         raise NotLeafSpine("a host is not attached to any switch")
-    if len(set(nics)) > 1:
-        raise NotLeafSpine("the links of the hosts have different rates")
     below: defaultdict[int, list[int]] = defaultdict(list)
     for host in sorted(leaf_of):
         below[leaf_of[host]].append(host)
     leaves = tuple(below)
+    if wiring.names:
+        # A real fabric can have a leaf whose servers are all switched off.
+        above = {end for c in fabric if c.a in below or c.b in below for end in (c.a, c.b)}
+        leaves = tuple(each for each in wiring.switches if each in below or each not in above)
     spines = tuple(sorted(set(wiring.switches) - set(leaves)))
-    bundles = _bundles(fabric, set(leaves))
+    bundles = _bundles(fabric, set(leaves), wiring.names)
     if len(bundles) < LEAST_LINKED * len(leaves) * len(spines) or not bundles:
         raise NotLeafSpine("fewer than half of the leaf-spine pairs are linked")
-    return _Tiers(leaves, spines, below, nics[0], bundles)
+    if wiring.names:
+        reach = {frozenset(spine for spine in spines if (leaf, spine) in bundles) for leaf in below}
+        if any(one.isdisjoint(other) for one, other in itertools.combinations(reach, 2)):
+            raise NotLeafSpine("some leaves have no spine in common")
+    return _Tiers(leaves, spines, below, nics, bundles)
 
 
-def _bundles(fabric: list[Cable], leaves: set[int]) -> dict[tuple[int, int], Bundle]:
+def _bundles(
+    fabric: list[Cable], leaves: set[int], names: Sequence[str]
+) -> dict[tuple[int, int], Bundle]:
+    def name(device: int) -> object:
+        return names[device] if names else device
+
     rates: defaultdict[tuple[int, int], list[Fraction]] = defaultdict(list)
     for cable in fabric:
         if (cable.a in leaves) == (cable.b in leaves):
             tier = "leaves" if cable.a in leaves else "switches without hosts"
-            raise NotLeafSpine(f"{cable.a} and {cable.b}, both {tier}, are linked")
+            raise NotLeafSpine(f"{name(cable.a)} and {name(cable.b)}, both {tier}, are linked")
         ends = (cable.a, cable.b) if cable.a in leaves else (cable.b, cable.a)
         rates[ends].append(cable.rate)
     for (leaf, spine), given in rates.items():
         if len(set(given)) > 1:
-            raise NotLeafSpine(f"the parallel links {leaf}-{spine} have different rates")
+            pair = f"{name(leaf)}-{name(spine)}"
+            raise NotLeafSpine(f"the parallel links {pair} have different rates")
     return {ends: (given[0], len(given)) for ends, given in rates.items()}
 
 
-def _usual_bundles(tiers: _Tiers) -> list[Bundle]:
-    """Return the most frequent bundle of each spine; of equally frequent ones, the usual one."""
+def _usual_bundles(tiers: _Tiers, *, all_alike: bool) -> list[Bundle]:
+    """Return the most frequent bundle of each spine; of equally frequent ones, the usual one.
+
+    Named spines are `all_alike`, because `spine_groups` cannot have names.
+    """
     by_spine: defaultdict[int, list[Bundle]] = defaultdict(list)
     for (_, spine), bundle in tiers.bundles.items():
         by_spine[spine].append(bundle)
     everywhere = most_common(list(tiers.bundles.values()))
+    if all_alike:
+        return [everywhere] * len(tiers.spines)
     return [most_common(by_spine[spine], first=everywhere) for spine in tiers.spines]
 
 
@@ -127,24 +156,24 @@ def _spine_fields(tiers: _Tiers, usual: list[Bundle]) -> dict[str, object]:
     return {"spine_groups": groups}
 
 
-def _host_fields(tiers: _Tiers) -> tuple[dict[str, object], tuple[str, ...]]:
-    """Return the field that places the hosts, and the host names by ascending device number."""
-    in_order = [host for leaf in tiers.leaves for host in tiers.below[leaf]]
-    sizes = {len(tiers.below[leaf]) for leaf in tiers.leaves}
-    if len(sizes) == 1 and in_order == list(range(len(in_order))):
-        return {"hosts_per_leaf": sizes.pop()}, tuple(f"host{host}" for host in in_order)
-    named = {
-        f"leaf{place}": [f"host{host}" for host in tiers.below[leaf]]
-        for place, leaf in enumerate(tiers.leaves)
-    }
-    return {"hosts": named}, tuple(f"host{host}" for host in sorted(in_order))
+def _host_fields(tiers: _Tiers, names: Mapping[int, str]) -> dict[str, object]:
+    """Return the fields that place the hosts and give their rates."""
+    below = {names[leaf]: [names[host] for host in tiers.below[leaf]] for leaf in tiers.leaves}
+    in_order = [host for hosts in below.values() for host in hosts]
+    sizes = {len(hosts) for hosts in below.values()}
+    is_regular = len(sizes) == 1 and in_order == [f"host{at}" for at in range(len(in_order))]
+    fields: dict[str, object] = {"hosts_per_leaf": sizes.pop()} if is_regular else {"hosts": below}
+    usual = most_common(list(tiers.nics.values()))
+    fields["nic_rate"] = rate_text(usual)
+    odd = {names[host]: rate_text(rate) for host, rate in tiers.nics.items() if rate != usual}
+    return fields | ({"host_rates": odd} if odd else {})
 
 
-def _odd_links(tiers: _Tiers, usual: list[Bundle]) -> dict[str, object]:
+def _odd_links(tiers: _Tiers, usual: list[Bundle], names: Mapping[int, str]) -> dict[str, object]:
     failed, overrides = [], []
-    for i, leaf in enumerate(tiers.leaves):
+    for leaf in tiers.leaves:
         for k, spine in enumerate(tiers.spines):
-            link: dict[str, object] = {"leaf": f"leaf{i}", "spine": f"spine{k}"}
+            link: dict[str, object] = {"leaf": names[leaf], "spine": names[spine]}
             bundle = tiers.bundles.get((leaf, spine))
             if bundle is None:
                 failed.append(link)

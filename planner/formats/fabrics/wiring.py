@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import TypeVar
 
@@ -26,6 +26,19 @@ class Wiring:
     hosts: tuple[int, ...]
     switches: tuple[int, ...]
     cables: tuple[Cable, ...]
+    names: Sequence[str] = ()
+    """The name of each device, by its number; empty where the file has only numbers."""
+    servers: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    """With `names`: the hosts that are the ports of each server, in rail order."""
+
+    def server_field(self) -> dict[str, object]:
+        """Return the field `servers` of a topology, which leaves out those with one port."""
+        listed = {
+            server: [self.names[port] for port in ports]
+            for server, ports in self.servers.items()
+            if len(ports) > 1
+        }
+        return {"servers": listed} if listed else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +54,9 @@ class Shape:
     notes: tuple[str, ...] = ()
 
     @property
-    def is_leaf_spine(self) -> bool:
-        """Whether the topology is a leaf-spine fabric (else a graph)."""
-        return self.topology["kind"] == "leaf_spine"
+    def runs_collectives(self) -> bool:
+        """Whether the topology has hosts; the nodes of a graph that declares none all forward."""
+        return self.topology["kind"] == "leaf_spine" or "hosts" in self.topology
 
 
 def most_common(values: Sequence[Value], first: Value | None = None) -> Value:

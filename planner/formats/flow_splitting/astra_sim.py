@@ -8,10 +8,9 @@ example `0 256 400Gbps 0.0005ms 0`.
 from pathlib import Path
 
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.fabrics.general import as_graph
-from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
+from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.units import read_rate, read_time
-from planner.formats.fabrics.wiring import Cable, Shape, Wiring
+from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -48,7 +47,7 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     wiring, lossy = _read_wiring(file)
     file.stop_if_faulty()
-    shape = _shape(wiring)
+    shape = shape_of(wiring)
     workload, comment = default_workload(shape, options)
     notes = list(shape.notes)
     if lossy:
@@ -62,13 +61,6 @@ def read(source: Path, options: Options) -> InstanceData:
         "workload": workload,
     }
     return InstanceData(values, header=notes, comments={"workload": comment})
-
-
-def _shape(wiring: Wiring) -> Shape:
-    try:
-        return recognise(wiring)
-    except NotLeafSpine as reason:
-        return as_graph(wiring, notes=(f"Not a leaf-spine fabric: {reason}.",))
 
 
 def _read_wiring(file: Source) -> tuple[Wiring, int]:

@@ -7,8 +7,7 @@ from fractions import Fraction
 from pathlib import Path
 
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.fabrics.general import as_graph
-from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
+from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.units import size_text
 from planner.formats.flow_splitting.fabrics.htsim_cm import Matrix, read_connections
 from planner.formats.flow_splitting.fabrics.htsim_topo import FatTree, read_topo
@@ -58,10 +57,7 @@ def read(source: Path, options: Options) -> InstanceData:
     elif "round" in options:
         fix = "Name the .cm file with `connections`, or leave `round` out."
         raise options.refuse("round", "there are no connections", fix)
-    try:
-        shape = recognise(tree.wiring)
-    except NotLeafSpine:
-        shape = as_graph(tree.wiring, name=tree.name)
+    shape = shape_of(tree.wiring, name=tree.name)
     workload, comment = (
         default_workload(shape, options) if matrix is None else _flows(matrix, options)
     )

@@ -1,0 +1,207 @@
+"""From the cables of a real fabric to a cluster description or an instance, with a report."""
+
+import logging
+import re
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from fractions import Fraction
+from pathlib import Path
+
+from planner.formats.fabrics import outputs
+from planner.formats.fabrics.default_workload import CHOICES, OPTIONS, default_workload
+from planner.formats.fabrics.general import shape_of
+from planner.formats.fabrics.hosts import hostlist
+from planner.formats.fabrics.inventory import Inventory, take_inventory
+from planner.formats.fabrics.links import RATES, Link, last_line
+from planner.formats.fabrics.report import Finding, findings, summary, usual_ports
+from planner.formats.fabrics.tables import LARGEST_TABLES, read_tables
+from planner.formats.fabrics.units import rate_text
+from planner.formats.fabrics.wiring import Shape
+from planner.formats.options import Options
+from planner.formats.source import Source
+from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import shorten
+from planner.models.base.readable import counted
+
+PROBLEMS = ("flow_splitting", "rank_placement")
+MOST_POOLS = 16
+
+FABRIC_OPTIONS = {
+    "workload": (
+        "write an instance with this traffic: training, or a collective with one rank per port: "
+        "all_to_all, ring, halving_doubling, direct or auto (default: write a cluster description)"
+    ),
+    "size": OPTIONS["size"],
+    "exclude": "ports to leave out, by words of their description, such as storage*,mlx5_8",
+    **outputs.TRAINING_OPTIONS,
+    "problem": "training: flow_splitting or rank_placement (default: flow_splitting)",
+    **outputs.CLUSTER_OPTIONS,
+}
+INFINIBAND_OPTIONS = {
+    "tables": (
+        "the file with the forwarding tables, from dump_fts, ibroute or OpenSM; plain, .gz or .xz, "
+        f"up to {LARGEST_TABLES // 2**20} MiB unpacked"
+    ),
+    **FABRIC_OPTIONS,
+}
+
+_SERVICE_NAME = re.compile(
+    r"stor|login|master|frontend|admin|mgmt|ufm|weka|gpfs|lustre|beegfs|ceph"
+    r"|(?<![a-z])(oss|mds|nfs|nsd|ddn|vast|head|gw)(?![a-z])",
+    re.IGNORECASE,
+)
+
+log = logging.getLogger(__name__)
+
+
+def fabric_data(
+    file: Source,
+    cables: Sequence[Link],
+    options: Options,
+    *,
+    doubts: Sequence[Finding] = (),
+    rate_of: Callable[[str], Fraction] = RATES.__getitem__,
+    protocol: str = "ib",
+) -> InstanceData:
+    """Return what the options ask for, with the report as its header, and log the report briefly.
+
+    Parameters
+    ----------
+    file, cables
+        The dump, and each of its cables once.
+    options
+        `FABRIC_OPTIONS` or `INFINIBAND_OPTIONS`.
+    doubts
+        What the reader of the file has found; findings without items are ignored.
+    rate_of
+        Gives the bit/s of a link's `speed`.
+    protocol
+        Of the NICs in a cluster description, and the name of its fabric.
+    """
+    fabric = take_inventory(cables, rate_of, options)
+    if not fabric.wiring.hosts:
+        fix = "Check that the file is complete, and that the options leave some servers."
+        file.stop(
+            "import-unsupported", "no server is cabled to a switch", fix, line=last_line(file)
+        )
+    shape = shape_of(fabric.wiring)
+    topology = dict(shape.topology)
+    found = [*(doubt for doubt in doubts if doubt.items), *findings(fabric)]
+    origin = {"name": file.path.stem, "source": file.name}
+    if "tables" in options:
+        tables = Path(options.text("tables", ""))
+        topology["forwarding"], irregular = read_tables(tables, fabric)
+        found += irregular
+        origin["source"] += f", {tables.name}"
+    header = [summary(fabric), *shape.notes]
+    for finding in found:
+        header += ["", *finding.full()]
+
+    workload = options.choice("workload", (*CHOICES, "training"), "auto")
+    if workload != "training":
+        outputs.refuse_unused(
+            options, ["problem", *outputs.JOB_OPTIONS], "with `workload=training`"
+        )
+    if workload == "training" or "workload" not in options:
+        outputs.refuse_unused(options, ["size"], "to a collective `workload`")
+    if "workload" in options:
+        outputs.refuse_unused(options, outputs.CLUSTER_OPTIONS, "without `workload`")
+    log.warning("%s", header[0])
+    for finding in found:
+        log.warning("warning: %s", finding.brief())
+
+    if "workload" not in options:
+        pools, comment = _pools(fabric, options, protocol)
+        fields = origin | {"fabrics": {protocol: topology}}
+        return outputs.cluster_data(
+            options, pools, fields, header=header, comments={"pools": comment}
+        )
+    traffic, comment = (
+        _training(fabric, options)
+        if workload == "training"
+        else _collective(fabric, shape, options)
+    )
+    values = {
+        "problem": options.choice("problem", PROBLEMS, PROBLEMS[0]),
+        "schema_version": 1,
+        **origin,
+        "topology": topology,
+        "workload": traffic,
+    }
+    return InstanceData(values, header=header, comments={"workload": comment})
+
+
+def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict[str, object], str]:
+    wiring = fabric.wiring
+    ranks = [wiring.names[port] for name in fabric.selected for port in wiring.servers[name]]
+    return default_workload(shape, options, ranks)
+
+
+def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], str]:
+    if fabric.selected:
+        return outputs.training_workload(options, fabric.selected), ""
+    alike = next(iter(_compute_nodes(fabric, options).values()))
+    return outputs.training_workload(options, alike), _assumed(fabric, alike)
+
+
+def _pools(
+    fabric: Inventory, options: Options, protocol: str
+) -> tuple[list[dict[str, object]], str]:
+    """Return the fields of the pools, and a comment on which servers they hold."""
+    groups = list(_compute_nodes(fabric, options).items())
+    if fabric.selected and len(groups) > MOST_POOLS:
+        message = f"the servers have {len(groups)} combinations of port count and rate"
+        raise options.refuse("hosts", message, f"Select servers of at most {MOST_POOLS}.")
+    del groups[MOST_POOLS:]
+    pools: list[dict[str, object]] = []
+    for (count, rate), names in groups:
+        nic = {
+            "fabric": protocol,
+            "protocol": protocol,
+            "count": count,
+            "bandwidth": rate_text(rate),
+        }
+        name = f"ports{count}-{float(rate) / 1e9:.4g}G" if pools else "main"
+        pools.append({"name": name, "hosts": hostlist(names), "nics": [nic]})
+    members = [name for _, names in groups for name in names]
+    return pools, "" if fabric.selected else _assumed(fabric, members)
+
+
+def _compute_nodes(fabric: Inventory, options: Options) -> dict[tuple[int, Fraction], list[str]]:
+    """Return the servers by port count and slowest rate, the group with most ports first.
+
+    Unless the user selects them, they are the named servers that have more than half of the usual
+    ports, and whose names do not suggest storage or management.
+    """
+    servers = fabric.wiring.servers
+    usual = usual_ports(fabric)
+    named = [name for name in servers if name not in fabric.unnamed]
+    large = [name for name in named if 2 * len(servers[name]) > usual]
+    likely = [name for name in large if not _SERVICE_NAME.search(name)]
+    if 2 * len(likely) < len(large):  # The GPU nodes are called `storm01`, say.
+        likely = large
+    if not (fabric.selected or likely):
+        fix = "Use `ibnetdiscover --node-name-map`, or import with `workload=all_to_all`."
+        raise options.refuse("hosts", "no port has the name of a server", fix)
+    cables = fabric.host_cables()
+    groups = defaultdict(list)
+    for name in fabric.selected or likely:
+        slowest = min(cables[port][0].rate for port in servers[name])
+        groups[len(servers[name]), slowest].append(name)
+    return dict(sorted(groups.items(), key=lambda group: -group[0][0] * len(group[1])))
+
+
+def _assumed(fabric: Inventory, chosen: Sequence[str]) -> str:
+    """Log which servers were taken as GPU nodes without being selected; return it as a comment."""
+    taken = {*chosen, *fabric.unnamed}
+    others = hostlist(name for name in fabric.wiring.servers if name not in taken)
+
+    def sentence(fit: Callable[[str], str]) -> str:
+        left = [fit(others)] if others else []
+        left += ["the unnamed ports"] if fabric.unnamed else []
+        text = f"took {counted(len(chosen), 'server')} as GPU nodes ({fit(hostlist(chosen))})"
+        text += f", and not {' or '.join(left)}" if left else ""
+        return f"{text}. The option `hosts` selects others."
+
+    log.warning("warning: %s", sentence(shorten))
+    return f"The import {sentence(str)}"

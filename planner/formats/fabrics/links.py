@@ -1,0 +1,150 @@
+"""The lines of a fabric dump as links between ports, and the check that both ends agree."""
+
+import re
+from collections.abc import Iterator, Sequence
+from fractions import Fraction
+from typing import Literal, NamedTuple
+
+from planner.formats.source import Source
+from planner.loading.words import quote
+
+Kind = Literal["switch", "adapter", "router"]
+
+LANE_RATES = {
+    "SDR": Fraction(2),
+    "DDR": Fraction(4),
+    "QDR": Fraction(8),
+    "FDR10": Fraction(10),
+    "FDR": Fraction("14.0625") * 64 / 66,
+    "EDR": Fraction(25),
+    "HDR": Fraction(50),
+    "NDR": Fraction(100),
+    "XDR": Fraction(200),
+}
+"""Gbit/s of data on one InfiniBand lane, after line coding."""
+RATES = {
+    f"{width}x{speed}": width * lane * 10**9
+    for speed, lane in LANE_RATES.items()
+    for width in (1, 2, 4, 8, 12)
+}
+"""Bit/s of a link such as `4xNDR`."""
+AGAIN = "Dump it again, and copy the whole file without editing it."
+LONGEST_LINE = 1000
+
+_NOISE = re.compile(
+    r"#|\$ |\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"
+    r"|\[?[\w.-]+@[\w.-]+[: ].*[$#]"
+)
+"""Comments, the tools' messages on stderr, and shell prompts."""
+
+
+class End(NamedTuple):
+    """One port of a device."""
+
+    kind: Kind
+    device: str
+    """The identity: a GUID in 16 hexadecimal digits (of an adapter, its port's), or a name."""
+    port: str
+    description: str
+    lid: int = 0
+    """InfiniBand address; 0 if there is none."""
+
+    def __str__(self) -> str:
+        return f"port {self.port} of {quote(self.description or self.device)}"
+
+
+class Link(NamedTuple):
+    """A cable, as one line of the file describes it."""
+
+    near: End
+    far: End
+    speed: str
+    """`4xNDR`, or a rate with its unit."""
+    line: int
+
+
+def guid(digits: str) -> str:
+    """Return a hexadecimal GUID in one spelling."""
+    return digits.lower().zfill(16)
+
+
+def is_noise(line: str) -> bool:
+    """Return whether a line without leading blanks is no part of the dump."""
+    return not line or _NOISE.match(line) is not None
+
+
+def dump_lines(file: Source, first: str) -> Iterator[tuple[int, str]]:
+    """Yield the number and text of each line, from the first that starts with the pattern."""
+    start = re.compile(first)
+    has_started = False
+    for number, raw in enumerate(file.text.split("\n"), start=1):
+        line = raw.strip()[:LONGEST_LINE]
+        has_started = has_started or start.match(line) is not None
+        if has_started and not is_noise(line):
+            yield number, line
+
+
+def last_line(file: Source) -> int:
+    """Return the number of the last line that is not blank."""
+    return file.text.rstrip().count("\n") + 1
+
+
+def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Link]]:
+    """Return each cable once, and those of them that are listed from one end only.
+
+    Raises `InputError` (`import-reference`) at the first line that contradicts an earlier one.
+    """
+    at_port: dict[tuple[str, str], Link] = {}
+    cables: dict[int, Link] = {}
+    confirmed = set()
+    for link in links:
+        near = (link.near.device, link.near.port)
+        far = (link.far.device, link.far.port)
+        earlier = at_port.get(near) or at_port.get(far)
+        if earlier is None:
+            at_port[near] = at_port[far] = cables[link.line] = link
+            continue
+        listed = [(end.device, end.port) for end in (earlier.near, earlier.far)]
+        message = None
+        if near not in listed or far not in listed:
+            message = (
+                f"{link.near} is cabled to {link.far}, but line {earlier.line} cables "
+                f"{earlier.near} to {earlier.far}"
+            )
+        elif len({each.speed.replace("FDR10", "QDR") for each in (link, earlier)}) > 1:
+            message = f"the link is {link.speed} here, and {earlier.speed} in line {earlier.line}"
+        if message is not None:
+            fix = "Correct one of the lines, or dump the fabric again."
+            file.stop("import-reference", message, fix, line=link.line)
+        # FDR10 is a vendor's extension: a port that cannot be asked about it shows QDR.
+        if link.speed.endswith("FDR10"):
+            cables[earlier.line] = cables[earlier.line]._replace(speed=link.speed)
+        if near == listed[1]:
+            confirmed.add(earlier.line)
+            # A node name map is applied to the peer of a line, but not to an adapter's heading.
+            described = earlier.near._replace(description=link.far.description)
+            if described != earlier.near:
+                cables[earlier.line] = cables[earlier.line]._replace(near=described)
+    if not cables:
+        fix = "Check that the file is the complete output of the program."
+        file.stop("import-syntax", "the file lists no cables", fix, line=last_line(file))
+    return list(cables.values()), [link for line, link in cables.items() if line not in confirmed]
+
+
+def check_speed(file: Source, link: Link) -> Link:
+    """Return an InfiniBand link; raises `InputError` (`import-syntax`) for an unknown speed."""
+    if link.speed not in RATES:
+        fix = f"Known speeds: {', '.join(LANE_RATES)}. Old tools print `???` for newer ones."
+        message = f"{quote(link.speed)} is not a link width and speed"
+        file.stop("import-syntax", message, fix, line=link.line)
+    return link
+
+
+def refuse_one_ended(file: Source, links: Sequence[Link]) -> None:
+    """Raise `InputError` (`import-reference`) if there are links whose other end is not listed."""
+    if links:
+        message = (
+            f"the dump is incomplete: it ends at line {last_line(file)} without listing "
+            f"{links[0].far}, which this line refers to"
+        )
+        file.stop("import-reference", message, AGAIN, line=links[0].line)
