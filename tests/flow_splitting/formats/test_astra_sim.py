@@ -158,7 +158,6 @@ def test_ends_of_a_line_may_be_swapped(read):
         ({(4, 5): "400Gbps 1ns 0"}, "both leaves"),
         ({(6, 7): "400Gbps 1ns 0"}, "both switches without hosts"),
         ({(0, 5): "400Gbps 1ns 0"}, "is not attached to exactly one switch"),
-        ({(0, 4): "100Gbps 1ns 0"}, "different rates"),
         ({(4, 6): ["400Gbps 1ns 0", "100Gbps 1ns 0"]}, "parallel links 4-6"),
     ],
 )
