@@ -26,7 +26,7 @@ from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.proofs.counting import end_groups, group_time
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
+from planner.models.flow_splitting.traffic import Step, leaf_demand
 from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -122,8 +122,9 @@ def _loads(instance: FlowSplitting, step: Step, side: str) -> tuple[FloatArray, 
         demand = leaf_demand(traffic, fabric.leaves)
         links = fabric.up_total if side == "out" else fabric.down_total
         return demand.sum(axis=1 if side == "out" else 0), links.sum(axis=1)
-    if network is None or isinstance(traffic, AllPairs):
-        raise ValueError("the view has neither a fabric nor a graph with listed flows")
+    if network is None:
+        raise ValueError("the view has no network")
+    traffic = step.between_nodes
     end, arc = (traffic.source, network.tail) if side == "out" else (traffic.target, network.head)
     crossing = traffic.crosses
     load = sum_by(end[crossing], traffic.size[crossing], network.nodes)

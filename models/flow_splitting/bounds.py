@@ -17,7 +17,7 @@ from planner.models.flow_splitting.proofs.metric import (
 from planner.models.flow_splitting.proofs.pairs import pair_time
 from planner.models.flow_splitting.proofs.part_count import parts_bound
 from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
+from planner.models.flow_splitting.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
 
 __all__ = [
@@ -81,12 +81,12 @@ def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
     if view.fabric is not None and view.fabric.is_tiered:
         routes, whole = Routes(view.fabric, step.flows), view.splitting == "whole"
         return max(route_metric(routes, length, whole=whole), nic_bound(view, step))
-    if view.network is None or isinstance(step.traffic, AllPairs):
+    if view.network is None:
         raise ValueError("a fabric has lengths by leaf and spine, not by arc")
-    bound = arc_metric(view.network, step.traffic, length, whole=view.splitting == "whole")
+    bound = arc_metric(view.network, step.between_nodes, length, whole=view.splitting == "whole")
     if bound is None:
         raise ValueError("no arc has a length above zero")
-    return bound
+    return max(bound, nic_bound(view, step))
 
 
 def best_simple_proof(view: View, step: Step) -> DegreeProof | CountingProof:

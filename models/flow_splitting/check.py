@@ -64,7 +64,7 @@ def check_certificate(
     if isinstance(certificate, UnreachableCertificate):
         return _check_unreachable(instance, certificate)
     view = instance.view
-    name = "completion_time" if view.network is None else "max_utilisation"
+    name = view.objective
     if len(certificate.steps) != len(view.steps):
         where = f"there are {len(certificate.steps)} proofs for {len(view.steps)} steps"
         return CheckedBound(bounds={}, violations=(certificate_fault("certificate-shape", where),))

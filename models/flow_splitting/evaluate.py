@@ -22,14 +22,18 @@ from planner.models.flow_splitting.evaluation.outcome import Outcome, Setting
 from planner.models.flow_splitting.evaluation.parts import UNKNOWN, Parts, add, whole_flows
 from planner.models.flow_splitting.evaluation.paths import evaluate_arcs, evaluate_paths
 from planner.models.flow_splitting.evaluation.rules import rule_loads, why_not
+from planner.models.flow_splitting.graph_plans import plan_of_step
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import list_parts
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
+    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
+    GraphPlan,
+    PathsByStepPlan,
     Rule,
     RulePlan,
     TieredPlan,
@@ -53,7 +57,7 @@ VIOLATIONS = {
 def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     """Return the objectives, metrics and violations of a plan.
 
-    The first objective is the completion time (on graphs: the maximum utilisation), in
+    The first objective is the completion time (or the maximum utilisation), in
     `instance.view.unit`; then follow parts, split flows and most parts of one flow. A figure that
     the plan does not tell, or that does not exist because traffic stands on a missing link, is
     `None`.
@@ -75,7 +79,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         steps = (replace(each, busiest=replace(each.busiest, every=None)) for each in steps)
     outcomes = list(steps)
     violations = (*faults, *(fault for outcome in outcomes for fault in outcome.violations))
-    if on_graph:
+    if setting.view.objective == "max_utilisation":
         found = _on_graph(instance, setting, outcomes[0], violations)
     else:
         found = _on_fabric(instance, setting, outcomes, violations or _over_budget(setting, plan))
@@ -115,10 +119,11 @@ def heaviest_step(instance: FlowSplitting, plan: FlowPlan) -> tuple[int, Busiest
 
 def _outcomes(setting: Setting, plan: FlowPlan) -> tuple[list[Violation], Iterable[Outcome]]:
     steps = setting.steps
-    if isinstance(plan, ExplicitPathsPlan):
-        return [], [evaluate_paths(setting, plan, _listed(steps[0].traffic))]
-    if isinstance(plan, AggregatedArcsPlan):
-        return [], [evaluate_arcs(setting, plan, _listed(steps[0].traffic))]
+    if isinstance(plan, GraphPlan):
+        faults: list[Violation] = []
+        if isinstance(plan, PathsByStepPlan | ArcsByStepPlan):
+            faults, _ = rows_by_step(setting, plan)
+        return faults, [_evaluate_on_graph(setting, plan, step) for step in range(len(steps))]
     if isinstance(plan, RulePlan):
         faults = list(rule_count_faults(setting, plan))
         rules = [*plan.rules, *[None] * len(steps)][: len(steps)]
@@ -135,13 +140,38 @@ def _listed(traffic: Traffic) -> Flows:
     return traffic.list_flows() if isinstance(traffic, AllPairs) else traffic
 
 
-def _evaluate_listed(setting: Setting, plan: ExplicitPlan, step: int, rows: IntArray) -> Outcome:
+def _unlistable(setting: Setting, step: int) -> Outcome | None:
+    """Return the outcome of a plan that lists flows, if the step has too many for that."""
     traffic = setting.steps[step].traffic
-    if isinstance(traffic, AllPairs) and len(traffic) > LISTABLE:
-        where = f"{setting.labels.step(step)} has {len(traffic)} flows, too many to list"
-        violation = Violation(code="plan-kind", constraint="plan.kind", where=where)
-        return Outcome(Busiest(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
-    return evaluate_explicit(setting, plan, step, rows, _listed(traffic))
+    if not isinstance(traffic, AllPairs) or len(traffic) <= LISTABLE:
+        return None
+    where = f"{setting.labels.step(step)} has {len(traffic)} flows, too many to list"
+    violation = Violation(code="plan-kind", constraint="plan.kind", where=where)
+    return Outcome(Busiest(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
+
+
+def _evaluate_listed(setting: Setting, plan: ExplicitPlan, step: int, rows: IntArray) -> Outcome:
+    return _unlistable(setting, step) or evaluate_explicit(
+        setting, plan, step, rows, _listed(setting.steps[step].traffic)
+    )
+
+
+def _evaluate_on_graph(setting: Setting, plan: GraphPlan, number: int) -> Outcome:
+    step = setting.steps[number]
+    own = plan_of_step(plan, number)
+    if isinstance(own, AggregatedArcsPlan):
+        outcome = evaluate_arcs(setting, own, step.between_nodes)
+    else:
+        outcome = _unlistable(setting, number) or evaluate_paths(setting, own, step.flows, number)
+    if len(setting.steps) == 1:
+        return outcome
+    # Entries and nodes are named without their step.
+    label = setting.labels.step(number)
+    violations = (
+        each.model_copy(update={"where": f"{label}, {each.where.removeprefix(label + ', ')}"})
+        for each in outcome.violations
+    )
+    return replace(outcome, violations=tuple(violations))
 
 
 def _evaluate_rule(setting: Setting, step: int, rule: Rule | None) -> Outcome:
@@ -173,8 +203,7 @@ def _objectives(
 
 def _unknown(setting: Setting, *violations: Violation) -> Evaluation:
     """Return the evaluation of a plan that cannot be read against the instance."""
-    name = "completion_time" if setting.view.network is None else "max_utilisation"
-    objectives = _objectives(setting, name, None, UNKNOWN)
+    objectives = _objectives(setting, setting.view.objective, None, UNKNOWN)
     return Evaluation(objectives=objectives, metrics={}, violations=violations)
 
 
@@ -219,7 +248,9 @@ def _on_fabric(
     parts = add([outcome.parts for outcome in outcomes])
     busiest = max((outcome.busiest for outcome in outcomes), key=lambda found: found.theta or 0.0)
     startup = math.fsum(step.repeat * startup_time(instance, step) for step in steps)
-    alpha_beta = None if instance.is_normalised or total is None else startup + total
+    # The latency of a graph depends on the paths, and is not computed.
+    has_startup = not instance.is_normalised and setting.view.fabric is not None
+    alpha_beta = startup + total if has_startup and total is not None else None
     metrics: dict[str, Metric] = {
         "theta": theta,
         "nic_time": nic,

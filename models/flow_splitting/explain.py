@@ -51,7 +51,7 @@ def _causes(
 ) -> Iterator[Reason]:
     """Yield why links need longer than NICs, steps with one cause together."""
     view = instance.view
-    # A graph has one step, whose time is the objective.
+    # A graph without hosts has one step, whose time is the objective.
     figures = found.metrics.get("step_times", [found.objective.value])
     times = np.array(figures, dtype=np.float64).tolist()
     proofs = certificate.steps if isinstance(certificate, BoundsCertificate) else ()
@@ -112,7 +112,8 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
             message=message + (others if hosts[1:] else ""),
         )
     where = hosts[0] if len(hosts) == 1 else "NICs"
-    return Reason(code="busiest", constraint="topology.nic_rate", where=where, message=message)
+    field = "nic_rate" if isinstance(topology, LeafSpine) else "links"
+    return Reason(code="busiest", constraint=f"topology.{field}", where=where, message=message)
 
 
 def _link_reason(found: Evaluation) -> list[Reason]:
@@ -133,7 +134,8 @@ def _busiest_hosts(instance: FlowSplitting) -> list[str]:
     """Return the hosts that bind the step whose NICs need longest."""
     view, topology = instance.view, instance.topology
     step = max(view.steps, key=lambda each: each.repeat * (nic_time(view, each) or 0.0))
-    if view.fabric is None or view.fabric.nic is None or not isinstance(topology, LeafSpine):
+    rates = view.nic_rates
+    if rates is None:
         return []
-    times, names = host_times(step.traffic, view.fabric), topology.host_names()
+    times, names = host_times(step.traffic, rates), topology.host_names()
     return [names[int(host)] for host in np.flatnonzero(times >= times.max() * (1 - COMBINATORIAL))]

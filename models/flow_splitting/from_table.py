@@ -3,6 +3,7 @@
 import re
 from collections import defaultdict
 from itertools import pairwise
+from typing import Any
 
 import numpy as np
 
@@ -14,9 +15,11 @@ from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
+    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
+    PathsByStepPlan,
     TieredPlan,
 )
 from planner.models.flow_splitting.table import table as table_of
@@ -35,7 +38,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     if len(view.steps) > 1:
         step = table.positions("step", [each.label for each in view.steps])
     if view.network is not None:
-        return _on_graph(instance, view.network, table, labels)
+        return _on_graph(instance, view.network, table, labels, step)
     if "from leaf" in table:
         amounts = {
             "step": step,
@@ -112,7 +115,7 @@ def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) 
 
 
 def _on_graph(
-    instance: FlowSplitting, network: ArcNetwork, table: EditedTable, labels: Labels
+    instance: FlowSplitting, network: ArcNetwork, table: EditedTable, labels: Labels, step: IntArray
 ) -> ExplicitPathsPlan | AggregatedArcsPlan:
     arcs_between = defaultdict(list)
     for arc, (tail, head) in enumerate(zip(network.tail, network.head, strict=True)):
@@ -128,20 +131,28 @@ def _on_graph(
         return arcs[0]
 
     size = table.numbers("size", size_unit(instance))
+    has_one_step = len(instance.view.steps) == 1
     if "path" not in table:
         links = zip(table.texts("link from"), table.texts("link to"), strict=True)
-        return AggregatedArcsPlan(
-            source=table.positions("source", labels.ends),
+        amounts = AggregatedArcsPlan(
+            # The receiving half of a host repeats its name, and is no source.
+            source=table.positions("source", list(dict.fromkeys(labels.ends))),
             arc=np.array([arc_of(row, "link to", ends) for row, ends in enumerate(links)]),
             size=size,
         )
+        return amounts if has_one_step else ArcsByStepPlan(step=step, **_columns(amounts))
     paths = [
         [arc_of(row, "path", ends) for ends in pairwise(hops)]
         for row, hops in enumerate(_hops(table))
     ]
-    return ExplicitPathsPlan(
-        flow=_flows(instance, table, np.zeros(len(table), dtype=np.int64)),
+    parts = ExplicitPathsPlan(
+        flow=_flows(instance, table, step),
         size=size,
         path_start=np.cumsum([0, *map(len, paths)]),
         arcs=np.array([arc for path in paths for arc in path]),
     )
+    return parts if has_one_step else PathsByStepPlan(step=step, **_columns(parts))
+
+
+def _columns(plan: ExplicitPathsPlan | AggregatedArcsPlan) -> dict[str, Any]:
+    return {name: column for name, column in plan if name != "kind"}

@@ -21,8 +21,8 @@ from planner.models.topologies.fabrics.servers import job_notes, server_ports
 class FlowSplitting(Instance):
     """Split and route the flows of `workload` on `topology`.
 
-    On fabrics the objective is the completion time: the sum over steps of the time that the busiest
-    link or NIC needs. On graphs it is the maximum link utilisation (MLU).
+    On fabrics and graphs with hosts the objective is the completion time: the sum over steps of the
+    time that the busiest link or NIC needs. Otherwise it is the maximum link utilisation (MLU).
     """
 
     problem: Literal["flow_splitting"]
@@ -59,6 +59,7 @@ class FlowSplitting(Instance):
         else:
             arcs = 2 * len(topology.links) + len(topology.arcs)
             sizes = [counted(len(topology.node_names()), "node"), counted(arcs, "arc")]
+            sizes += [counted(len(topology.hosts), "host")] if topology.hosts else []
         if topology.failed_links:
             sizes.append(counted(len(topology.failed_links), "failed link"))
         flows = sum(step.repeat * len(step.traffic) for step in steps)

@@ -77,7 +77,7 @@ def list_parts(view: View, plan: FabricPlan) -> list[StepParts]:
     if list(shape_faults(plan)):
         raise CapabilityError("the columns of the plan do not fit together; evaluate it first")
     fabric = view.fabric
-    flows = [_flows(step) for step in view.steps]
+    flows = [listed_flows(step) for step in view.steps]
     if isinstance(plan, ExplicitPlan):
         _check_numbers(plan, flows, fabric)
         return [_explicit(plan, number, listed) for number, listed in enumerate(flows)]
@@ -88,7 +88,8 @@ def list_parts(view: View, plan: FabricPlan) -> list[StepParts]:
     return [_ruled(rule, listed, fabric) for rule, listed in zip(plan.rules, flows, strict=True)]
 
 
-def _flows(step: Step) -> Flows:
+def listed_flows(step: Step) -> Flows:
+    """Return the flows of a step; raises `CapabilityError` if they are too many to list."""
     traffic = step.traffic
     if len(traffic) > LISTABLE:
         message = (

@@ -21,13 +21,16 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     on_graph = rng.random() < 0.2
     topology = _graph(rng) if on_graph else _fabric(rng)
     workload = _graph_workload(rng, topology) if on_graph else _fabric_workload(rng, topology)
+    splitting = str(rng.choice(["free", "free", "equal", "whole"]))
+    if on_graph and rng.random() < 0.5:
+        topology, workload = _with_hosts(rng, topology)
     return {
         "problem": "flow_splitting",
         "schema_version": 1,
         "name": "sample",
         "units": "normalised",
         "topology": topology,
-        "workload": {"splitting": str(rng.choice(["free", "free", "equal", "whole"])), **workload},
+        "workload": {"splitting": splitting, **workload},
     }
 
 
@@ -123,6 +126,24 @@ def _graph(rng: np.random.Generator) -> dict[str, Any]:
         for a, b in [*ring, *chords]
     ]
     return {"kind": "graph", "nodes": nodes, "links": links}
+
+
+def _with_hosts(
+    rng: np.random.Generator, graph: dict[str, Any]
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the graph with hosts of one or two cables, and a workload among them."""
+    switches = [f"node{node}" for node in range(graph["nodes"])]
+    hosts = [f"host{host}" for host in range(int(rng.integers(2, 5)))]
+    cables = [
+        {"a": host, "b": str(switch), "rate": float(rng.choice([1.0, 2.0, 4.0]))}
+        for host in hosts
+        for switch in rng.choice(switches, int(rng.choice([1, 1, 2])))
+    ]
+    topology = graph | {"nodes": switches + hosts, "hosts": hosts, "links": graph["links"] + cables}
+    if rng.random() < 0.5:
+        return topology, {"collective": _collective(rng, len(hosts))}
+    ends = _ends(rng, len(hosts), int(rng.integers(1, 5)))
+    return topology, {"flows": _messages(rng, "host", ends)}
 
 
 def _graph_workload(rng: np.random.Generator, graph: dict[str, Any]) -> dict[str, Any]:

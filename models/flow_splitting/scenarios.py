@@ -63,7 +63,7 @@ def _working(instance: FlowSplitting) -> Iterator[_Link]:
         return
     fabric, network, labels = instance.view.fabric, instance.view.network, Labels(instance)
     if network is not None:
-        for pair in np.unique(np.sort([network.tail, network.head], axis=0).T, axis=0).tolist():
+        for pair in np.unique(np.sort(instance.view.arc_ends()), axis=0).tolist():
             a, b = (labels.ends[node] for node in pair)
             yield _Link((a, b), "failed_links", {"a": a, "b": b})
         return

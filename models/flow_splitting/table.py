@@ -10,6 +10,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.table import Column, Table, pick
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.evaluation.rules import rule_spines
+from planner.models.flow_splitting.graph_plans import step_column
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
@@ -39,7 +40,8 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
     """
     view, labels = instance.view, Labels(instance)
     if isinstance(plan, ExplicitPathsPlan) and view.network is not None:
-        return Table("parts", len(plan.size), _paths(instance, view.network, plan, labels))
+        make = _paths(instance, view.network, plan, labels)
+        return Table("parts", len(plan.size), make, _within_racks(instance))
     if isinstance(plan, AggregatedArcsPlan) and view.network is not None:
         return Table("amounts", len(plan.size), _arcs(instance, view.network, plan, labels))
     if isinstance(plan, AggregatedPlan):
@@ -48,7 +50,7 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         make = _parts(instance, plan, labels)
         return Table("parts", len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
-        ends = np.cumsum([_count(step.traffic, view.fabric.leaves) for step in view.steps])
+        ends = np.cumsum([_count(step.traffic) for step in view.steps])
         make = _ruled(instance, view.fabric, plan, labels, ends)
         return Table("flows", int(ends[-1]), make, _within_racks(instance))
     return Table("parts", 0, lambda _: [])
@@ -57,9 +59,9 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
 def _within_racks(instance: FlowSplitting) -> str:
     """Say how many parts are flows without a spine; nothing where there are none."""
     view = instance.view
-    if view.fabric is None or view.fabric.port is not None:
+    if view.fabric is not None and view.fabric.port is not None:
         return ""
-    local = sum(len(step.traffic) - _count(step.traffic, view.fabric.leaves) for step in view.steps)
+    local = sum(len(step.traffic) - _count(step.traffic) for step in view.steps)
     return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
 
 
@@ -111,7 +113,7 @@ def _paths(
         return " > ".join(labels.ends[node] for node in nodes)
 
     def make(rows: IntArray) -> list[Column]:
-        columns = _flows(instance, labels, np.zeros_like(rows), plan.flow[rows])
+        columns = _flows(instance, labels, step_column(plan)[rows], plan.flow[rows])
         columns.append(Column("size", plan.size[rows], size_unit(instance)))
         return [*columns, Column("path", _texts([path(part) for part in rows.tolist()]))]
 
@@ -124,6 +126,7 @@ def _arcs(
     def make(rows: IntArray) -> list[Column]:
         arc = plan.arc[rows]
         return [
+            *_steps(instance, step_column(plan)[rows]),
             Column("source", pick(labels.ends, plan.source[rows])),
             Column("link from", pick(labels.ends, network.tail[arc])),
             Column("link to", pick(labels.ends, network.head[arc])),
@@ -161,11 +164,11 @@ def _ruled(
     return make
 
 
-def _count(traffic: Traffic, leaves: int) -> int:
+def _count(traffic: Traffic) -> int:
     """Return how many flows leave their leaf."""
     if isinstance(traffic, Flows):
         return len(traffic.crosses)
-    return int(len(traffic.host) ** 2 - (traffic.ranks_per_leaf(leaves) ** 2).sum())
+    return int(len(traffic.host) ** 2 - (np.bincount(traffic.leaf) ** 2).sum())
 
 
 def _crossing(traffic: AllPairs, leaves: int, place: IntArray) -> tuple[IntArray, IntArray]:

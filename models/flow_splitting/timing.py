@@ -9,7 +9,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import AllPairs, Step, Traffic, host_loads, nic_load
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.arrays import Fabric
 
 HOPS_ACROSS = 4
 """Links between two hosts of different leaves: host, leaf, spine, leaf, host."""
@@ -19,23 +18,22 @@ HOPS_BELOW = 2
 
 def nic_time(view: View, step: Step) -> float | None:
     """Return T_nic of a step: how long its busiest NIC needs; `None` without NIC rates."""
+    if view.hosts is not None:
+        return max(step.floor, float(host_times(step.traffic, view.hosts.nic).max())) or None
     if view.fabric is None or view.fabric.nic is None:
         return step.floor or None
     if view.fabric.host_rate is not None:
-        return max(step.floor, float(host_times(step.traffic, view.fabric).max()))
+        return max(step.floor, float(host_times(step.traffic, view.fabric.host_rate).max()))
     return max(step.floor, nic_load(step.traffic, len(view.fabric.host_leaf)) / view.fabric.nic)
 
 
-def host_times(traffic: Traffic, fabric: Fabric) -> FloatArray:
-    """Return time[host] that each NIC needs in its busier direction, on a fabric with NIC rates."""
-    rates, hosts = fabric.nic_rates, len(fabric.host_leaf)
-    assert rates is not None
+def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
+    """Return the time[host] to send or receive its traffic at the rate nic[host]."""
     if isinstance(traffic, AllPairs):
-        load = np.zeros(hosts)
-        load[traffic.host] = nic_load(traffic, hosts)
+        load = np.bincount(traffic.host, minlength=len(nic)) * nic_load(traffic, len(nic))
     else:
-        load = np.maximum(*host_loads(traffic, hosts))
-    return load / rates
+        load = np.maximum(*host_loads(traffic, len(nic)))
+    return load / nic
 
 
 def startup_time(instance: FlowSplitting, step: Step) -> float:

@@ -131,6 +131,16 @@ class Step:
         """The traffic, listed."""
         return self.traffic.list_flows() if isinstance(self.traffic, AllPairs) else self.traffic
 
+    @functools.cached_property
+    def between_nodes(self) -> Flows:
+        """The traffic as a graph carries it: all pairs as one flow per pair of switches."""
+        if isinstance(self.traffic, Flows):
+            return self.traffic
+        demand = leaf_demand(self.traffic, int(self.traffic.leaf.max()) + 1)
+        source, target = np.nonzero(demand)
+        no_host = np.full(len(source), -1)
+        return Flows(source, target, demand[source, target], no_host, no_host)
+
 
 def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
     """Return amount[source leaf, target leaf]; the diagonal is zero."""

@@ -29,10 +29,14 @@ from planner.models.topologies.fabrics.arrays import (
     host_leaves,
 )
 from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.hosts import HostNetwork, compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.rails import RailMap, compile_rails
 from planner.models.topologies.fabrics.servers import job_ports, server_ports
 from planner.models.topologies.training_traffic import TrainingTraffic, phases
+
+FEW_PAIRS = 1_000
+"""Flows up to which all-pairs traffic on a graph is listed, so that its plan has subflows."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -42,12 +46,37 @@ class View:
     fabric: Fabric | None
     network: ArcNetwork | None
     steps: tuple[Step, ...]
-    """Distinct steps; a graph has exactly one."""
+    """Distinct steps; a graph without hosts has exactly one."""
     splitting: Literal["free", "equal", "whole"]
     unit: str
     """Unit of the objective: `s`, or `1` for normalised instances and rates on graphs."""
     limits: Limits | None = None
     """Budgets of parts, where there are any that a plan could break."""
+    hosts: HostNetwork | None = None
+    """Of a graph with hosts: how `network` stands for it."""
+    is_steady: bool = False
+    """Whether the traffic is rates instead of sizes."""
+
+    @property
+    def objective(self) -> Literal["completion_time", "max_utilisation"]:
+        """Name of the first objective."""
+        is_timed = self.network is None or (self.hosts is not None and not self.is_steady)
+        return "completion_time" if is_timed else "max_utilisation"
+
+    @property
+    def nic_rates(self) -> FloatArray | None:
+        """Rate[host] per direction; `None` where NICs have no rates."""
+        if self.hosts is not None:
+            return self.hosts.nic
+        if self.fabric is None or self.fabric.nic_rates is None:
+            return None
+        return np.broadcast_to(self.fabric.nic_rates, len(self.fabric.host_leaf))
+
+    def arc_ends(self) -> IntArray:
+        """Return node[arc, 2] of `network`; a host's receiving half counts as its sending half."""
+        assert self.network is not None
+        ends = np.column_stack([self.network.tail, self.network.head])
+        return ends if self.hosts is None else self.hosts.start[self.hosts.origin[ends]]
 
 
 def compile_view(
@@ -62,14 +91,55 @@ def compile_view(
     if isinstance(topology, LeafSpine) and topology.rails is not None:
         rails = compile_rails(topology)
         steps = tuple(_on_rails(step, rails, topology.rails.scale_up_rate) for step in steps)
+    hosts = network = None
+    if isinstance(topology, Graph) and topology.hosts:
+        # Steady rates can overload the cable of a host like any other, so it stays an arc.
+        hosts = compile_hosts(topology, fold=not workload.is_steady)
+        network = hosts.network
+        is_listed = workload.fluid or workload.splitting != "free"
+        steps = tuple(_on_hosts(step, hosts, is_listed=is_listed) for step in steps)
+    elif isinstance(topology, Graph):
+        network = compile_network(topology)
     return View(
         fabric=compile_fabric(topology) if isinstance(topology, LeafSpine) else None,
-        network=compile_network(topology) if isinstance(topology, Graph) else None,
+        network=network,
         steps=steps,
         splitting=workload.splitting,
         unit="1" if normalised or workload.is_steady else "s",
         limits=None if limits == Limits() or workload.splitting == "whole" else limits,
+        hosts=hosts,
+        is_steady=workload.is_steady,
     )
+
+
+def _on_hosts(step: Step, hosts: HostNetwork, *, is_listed: bool) -> Step:
+    """Return the step in the network of a graph with hosts.
+
+    Each end of a flow is given as a host or, where that is -1, as a node of the graph.
+    """
+    traffic = step.traffic
+    if isinstance(traffic, AllPairs) and not is_listed and len(traffic) > FEW_PAIRS:
+        node = hosts.node[traffic.host]
+        if (hosts.start[node] == hosts.end[node]).all():
+            return replace(step, traffic=replace(traffic, leaf=hosts.start[node]))
+    flows = step.flows
+    source = np.where(flows.source_host < 0, flows.source, hosts.node[flows.source_host])
+    target = np.where(flows.target_host < 0, flows.target, hosts.node[flows.target_host])
+    host = np.full(len(hosts.start), -1)
+    host[hosts.node] = np.arange(len(hosts.node))
+    flows = replace(
+        flows,
+        source=hosts.start[source],
+        target=hosts.end[target],
+        source_host=host[source],
+        target_host=host[target],
+    )
+    return replace(step, traffic=flows)
+
+
+def host_switches(topology: LeafSpine | Graph) -> IntArray:
+    """Return leaf[host], or on a graph the node that the first cable of each host leads to."""
+    return compile_hosts(topology).switch if isinstance(topology, Graph) else host_leaves(topology)
 
 
 def _on_rails(step: Step, rails: RailMap, scale_up_rate: float | None) -> Step:
@@ -123,12 +193,12 @@ def _compile_steps(
     return (Step(label="demands" if workload.demands else "flows", repeat=1, traffic=traffic),)
 
 
-def rank_hosts(collective: Collective, topology: LeafSpine) -> IntArray:
+def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
     """Return host[rank]: the named hosts, or a number of them by the rule of `placement`."""
     if isinstance(collective.ranks, tuple):
         names = topology.host_names()
         return np.array([_found(names.find(name)) for name in collective.ranks], dtype=np.int64)
-    leaf = host_leaves(topology)
+    leaf = host_switches(topology)
     hosts = np.arange(len(leaf))
     if collective.placement == "striped":
         hosts = np.lexsort((leaf, rank_by(leaf)))
@@ -136,10 +206,8 @@ def rank_hosts(collective: Collective, topology: LeafSpine) -> IntArray:
 
 
 def _collective_steps(collective: Collective, topology: LeafSpine | Graph) -> tuple[Step, ...]:
-    if not isinstance(topology, LeafSpine):
-        raise ValueError("collectives need hosts; run cross_check first")
     hosts = rank_hosts(collective, topology)
-    leaf = host_leaves(topology)[hosts]
+    leaf = host_switches(topology)[hosts]
 
     def traffic(phase: Phase) -> Flows | AllPairs:
         if phase.pattern == "all_pairs":
@@ -158,7 +226,7 @@ def _collective_steps(collective: Collective, topology: LeafSpine | Graph) -> tu
 def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> tuple[Step, ...]:
     """Return a step per phase, in which port k of each node sends to port k of its partners."""
     servers, ports = job_ports(server_ports(topology), training)
-    leaf = host_leaves(topology)
+    leaf = host_switches(topology)
     steps = []
     for phase in phases(training, training.nodes or len(servers)):
         source, target = ports[phase.source].ravel(), ports[phase.target].ravel()

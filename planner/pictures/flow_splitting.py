@@ -56,7 +56,7 @@ class _Links:
         self.is_within = self.nic == self.step.floor
         is_steady = instance.workload.is_steady
         self.unit = SHARE if is_steady else self.view.unit
-        if self.view.network is not None and self.unit != "s":
+        if self.view.objective == "max_utilisation" and self.unit != "s":
             self.share, self.scale = self.time, ("utilisation", self.unit)
         else:
             self.share = self.time / (1 if is_steady else max(self.most, self.nic or 0))
@@ -118,15 +118,14 @@ def _hashed(links: _Links) -> FloatArray | None:
     """Return the loads under ECMP, on a fabric of one seeded draw; `None` where that takes long."""
     if len(links.step.traffic) > MOST_HASHED:
         return None
-    flows = listed(links.step)
     if (graph := links.view.network) is not None:
         if graph.nodes * len(graph.rate) > MOST_HASHED or links.view.splitting != "free":
             return None
-        plan, _ = ecmp.hop_count_plan(graph, flows)
+        plan, _ = ecmp.hop_count_plan(graph, links.step.between_nodes)
         return np.asarray(np.bincount(plan.arc, plan.size, len(graph.rate)), float)
     if (routes := links.routes) is not None:
         return routes.loads(moves.draw(routes, np.random.default_rng(0)))
-    fabric = links.setting.fabric
+    fabric, flows = links.setting.fabric, listed(links.step)
     parts = ecmp.draw_plan(ecmp.hash_of(fabric, flows, 1), np.random.default_rng(0))
     ends = flows.source[parts.flow], flows.target[parts.flow]
     assert parts.up_lane is not None
@@ -227,17 +226,18 @@ def _tiers(links: _Links, routes: Routes) -> Picture:
 
 @guarded
 def _map(links: _Links) -> Picture:
-    graph = links.setting.network
-    ends, link = np.unique(np.sort(np.c_[graph.tail, graph.head]), axis=0, return_inverse=True)
-    (share, load), weight = np.zeros((2, len(ends))), np.zeros(graph.nodes)
+    # Both halves of a host have one name, and are drawn as one node.
+    names = list(dict.fromkeys(links.labels.ends))
+    ends, link = np.unique(np.sort(links.view.arc_ends()), axis=0, return_inverse=True)
+    (share, load), weight = np.zeros((2, len(ends))), np.zeros(len(names))
     np.maximum.at(share, link.ravel(), links.share)
     np.maximum.at(load, link.ravel(), links.load)
     np.maximum.at(weight, ends, share[:, None])
-    place = network.layout(graph.nodes, ends)
+    place = network.layout(len(names), ends)
     figure, (axes,) = canvas(3.8)
     network.links(axes, place[ends], share, load, ("utilisation, busier direction", links.scale[1]))
     if links.unit == SHARE:
         overloaded = place[ends[share > caveats.FULL]]
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
-    network.nodes(axes, place, links.labels.ends, weight)
+    network.nodes(axes, place, names, weight)
     return Picture("map", "Link utilisation of the network", links.caption(), figure, links.table())

@@ -75,6 +75,10 @@ def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline
     else:
         greedy = Baseline(name="greedy least-loaded routing", method="greedy_paths")
         baselines = [greedy] if flows <= MOST_PATHS else []
+    if view.network.nodes > MOST_NODES:
+        baselines = []
+    if view.objective == "completion_time":
+        return Headline(decision=decision, outcome="completion time {}", baselines=baselines)
     words = "the busiest link takes {}" if view.unit == "s" else "maximum load/capacity {}"
     remark = ""
     if is_steady and outcome.value > FULL:
@@ -84,7 +88,7 @@ def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline
         decision=decision,
         outcome="maximum link utilisation {}" if is_steady else words,
         is_share=is_steady,
-        baselines=baselines if view.network.nodes <= MOST_NODES else [],
+        baselines=baselines,
         comparative=LOWER,
         remark=remark,
     )

@@ -22,6 +22,7 @@ from planner.solvers.flow_splitting.baselines import (
 )
 from planner.solvers.flow_splitting.equal import equal_parts, equal_search
 from planner.solvers.flow_splitting.exact import by_cpsat, by_milp
+from planner.solvers.flow_splitting.graph_steps import in_any_step
 from planner.solvers.flow_splitting.graphs import (
     equal_paths,
     exact_paths,
@@ -36,7 +37,7 @@ from planner.solvers.flow_splitting.search import local_search
 _ROOM = "planner.solvers.flow_splitting"
 _BACKEND = {"backend": "MILP solver: highs (default) or cbc."}
 _OPENING = f"{_ROOM}.round_robin:opening"
-_PATHS = f"{_ROOM}.graphs.greedy_paths:opening"
+_PATHS = f"{_ROOM}.graph_steps:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
 
 QUICK = 1_000_000
@@ -247,10 +248,10 @@ _PLAIN = (
         name="multi_commodity",
         proves="exact",
         summary="Graphs: multi-commodity flow by path column generation, with few flows split.",
-        entry=f"{_ROOM}.graphs.multi_commodity:solve",
+        entry=f"{_ROOM}.graph_steps:solve_free",
         isolated=True,
         opening=_PATHS,
-        refuses=multi_commodity.refuses,
+        refuses=in_any_step(multi_commodity.refuses),
         fits=_fits("a graph with splittable flows"),
         wins_on="sndlib_germany50",
     ),
@@ -258,11 +259,11 @@ _PLAIN = (
         name="exact_paths",
         proves="bounded",
         summary="Graphs: one path per flow, by integer programming with the flow LP as bound.",
-        entry=f"{_ROOM}.graphs.exact_paths:solve",
+        entry=f"{_ROOM}.graph_steps:solve_whole",
         uses_seed=True,
         isolated=True,
         opening=_PATHS,
-        refuses=exact_paths.refuses,
+        refuses=in_any_step(exact_paths.refuses),
         fits=_fits("a graph with one path per flow"),
         wins_on="graph_single_paths",
         options=_BACKEND,
@@ -273,11 +274,11 @@ _PLAIN = (
         summary=(
             "Graphs: equal subflows on the paths of the flow LP, or on all paths if there are few."
         ),
-        entry=f"{_ROOM}.graphs.equal_paths:solve",
+        entry=f"{_ROOM}.graph_steps:solve_equal",
         uses_seed=True,
         isolated=True,
         opening=_PATHS,
-        refuses=equal_paths.refuses,
+        refuses=in_any_step(equal_paths.refuses),
         fits=_fits("a graph with equally split flows"),
         wins_on="graph_equal_parts",
     ),
@@ -285,8 +286,8 @@ _PLAIN = (
         name="greedy_paths",
         proves="baseline",
         summary="Graphs: unsplittable flows, largest first, each on the least loaded path.",
-        entry=f"{_ROOM}.graphs.greedy_paths:solve",
-        refuses=greedy_paths.refuses,
+        entry=f"{_ROOM}.graph_steps:solve_greedily",
+        refuses=in_any_step(greedy_paths.refuses),
         fits=_fits("a graph where no exact method applies"),
     ),
     Method(

@@ -10,10 +10,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
 from planner.models.base.grouping import rank_by
+from planner.models.flow_splitting.graph_plans import plan_of_step
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import list_parts
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, FlowPlan
 from planner.models.flow_splitting.routes import Routes
+from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 EXACT = 1_000
@@ -125,12 +127,7 @@ def sharings(instance: FlowSplitting, plan: FlowPlan) -> list[Sharing]:
     if max(len(step.traffic) for step in view.steps) > MOST:
         raise CapabilityError(f"the fluid simulation supports at most {MOST:,} flows per step")
     if isinstance(plan, ExplicitPathsPlan):
-        assert view.network is not None
-        hops = np.diff(plan.path_start)
-        part = np.repeat(np.arange(len(hops)), hops)
-        links = np.zeros((hops.max(), len(hops)), dtype=np.int64)
-        links[rank_by(part), part] = plan.arcs + 1
-        return [Sharing(plan.flow, plan.size, links, np.append(np.inf, view.network.rate))]
+        return [_on_graph(view, plan, step) for step in range(len(view.steps))]
     assert view.fabric is not None
     assert isinstance(topology, LeafSpine)
     inside, found = topology.rails.scale_up_rate if topology.rails else None, []
@@ -145,6 +142,24 @@ def sharings(instance: FlowSplitting, plan: FlowPlan) -> list[Sharing]:
                 rate = np.append(rate, np.full(len(view.fabric.host_leaf), limit))
         found.append(Sharing(flow, np.append(parts.size, flows.size[local]), links, rate))
     return found
+
+
+def _on_graph(view: View, plan: ExplicitPathsPlan, step: int) -> Sharing:
+    own, flows = plan_of_step(plan, step), view.steps[step].flows
+    assert view.network is not None
+    assert isinstance(own, ExplicitPathsPlan)
+    local = np.flatnonzero(flows.source == flows.target)
+    flow = np.append(own.flow, local)
+    hops = np.diff(own.path_start)
+    part = np.repeat(np.arange(len(hops)), hops)
+    links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
+    links[rank_by(part), part] = own.arcs + 1
+    rate = np.append(np.inf, view.network.rate)
+    if view.hosts is not None:
+        for host in flows.nics:
+            links = np.vstack([links, np.where(host < 0, 0, len(rate) + host)[flow]])
+            rate = np.append(rate, view.hosts.nic)
+    return Sharing(flow, np.append(own.size, flows.size[local]), links, rate)
 
 
 def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:

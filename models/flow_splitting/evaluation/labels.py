@@ -11,6 +11,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import AllPairs, Traffic
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.naming import Naming
 
 SHOWN = 10
 """Violations of one kind and step that are named one by one."""
@@ -28,6 +29,9 @@ class Labels:
             self.spines = topology.spine_names()
         else:
             self.ends = self.hosts = self.spines = topology.node_names()
+        if (hosts := instance.view.hosts) is not None:
+            self.ends = Naming([self.ends[node] for node in hosts.origin.tolist()], "node")
+            self.hosts = topology.host_names()
 
     def step(self, step: int) -> str:
         """Return a step by its place and label."""

@@ -10,9 +10,11 @@ from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.evaluation.outcome import Setting
 from planner.models.flow_splitting.plan import (
     AggregatedPlan,
+    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
+    PathsByStepPlan,
     RulePlan,
 )
 
@@ -22,6 +24,8 @@ COLUMNS = {
     "aggregated": ("step", "source", "target", "spine", "size"),
     "explicit_paths": ("flow", "size"),
     "aggregated_arcs": ("source", "arc", "size"),
+    "paths_by_step": ("step", "flow", "size"),
+    "arcs_by_step": ("step", "source", "arc", "size"),
 }
 MOST = 1e40
 """Sizes above this are refused, so that no sum of parts overflows."""
@@ -63,7 +67,7 @@ def rule_count_faults(setting: Setting, plan: RulePlan) -> Iterator[Violation]:
 
 
 def rows_by_step(
-    setting: Setting, plan: ExplicitPlan | AggregatedPlan
+    setting: Setting, plan: ExplicitPlan | AggregatedPlan | PathsByStepPlan | ArcsByStepPlan
 ) -> tuple[list[Violation], list[IntArray]]:
     """Return the entries of each step, in order, and what is wrong with the columns."""
     faults: list[Violation] = []

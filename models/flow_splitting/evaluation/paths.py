@@ -18,7 +18,7 @@ from planner.models.flow_splitting.traffic import Flows
 
 VIOLATIONS = {
     "path-broken": (
-        "The arcs of a path do not lead from the source to the target.",
+        "The arcs of a path do not lead from the source to the target, or lead through a host.",
         "a gap in the path",
     ),
     "conservation": (
@@ -28,8 +28,10 @@ VIOLATIONS = {
 }
 
 
-def evaluate_paths(setting: Setting, plan: ExplicitPathsPlan, flows: Flows) -> Outcome:
-    """Return what parts with their paths come to."""
+def evaluate_paths(
+    setting: Setting, plan: ExplicitPathsPlan, flows: Flows, step: int = 0
+) -> Outcome:
+    """Return what parts with their paths come to; flows within a switch take no path."""
     usable, faults = _usable_paths(setting, plan, flows)
     part = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
     on_path = usable[part]
@@ -37,12 +39,13 @@ def evaluate_paths(setting: Setting, plan: ExplicitPathsPlan, flows: Flows) -> O
     load = sum_by(arcs, size, len(setting.network.rate))
     flow, everything = plan.flow[usable], np.arange(len(flows))
     served = sum_by(flow, plan.size[usable], len(flows))
-    faults += setting.service_faults(0, served, flows.size, everything)
-    totals, per_flow = count_parts(flow, len(flows), 0)
+    wanted = np.where(flows.source != flows.target, flows.size, 0.0)
+    faults += setting.service_faults(step, served, wanted, everything)
+    totals, per_flow = count_parts(flow, len(flows), len(flows) - len(flows.crosses))
     if setting.splitting != "free":
         unequal = unequal_flows(flow, plan.size[usable], len(flows))
-        faults += setting.split_faults(0, np.flatnonzero(per_flow > 1), unequal)
-    faults += setting.flow_faults("part-repeated", "plan.arcs", 0, _repeated(plan, usable))
+        faults += setting.split_faults(step, np.flatnonzero(per_flow > 1), unequal)
+    faults += setting.flow_faults("part-repeated", "plan.arcs", step, _repeated(plan, usable))
     return Outcome(busiest_arc(setting.network, load, setting.labels), totals, tuple(faults))
 
 

@@ -1,5 +1,6 @@
 """Faults of an instance: what it names must exist, and what it says must make sense."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -10,6 +11,7 @@ from planner.models.flow_splitting.input.workload import Workload
 from planner.models.topologies.fabrics.faults import check_topology
 from planner.models.topologies.fabrics.faults.training import check_training
 from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
@@ -23,6 +25,8 @@ def find_faults(
         return  # The servers of an invalid topology are unknown.
     is_listed = workload.fluid or isinstance(topology, FatTree)
     is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes or topology.rails)
+    if isinstance(topology, Graph) and topology.hosts and workload.collective and not issues:
+        is_listed |= workload.splitting != "free" or math.inf in compile_hosts(topology).nic
     yield from _check_sent(workload, topology, normalised=normalised, is_listed=is_listed)
     names = [job.name for job in workload.jobs]
     for number, job in enumerate(workload.jobs):

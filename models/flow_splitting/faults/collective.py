@@ -13,9 +13,9 @@ from planner.models.topologies.naming import Naming, unknown_node
 
 FAULTS = {
     "collective-on-graph": (
-        "A collective needs hosts, and a graph has none.",
+        "A collective needs hosts, and the graph lists none.",
         "`kind: graph` with `collective`",
-        "Give `flows` or `demands`.",
+        "List the `hosts` of the graph, or give `flows` or `demands`.",
     ),
     "collective-algorithm": (
         "The algorithm is not available for this operation.",
@@ -50,12 +50,12 @@ def check_collective(
 ) -> Iterator[Issue]:
     """Yield every fault of a collective, alone and against the hosts there are."""
     loc: Loc = ("workload", "collective")
-    if not isinstance(topology, LeafSpine):
+    if isinstance(topology, Graph) and not topology.hosts:
         yield Issue(
             code="collective-on-graph",
             loc=loc,
-            message="a collective runs over hosts, and a graph has none",
-            fix="Give `flows` or `demands` between nodes, or a `leaf_spine` topology.",
+            message="a collective runs over hosts, and this graph lists none",
+            fix="List them in `topology.hosts`, or give `flows` or `demands` between nodes.",
         )
         return
     yield from _check_ranks(collective, topology, loc)
@@ -76,12 +76,14 @@ def check_collective(
         )
     ranks = _number_of_ranks(collective, topology)
     if is_listed and collective.algorithm == "direct" and ranks * (ranks - 1) > LISTABLE:
+        causes = "a fat-tree, planes, rails"
+        if isinstance(topology, Graph):
+            causes = "`whole` or `equal` splitting, hosts without exactly one cable"
         yield Issue(
             code="collective-ranks",
             loc=(*loc, "ranks"),
             message=(
-                f"{ranks} ranks exceed {LISTABLE:,} flows, the limit with a fat-tree, planes, "
-                "rails, jobs or `fluid`"
+                f"{ranks} ranks exceed {LISTABLE:,} flows, the limit with {causes}, jobs or `fluid`"
             ),
             fix="Use at most 2000 ranks, or give `demands` between leaves.",
         )
@@ -103,13 +105,13 @@ def check_collective(
             )
 
 
-def _number_of_ranks(collective: Collective, topology: LeafSpine) -> int:
+def _number_of_ranks(collective: Collective, topology: LeafSpine | Graph) -> int:
     if collective.ranks is None:
         return len(range(collective.offset, len(topology.host_names()), collective.stride))
     return collective.ranks if isinstance(collective.ranks, int) else len(collective.ranks)
 
 
-def _check_ranks(collective: Collective, topology: LeafSpine, loc: Loc) -> Iterator[Issue]:
+def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) -> Iterator[Issue]:
     hosts, ranks = topology.host_names(), _number_of_ranks(collective, topology)
     if not len(hosts):
         yield Issue(

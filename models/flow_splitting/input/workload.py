@@ -138,7 +138,7 @@ class Workload(Record):
     demands: Demands | None = None
     """A traffic matrix between leaves, or between nodes of a graph."""
     collective: Collective | None = None
-    """A collective operation over the hosts of a fabric. Not available on graphs."""
+    """A collective operation over the hosts of a fabric, or over the `hosts` of a graph."""
     training: TrainingTraffic | None = None
     """The traffic between the servers of a training job; each phase is a step."""
     jobs: tuple[Job, ...] = ()

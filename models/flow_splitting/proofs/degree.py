@@ -10,7 +10,7 @@ from planner.models.base.rounding import lower
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Step, Traffic, leaf_demand
+from planner.models.flow_splitting.traffic import Flows, Step, Traffic, leaf_demand
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
@@ -34,9 +34,9 @@ def _degree(view: View, step: Step) -> float:
     if view.fabric is not None:
         tiers = _tier_degree(Routes(view.fabric, step.flows)) if view.fabric.is_tiered else 0.0
         return max(nic_bound(view, step), _fabric_degree(view.fabric, step.traffic), tiers)
-    if view.network is None or isinstance(step.traffic, AllPairs):
-        raise ValueError("the view has neither a fabric nor a graph with listed flows")
-    return _graph_degree(view.network, step.traffic)
+    if view.network is None:
+        raise ValueError("the view has no network")
+    return max(nic_bound(view, step), _graph_degree(view.network, step.between_nodes))
 
 
 def nic_bound(view: View, step: Step) -> float:
@@ -70,12 +70,13 @@ def _tier_degree(routes: Routes) -> float:
 
 
 def _graph_degree(network: ArcNetwork, traffic: Flows) -> float:
+    source, target, size = traffic.crossing
     times = [
         _ratio(
-            sum_by(flow_end, traffic.size, network.nodes),
+            sum_by(flow_end, size, network.nodes),
             sum_by(arc_end, network.rate, network.nodes),
         )
-        for flow_end, arc_end in ((traffic.source, network.tail), (traffic.target, network.head))
+        for flow_end, arc_end in ((source, network.tail), (target, network.head))
     ]
     return lower(float(np.max(times, initial=0.0)), _terms(traffic) + len(network.rate))
 

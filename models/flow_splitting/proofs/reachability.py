@@ -1,7 +1,7 @@
 """Flows that no path can carry, and what cuts them off."""
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -97,7 +97,7 @@ def explain_unreachable(instance: FlowSplitting) -> tuple[Reason, ...]:
     elif isinstance(topology, LeafSpine):
         reasons = _leaf_reasons(topology, compile_fabric(topology), pairs)
     else:
-        reasons = _node_reasons(topology, pairs)
+        reasons = _node_reasons(topology, Labels(instance).ends, pairs)
     return tuple(itertools.islice(reasons, MOST_REASONS))
 
 
@@ -168,14 +168,16 @@ def _listed(names: list[str]) -> str:
     return shown if len(names) <= NAMED else f"{shown} and {len(names) - NAMED} more"
 
 
-def _node_reasons(topology: Graph, pairs: NDArray[np.bool_]) -> Iterator[Reason]:
-    names = topology.node_names()
+def _node_reasons(
+    topology: Graph, names: Sequence[str], pairs: NDArray[np.bool_]
+) -> Iterator[Reason]:
+    note = " (hosts do not forward traffic)" if topology.hosts else ""
     field, fix = (
         ("failed_links", "restore a link") if topology.failed_links else ("links", "add one")
     )
     for source in np.flatnonzero(pairs.any(axis=1)).tolist():
         targets = _listed([names[target] for target in np.flatnonzero(pairs[source]).tolist()])
-        message = f"no path leads from {names[source]} to {targets}; {fix}"
+        message = f"no path leads from {names[source]} to {targets}{note}; {fix}"
         yield _reason(f"{names[source]} to {targets}", message, field)
 
 

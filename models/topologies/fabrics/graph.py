@@ -76,6 +76,10 @@ class Graph(Record):
         """Return the names of the nodes."""
         return Naming(self.nodes, "node")
 
+    def host_names(self) -> Naming:
+        """Return the names of the hosts."""
+        return Naming(self.hosts, "host")
+
     def working_links(self) -> list[int]:
         """Return the positions in `links` of those that are not down."""
         bundles: dict[frozenset[str], list[int]] = {}

@@ -88,14 +88,14 @@ def _arc_rows(
     instance: "FlowSplitting", plan: "ExplicitPathsPlan | AggregatedArcsPlan"
 ) -> Iterator[Row]:
     from planner.formats.flow_splitting.plans.link_loads import arc_loads
-    from planner.models.topologies.fabrics.graph import Graph
+    from planner.models.flow_splitting.evaluation.labels import Labels
 
-    loads = arc_loads(instance.view, plan)
-    network, topology = instance.view.network, instance.topology
-    if network is None or not isinstance(topology, Graph):
+    network, nodes = instance.view.network, Labels(instance).ends
+    if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
-    nodes, seen = topology.node_names(), dict[tuple[int, int], int]()
-    for arc, load in enumerate(loads.tolist()):
-        ends = int(network.tail[arc]), int(network.head[arc])
-        lane = seen[ends] = seen.get(ends, -1) + 1
-        yield 0, nodes[ends[0]], nodes[ends[1]], lane, load, float(network.rate[arc])
+    for step in range(len(instance.view.steps)):
+        seen: dict[tuple[int, int], int] = {}
+        for arc, load in enumerate(arc_loads(instance.view, plan, step).tolist()):
+            ends = int(network.tail[arc]), int(network.head[arc])
+            lane = seen[ends] = seen.get(ends, -1) + 1
+            yield step, nodes[ends[0]], nodes[ends[1]], lane, load, float(network.rate[arc])

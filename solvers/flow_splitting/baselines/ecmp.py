@@ -14,6 +14,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.graph_plans import join_steps
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import AggregatedArcsPlan
 from planner.models.flow_splitting.proofs.metric import distances
@@ -198,11 +199,11 @@ def whole_option(run: Run, name: str, default: int) -> int:
 
 def _on_graph(instance: FlowSplitting) -> Answer:
     view = instance.view
-    flows = view.steps[0].traffic
-    if view.network is None or not isinstance(flows, Flows):
-        raise CapabilityError("a graph has listed flows")
-    plan, utilisation = hop_count_plan(view.network, flows)
-    return answer_for(instance, plan, simple_proofs(view), objective=utilisation)
+    assert view.network is not None
+    found = [hop_count_plan(view.network, step.between_nodes) for step in view.steps]
+    plan = join_steps(view.steps, [plan for plan, _ in found])
+    objective = completion_time(view, [theta for _, theta in found])
+    return answer_for(instance, plan, simple_proofs(view), objective=objective)
 
 
 def _on_fabric(

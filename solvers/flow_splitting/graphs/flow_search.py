@@ -33,7 +33,9 @@ ONE_BY_ONE = 5_000
 def clos_of(view: View) -> tuple[Clos, StepProof] | None:
     """Return a graph as a fabric with the best bound that needs no LP, or `None` if it is none."""
     step = view.steps[0]
-    clos = None if view.network is None else as_clos(view.network, listed(step))
+    if view.network is None or not len(listed(step).crosses):
+        return None
+    clos = as_clos(view.network, listed(step))
     if clos is None:
         return None
     cut = ArcMetricProof(value=arc_metric_bound(view, step, clos.cut), length=clos.cut)

@@ -49,6 +49,7 @@ def test_samples_cover_the_problem():
         seen.add(view.splitting)
         seen.update(instance.workload.forms())
         seen.add("graph" if view.network is not None else "fabric")
+        seen.update({"graph with hosts"} if view.hosts is not None else ())
         if view.fabric is not None:
             rates = np.unique(view.fabric.up)
             seen.update({"failed"} if rates[0] == 0 else ())
@@ -64,6 +65,7 @@ def test_samples_cover_the_problem():
         "demands",
         "collective",
         "graph",
+        "graph with hosts",
         "fabric",
         "failed",
         "mixed",

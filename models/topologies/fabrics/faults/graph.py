@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.faults.links import Loc, check_rates, check_repeats
 from planner.models.topologies.fabrics.graph import Arc, FailedEdge, Graph, Link
-from planner.models.topologies.naming import Naming
+from planner.models.topologies.naming import Naming, unknown_node
 
 FAULTS = {
     "loop": (
@@ -20,6 +20,8 @@ FAULTS = {
         "Name two nodes that are joined, or remove the entry.",
     ),
 }
+_REPORTED = 10
+"""Errors of one kind in `hosts`; the hosts of another fabric would give thousands."""
 
 
 def check_graph(graph: Graph) -> Iterator[Issue]:
@@ -44,6 +46,20 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
     down = ((frozenset((edge.a, edge.b)), f"{edge.a}-{edge.b}") for edge in graph.failed_links)
     yield from check_repeats(down, (*loc, "failed_links"))
     yield from _check_failures(graph, (*loc, "failed_links"), names)
+    yield from _check_hosts(graph, names)
+
+
+def _check_hosts(graph: Graph, nodes: Naming) -> Iterator[Issue]:
+    """Check that hosts are different nodes."""
+    hosts = graph.host_names()
+    unknown = [at for at, host in enumerate(hosts) if nodes.find(host) is None]
+    for at in unknown[:_REPORTED]:
+        yield unknown_node(("topology", "hosts", at), hosts[at], "node", nodes)
+    for host in hosts.repeated()[:_REPORTED]:
+        message = f"the host `{host}` is listed twice"
+        yield Issue(
+            code="name-repeated", loc=("topology", "hosts"), message=message, fix="List it once."
+        )
 
 
 def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:

@@ -13,8 +13,10 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.layout import shape_faults
+from planner.models.flow_splitting.graph_plans import plan_of_step
+from planner.models.flow_splitting.listing import listed_flows
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan
-from planner.models.flow_splitting.traffic import AllPairs, Flows
+from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
@@ -33,17 +35,21 @@ class PathPart:
     arcs: tuple[int, ...]
 
 
-def list_paths(view: View, plan: ExplicitPathsPlan | AggregatedArcsPlan) -> list[PathPart]:
-    """Return every part of a plan on a graph, by flow.
+def list_paths(
+    view: View, plan: ExplicitPathsPlan | AggregatedArcsPlan, step: int = 0
+) -> list[PathPart]:
+    """Return every part of one step of a plan on a graph, by flow.
 
     Raises `CapabilityError` for plans that do not send what the workload asks for.
     """
-    network, flows = view.network, view.steps[0].traffic
-    if network is None or isinstance(flows, AllPairs):
+    network = view.network
+    if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
     arcs = plan.arcs if isinstance(plan, ExplicitPathsPlan) else plan.arc
     if list(shape_faults(plan)) or not ((arcs >= 0) & (arcs < len(network.rate))).all():
         raise CapabilityError("the plan names arcs that do not exist; evaluate it first")
+    flows = listed_flows(view.steps[step])
+    plan = plan_of_step(plan, step)
     if isinstance(plan, ExplicitPathsPlan):
         return _explicit(plan, flows)
     parts: list[PathPart] = []
@@ -70,7 +76,7 @@ def _decompose(
     network: ArcNetwork, flows: Flows, source: int, amount: FloatArray
 ) -> list[PathPart]:
     """Take the traffic of one source apart; `amount` is its traffic on every arc."""
-    numbers = np.flatnonzero(flows.source == source)
+    numbers = np.flatnonzero((flows.source == source) & (flows.target != source))
     into = _arcs_into(network)
     parts = []
     # Smallest first: the rounding error of a large flow can exceed a small flow altogether.

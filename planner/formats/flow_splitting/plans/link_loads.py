@@ -1,6 +1,7 @@
 """What every link carries under a plan; rules and amounts need no list of flows."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import numpy as np
 
@@ -51,12 +52,18 @@ def fabric_loads(view: View, plan: FabricPlan) -> list[Loads]:
     return loads
 
 
-def arc_loads(view: View, plan: ExplicitPathsPlan | AggregatedArcsPlan) -> FloatArray:
-    """Return load[arc] of a plan on a graph; circles of an arc plan are left out."""
-    parts = list_paths(view, plan)
+def arc_loads(
+    view: View, plan: ExplicitPathsPlan | AggregatedArcsPlan, step: int = 0
+) -> FloatArray:
+    """Return load[arc] in one step of a plan on a graph; circles of an arc plan are left out."""
+    if isinstance(plan, AggregatedArcsPlan):
+        # Amounts need no list of all pairs of hosts.
+        merged = tuple(replace(each, traffic=each.between_nodes) for each in view.steps)
+        view = replace(view, steps=merged)
+    parts = list_paths(view, plan, step)
     if view.network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
-    arcs = np.concatenate([np.array(part.arcs, dtype=np.int64) for part in parts])
+    arcs = np.array([arc for part in parts for arc in part.arcs], dtype=np.int64)
     sizes = np.repeat([part.size for part in parts], [len(part.arcs) for part in parts])
     load: FloatArray = np.zeros(len(view.network.rate))
     np.add.at(load, arcs, sizes)

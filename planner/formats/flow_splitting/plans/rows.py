@@ -18,7 +18,7 @@ from planner.models.flow_splitting.plan import (
     RulePlan,
 )
 from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import AllPairs, Flows
+from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
@@ -119,32 +119,32 @@ def _rows(instance: FlowSplitting, step: int, parts: StepParts) -> Iterator[Part
 def _path_rows(
     instance: FlowSplitting, plan: ExplicitPathsPlan | AggregatedArcsPlan
 ) -> Iterator[PartRow]:
-    network, topology, flows = instance.view.network, instance.topology, None
-    listed = list_paths(instance.view, plan)
-    flows = instance.view.steps[0].traffic
-    if network is None or isinstance(topology, LeafSpine) or isinstance(flows, AllPairs):
-        raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
-    nodes = topology.node_names()
+    view, labels = instance.view, Labels(instance)
+    network, nodes = view.network, labels.ends
+    listed = [list_paths(view, plan, step) for step in range(len(view.steps))]
+    assert network is not None
 
-    def rows() -> Iterator[PartRow]:
+    def rows(step: int) -> Iterator[PartRow]:
+        flows = view.steps[step].flows
         previous, part = -1, 0
-        for item in listed:
+        for item in listed[step]:
             part = part + 1 if item.flow == previous else 0
             previous = item.flow
+            path = tuple(nodes[node] for node in _nodes(network, item.arcs))
             yield PartRow(
-                step=0,
+                step=step,
                 flow=item.flow,
                 name=_name(flows, item.flow),
                 part=part,
                 size=item.size,
-                source=nodes[int(flows.source[item.flow])],
-                target=nodes[int(flows.target[item.flow])],
-                path=tuple(nodes[node] for node in _nodes(network, item.arcs)),
+                source=_end(flows.source_host[item.flow], labels.hosts, path[0]),
+                target=_end(flows.target_host[item.flow], labels.hosts, path[-1]),
+                path=path,
                 path_number=part,
                 lanes=(0, 0),
             )
 
-    return rows()
+    return (row for step in range(len(listed)) for row in rows(step))
 
 
 def _nodes(network: ArcNetwork, arcs: tuple[int, ...]) -> list[int]:
