@@ -4,5 +4,5 @@ The functions are pure. Their numeric arguments, and the degrees of a `Layout`, 
 that broadcast. Stored results are verified with these formulas, so their values must not change.
 
 `pricing` prices any model in any layout (cost model 2 of `heterogeneous_training`). `compute` and
-`memory` price dense layers.
+`memory` price dense layers. `traffic` counts the bytes that the same formulas send.
 """

@@ -86,6 +86,13 @@ def copies_sent(experts: Experts, places: Values, *, one_per_place: bool) -> Val
     return experts.per_token * elsewhere
 
 
+def expert_bytes(setting: Setting, experts: Experts, hidden: int, places: Values) -> Values:
+    """Return the bytes that a GPU dispatches to the other `places` of its expert group."""
+    tokens = ACTIVATION_BYTES * setting.own_tokens * hidden
+    one_per_place = setting.layout.dispatcher != "alltoall"
+    return tokens * copies_sent(experts, places, one_per_place=one_per_place)
+
+
 def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
     """Return the seconds in which tokens go to their experts and come back."""
     fit = setting.fit
@@ -98,9 +105,9 @@ def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
     domains = np.minimum(1 + leaves * (spanned - 1), layout.expert)
     neighbours = np.ceil(layout.expert / domains)
 
-    inside_bytes = tokens * copies_sent(experts, layout.expert, one_per_place=one_per_place)
+    inside_bytes = expert_bytes(setting, experts, hidden, layout.expert)
     inside = inside_bytes / _inside_rate(setting, neighbours) * (links.domain > 1)
-    outside_bytes = tokens * copies_sent(experts, domains, one_per_place=one_per_place)
+    outside_bytes = expert_bytes(setting, experts, hidden, domains)
     outside_rate = _outside_rate(setting) * fit.exchange_efficiency / links.domain
     messages = (domains - 1) * (1 if one_per_place else neighbours)
     outside = outside_bytes / outside_rate + messages * links.latency

@@ -81,6 +81,17 @@ def layer_passes(setting: Setting, widths: Widths) -> Passes:
     )
 
 
+def sent_in_passes(setting: Setting, widths: Widths, context: Values, experts: Values) -> Values:
+    """Return the bytes of all passes of a micro-batch, from those of a layer's forward pass."""
+    forward = context + experts
+    backward = 2 * context + experts  # Keys and values go round again, with their gradients.
+    if setting.layout.recompute == "full":
+        return 2 * forward + backward
+    sent = _Waits(tensor=0.0, context=context, experts=experts)
+    _, repeated = _selective(setting, widths, layer_kernels(setting, widths), sent)
+    return forward + backward + repeated
+
+
 def _selective(
     setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
 ) -> tuple[Values, Values]:

@@ -124,6 +124,20 @@ def _embedding(setting: Setting, model: Transformer, all_reduce: Values) -> Part
     return _part(setting, passes, state_of(setting, parameters))
 
 
+def output_parameters(model: Transformer, layout: Layout) -> Values:
+    """Return the parameters of one GPU in the output layer and in what joins prediction layers."""
+    table = model.vocabulary * model.hidden / layout.tensor
+    is_apart = layout.pipeline > 1
+    needs_embedding = model.tied or bool(model.prediction_layers)
+    tables = (not model.tied) + needs_embedding * is_apart
+    return tables * table + _joining_parameters(model) / layout.tensor
+
+
+def _joining_parameters(model: Transformer) -> int:
+    """Return the parameters that join the last hidden state and the next tokens' embeddings."""
+    return (model.prediction_layers or 0) * 2 * model.hidden**2
+
+
 def _output(
     setting: Setting, model: Transformer, all_reduce: Values, layer: PartCosts
 ) -> PartCosts:
@@ -132,10 +146,8 @@ def _output(
     layout = setting.layout
     predictions = model.prediction_layers or 0
     losses = 1 + predictions
-    # A prediction layer joins the last hidden state and the next token's embedding by a matrix.
-    joining = predictions * 2 * model.hidden**2
     compute = losses * loss_seconds(setting, model.hidden, model.vocabulary)
-    compute = compute + product_seconds(setting, model.hidden, joining)
+    compute = compute + product_seconds(setting, model.hidden, _joining_parameters(model))
     passes = Passes(
         forward=compute + losses * fit.batch_time + predictions * all_reduce,
         backward=2 * compute + losses * all_reduce,
@@ -144,10 +156,7 @@ def _output(
         backward_cover=2 * compute,
     )
     table = model.vocabulary * model.hidden / layout.tensor
-    is_apart = layout.pipeline > 1
-    needs_embedding = model.tied or predictions > 0
-    tables = (not model.tied) + needs_embedding * is_apart
-    state = state_of(setting, tables * table + joining / layout.tensor)
+    state = state_of(setting, output_parameters(model, layout))
     logits = losses * fit.logit_memory * setting.group_tokens * model.vocabulary / layout.tensor
     has_buffer = layout.framework == "megatron" or layout.sharding == "parameters"
     own = _part(setting, passes, state, buffers=logits + has_buffer * COMPUTED_BYTES * table)

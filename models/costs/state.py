@@ -23,7 +23,7 @@ BUCKET_RING = 128
 
 
 class Transfers(NamedTuple):
-    """Seconds on the rings of the replicas, by the pass that they can overlap with."""
+    """Seconds or bytes on the rings of the replicas, by the pass that they can overlap with."""
 
     forward: Values
     """In every forward pass."""
@@ -88,25 +88,22 @@ def _buckets(setting: Setting, gradients: Values, shards: Values) -> Values:
     return setting.fit.buckets_per_gb * gradients / 1e9 * np.minimum(1, longest / shards)
 
 
-def _transfers(
-    setting: Setting, parameters: Values, shards: Values, ring: Ring, copies: Ring
-) -> Transfers:
-    layout = setting.layout
-    per_byte = _per_byte(setting, ring)
-    gradients = parameters * layout.gradient_bytes
+def gathered_bytes(layout: Layout) -> float:
+    """Return the bytes of a parameter in an all-gather."""
     if layout.zero_stage <= 1:
-        latency = ring.latency * _buckets(setting, gradients, shards)
-        scatter = latency + per_byte * gradients
-        if layout.sharding == "none":
-            return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * scatter)
-        gather = latency + per_byte * parameters * layout.parameter_bytes
-        return Transfers(0.0, 0.0, first_forward=gather, last_backward=scatter)
+        return layout.parameter_bytes
+    return min(layout.parameter_bytes, COMPUTED_BYTES)
 
-    # FSDP has collectives of its own for every part, so each pays the latency.
-    gathered_bytes = min(layout.parameter_bytes, COMPUTED_BYTES)
-    gather = ring.latency + per_byte * parameters * gathered_bytes
-    among_copies = 2 * (copies.latency + _per_byte(setting, copies) * gradients / shards)
-    reduction = ring.latency + per_byte * gradients + among_copies
+
+def scheduled(layout: Layout, gather: Values, reduction: Values) -> Transfers:
+    """Return when parameters are gathered and gradients reduced, given the cost of doing each once.
+
+    The costs may be seconds or bytes.
+    """
+    if layout.sharding == "none":
+        return Transfers(0.0, 0.0, first_forward=0.0, last_backward=2 * reduction)
+    if layout.sharding == "optimizer":
+        return Transfers(0.0, 0.0, first_forward=gather, last_backward=reduction)
     once = _accumulates_whole(layout)
     regathers = layout.sharding == "parameters"
     return Transfers(
@@ -115,6 +112,22 @@ def _transfers(
         first_forward=(not regathers) * gather,
         last_backward=once * reduction,
     )
+
+
+def _transfers(
+    setting: Setting, parameters: Values, shards: Values, ring: Ring, copies: Ring
+) -> Transfers:
+    layout = setting.layout
+    per_byte = _per_byte(setting, ring)
+    gradients = parameters * layout.gradient_bytes
+    latency = ring.latency  # FSDP has collectives of its own for every part.
+    among_copies = 0.0
+    if layout.zero_stage <= 1:
+        latency = latency * _buckets(setting, gradients, shards)
+    else:
+        among_copies = 2 * (copies.latency + _per_byte(setting, copies) * gradients / shards)
+    gather = latency + per_byte * parameters * gathered_bytes(layout)
+    return scheduled(layout, gather, reduction=latency + per_byte * gradients + among_copies)
 
 
 def state_of(setting: Setting, dense: Values, routed: Values | None = None) -> State:

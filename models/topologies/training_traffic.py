@@ -50,6 +50,8 @@ class TrainingTraffic(Record):
     """Activations sent to the same position of the next stage; as much comes back."""
     interleaved: bool = False
     """Whether the last stage also sends to the first, as with virtual pipeline stages."""
+    wraparound_size: AnySize | None = None
+    """With `interleaved`, what the last stage sends to the first; `pipeline_size` if not given."""
     expert_group: Count = 1
     """Consecutive nodes that exchange tokens all-to-all."""
     expert_size: StageSizes = 0.0
@@ -75,6 +77,8 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     senders = np.arange(nodes if traffic.interleaved and nodes > width else nodes - width)
     receivers = (senders + width) % nodes
     activations = np.full(len(senders), traffic.pipeline_size)
+    if traffic.wraparound_size is not None:
+        activations[nodes - width :] = traffic.wraparound_size
 
     def within_stages(
         name: str, pattern: Pattern, group: int, stride: int, size: StageSizes

@@ -47,6 +47,28 @@ _TRIAL = (
 )
 """What the script adds if it is given no arguments: some steps on random tokens."""
 
+_HOST_FILE = r"""
+# SLURM_NODEID follows Slurm's order of the nodes, not that of a host file.
+host_file=${HOSTFILE:-$SLURM_HOSTFILE}
+if [ -n "$host_file" ]; then
+  fail() { echo "$0: $*" >&2; exit 2; }
+  [ -r "$host_file" ] || fail "Cannot read $host_file. Put it on a shared file system."
+  hosts=$(awk '{ sub(/[#\r].*/, "") } NF && !seen[$1]++ { print $1 }' "$host_file")
+  [ "$(echo "$hosts" | wc -w)" -eq "$nodes" ] || fail "$host_file must list $nodes hosts."
+  [ "${SLURM_LOCALID:-0}" -eq 0 ] ||
+    fail "Start one task per node: export slurm-hostfile with --option tasks_per_node=1."
+  first_node=$(echo "$hosts" | head -n 1)
+  name=${SLURMD_NODENAME:-$(uname -n)}
+  line=$(echo "$hosts" | grep -Fixn -e "$name" ||
+    echo "$hosts" | cut -d. -f1 | grep -Fixn -e "${name%%.*}" || true)
+  if [ -z "$NODE_RANK" ]; then
+    [ "$(echo "$line" | wc -w)" -eq 1 ] || fail "$host_file must list $name, or set NODE_RANK."
+    node_rank=$((${line%%:*} - 1))
+  fi
+fi
+"""
+"""The lines of the script that take the node rank and the first node from a host file."""
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write one file; raises `CapabilityError` for a plan that stock Megatron-LM cannot run."""
@@ -94,9 +116,10 @@ def _notes(job: MegatronJob) -> list[str]:
 def _script(launch: Launch, job: MegatronJob, notes: list[str]) -> str:
     nodes = launch.nodes()
     usage = (
-        f"For {VERSION}. On each node, in a checkout of Megatron-LM: NODE_RANK=n sh THIS_FILE "
-        "[your arguments]. Nodes are numbered from 0 in the order of the export `hostfile`. "
-        "Without arguments, it runs 20 steps on random tokens."
+        f"For {VERSION}. Once on each node, in a checkout of Megatron-LM: HOSTFILE=hosts.txt sh "
+        "THIS_FILE [your arguments]. The n-th host of that file (the export `hostfile`) or of "
+        "SLURM_HOSTFILE gets node rank n, counted from 0. NODE_RANK and MASTER_ADDR, the address "
+        "of node rank 0, override the file. Without arguments, it runs 20 steps on random tokens."
     )
     node_ranks: dict[tuple[int, ...], list[str]] = {}
     for node_rank, node in enumerate(nodes):
@@ -119,6 +142,8 @@ set -e
 
 node_rank=${{NODE_RANK:-${{SLURM_NODEID:-{only_node}}}}}
 first_node={shlex.quote(nodes[0][0].host if len(nodes) > 1 else "localhost")}
+nodes={len(nodes)}
+{_HOST_FILE}
 case "$node_rank" in
 {cases}\
   (*) echo "Set NODE_RANK to a number from 0 to {len(nodes) - 1}." >&2; exit 2 ;;
@@ -126,7 +151,7 @@ esac
 {exports}\
 [ $# -gt 0 ] || set -- {_TRIAL}
 
-exec torchrun --nnodes {len(nodes)} --node-rank "$node_rank" --nproc-per-node "$gpus" \\
+exec torchrun --nnodes "$nodes" --node-rank "$node_rank" --nproc-per-node "$gpus" \\
   --master-addr "${{MASTER_ADDR:-$first_node}}" --master-port "${{MASTER_PORT:-29500}}" \\
   {program(job.model)} \\
 {rows}\

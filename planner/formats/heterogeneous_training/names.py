@@ -22,7 +22,7 @@ _WORD = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:+/@-]*")
 def host_name(cluster: "Cluster", at: int, node: int) -> str:
     """Return the host of a node of `clusters[at]`; raises `CapabilityError` for an invalid one."""
     host = cluster.hosts[node] if cluster.hosts else f"{cluster.name}-{node}"
-    if _HOST.fullmatch(host) or _is_ipv6(host):
+    if is_host_name(host):
         return host
     if cluster.hosts:
         fix = f"Correct `clusters[{at}].hosts[{node}]`"
@@ -32,6 +32,11 @@ def host_name(cluster: "Cluster", at: int, node: int) -> str:
         f"{quote(host)} is not a host name (ASCII letters, digits, `_`, and `-` or `.` between "
         f"them) or an IP address. {fix} and solve again."
     )
+
+
+def is_host_name(name: str) -> bool:
+    """Return whether a name is a host name or an IP address."""
+    return bool(_HOST.fullmatch(name)) or _is_ipv6(name)
 
 
 def check_word(name: str, field: str) -> None:

@@ -116,8 +116,10 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
     gpus = job.layout.stage_gpus * job.layout.pipeline
     usage = (
         f"A recipe for {VERSION} and a world size of {gpus}. Set its tokenizer, data, learning "
-        "rate and steps. Then, in its folder: torchrun [nodes in the order of the export "
-        f"`hostfile`] -m torchtitan.train --module {module} --config plan"
+        "rate and steps. Then, in its folder on host I of the export `hostfile`, counted from 0: "
+        "torchrun --nnodes NODES --nproc-per-node GPUS --node-rank I --master-addr FIRST_HOST "
+        f"-m torchtitan.train --module {module} --config plan (not with --rdzv-backend c10d, "
+        "which sorts the nodes by name)"
     )
     if flavor := flavor_of(model, sequence):
         notes.append(

@@ -1,0 +1,88 @@
+"""The bytes that one GPU of a pipeline stage sends in an iteration, group by group.
+
+Ranks are ordered by stage, replica, context rank and tensor rank, as in Megatron-LM and TorchTitan.
+Expert groups divide the GPUs of a stage anew: by replica, expert rank and expert tensor rank.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from planner.models.costs import groups
+from planner.models.costs.layout import Layout
+from planner.models.costs.passes import sent_in_passes
+from planner.models.costs.pricing import output_parameters
+from planner.models.costs.setting import Setting
+from planner.models.costs.state import gathered_bytes, scheduled
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import widths_of
+from planner.models.descriptions.transformer import Transformer
+
+
+class Sent(NamedTuple):
+    """What each GPU sends per iteration, in groups of `members` GPUs that are `stride` apart."""
+
+    members: int
+    stride: int
+    size: float
+    """Bytes: to the next member of a ring, or for `experts` to all other nodes together."""
+
+
+def state_traffic(layout: Layout, dense: float, routed: float = 0.0) -> dict[str, Sent]:
+    """Return the rings that move the `dense` and `routed` parameters of a GPU, and gradients."""
+
+    def ring(members: int, stride: int, gathered: float, reduced: float) -> Sent:
+        each = scheduled(layout, gathered, reduced)
+        every_pass = layout.micro_batches * (each.forward + each.backward)
+        buffers = every_pass + each.first_forward + each.last_backward
+        return Sent(members, stride, buffers * (members - 1) / members)
+
+    def shard_ring(members: int, stride: int, parameters: float) -> Sent:
+        gradients = parameters * layout.gradient_bytes
+        return ring(members, stride, parameters * gathered_bytes(layout), gradients)
+
+    shard_gpus = layout.shards * layout.tensor
+    expert_shards = shard_gpus // layout.expert_gpus
+    own_gradients = layout.gradient_bytes * (dense / layout.shards + routed / expert_shards)
+    copies = layout.replicas // layout.shards
+    return {
+        "data" if copies == 1 else "shards": shard_ring(layout.shards, layout.tensor, dense),
+        "expert_gradients": shard_ring(expert_shards, layout.expert_gpus, routed),
+        "replicas": ring(copies, shard_gpus, gathered=0.0, reduced=2 * own_gradients),
+    }
+
+
+def stage_traffic(
+    model: Transformer, setting: Setting, layers: Sequence[int], node_gpus: int
+) -> dict[str, Sent]:
+    """Return all groups but the tensor groups, for a stage with `node_gpus` GPUs on each node.
+
+    Its `layers` are numbered from 0; -1 is the embedding, and `model.layers` the output.
+    """
+    layout = setting.layout
+    widths = widths_of(model)
+    kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
+    dense = (-1 in layers) * model.vocabulary * model.hidden / layout.tensor
+    if model.layers in layers:
+        kinds += [widths.prediction_kind] * (model.prediction_layers or 0)
+        dense += output_parameters(model, layout)
+    expert_nodes = max(layout.expert_gpus // node_gpus, 1)
+    routed = context = experts = 0.0
+    for kind in (widths.kinds[each] for each in kinds):
+        dense += setting.dense_parameters(kind)
+        routed += setting.routed_parameters(kind)
+        context += sent_in_passes(setting, kind, groups.context_bytes(setting, kind), experts=0.0)
+        if kind.experts:
+            dispatch = groups.expert_bytes(setting, kind.experts, kind.hidden, expert_nodes)
+            experts += sent_in_passes(setting, kind, context=0.0, experts=2 * dispatch)
+    return state_traffic(layout, dense, routed) | {
+        "context": Sent(layout.context, layout.tensor, layout.micro_batches * context),
+        "experts": Sent(layout.expert, layout.expert_tensor, layout.micro_batches * experts),
+    }
+
+
+def boundary_bytes(model: Transformer, setting: Setting) -> float:
+    """Return the bytes that a GPU sends to the next stage for one micro-batch.
+
+    Without sequence parallelism, every GPU of a tensor group sends the whole tensor.
+    """
+    return float(ACTIVATION_BYTES * setting.own_tokens * model.hidden)

@@ -1,0 +1,51 @@
+"""A `flow_splitting` instance with the traffic of a training plan or of a rank order."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from planner.formats.fabrics.hosts import hostlist
+from planner.formats.fabrics.outputs import refuse_unused
+from planner.formats.format import Format
+from planner.formats.launch.host_order import PROBLEMS, ordered_hosts
+from planner.formats.launch.network_instance import write_network_instance
+from planner.formats.launch.network_job import OPTIONS, job_fields
+from planner.formats.options import Options
+from planner.formats.yaml_writer import InstanceData
+from planner.loading.changes.written import unabridged
+from planner.models.base.errors import CapabilityError
+
+if TYPE_CHECKING:
+    from planner.results.result import Result
+
+FORMAT = Format(
+    name="flow-splitting",
+    summary="A `flow_splitting` instance: the job's traffic in its rank order, to compare routing.",
+    problems=PROBLEMS,
+    suffixes=(".yaml",),
+    write="planner.formats.heterogeneous_training.flow_splitting:write",
+    options=OPTIONS,
+)
+
+
+def write(result: "Result", instance: Any, path: Path, options: Options) -> list[Path]:
+    """Write the instance; raises `CapabilityError` for traffic that it cannot express."""
+    if instance.problem == "heterogeneous_training":
+        fields = job_fields(result, instance, options, "flow_splitting")
+        return write_network_instance(fields, result, instance, path, options)
+    refuse_unused(options, OPTIONS, "to results of `heterogeneous_training`")
+    if instance.topology.kind == "groups":
+        raise CapabilityError(
+            "`flow_splitting` needs cables and rates, which `groups` do not have; import a dump "
+            "of the fabric, and solve again on that"
+        )
+    written = unabridged(result.instance.written, result.instance.data)
+    kept = ("description", "units", "cluster", "topology")
+    job = {key: value for key, value in written["workload"]["training"].items() if key != "nodes"}
+    values = {
+        "problem": "flow_splitting",
+        **{key: written[key] for key in kept if key in written},
+        "workload": {"training": job | {"hosts": hostlist(ordered_hosts(result))}},
+    }
+    comments = {"workload": "Bytes per NIC and training step. `hosts` are in the solved order."}
+    fields = InstanceData(values, comments=comments)
+    return write_network_instance(fields, result, instance, path, options)

@@ -1,0 +1,171 @@
+"""The traffic between nodes, against bytes worked out by hand and added up GPU by GPU."""
+
+from collections import Counter
+
+import numpy as np
+import pytest
+from launch_plans import job, pipeline
+from rank_groups import rank_groups
+
+import planner as pl
+from planner.models.base.errors import CapabilityError
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.traffic import training_traffic
+from planner.models.topologies.training_traffic import phases
+
+PORTS = 4
+# Llama 3 8B and Mixtral 8x7B share these widths.
+ATTENTION = 2 * 4096 * 4096 + 2 * 4096 * 1024
+FEED_FORWARD = 3 * 4096 * 14336
+LLAMA_LAYER = ATTENTION + FEED_FORWARD
+LLAMA_TABLE = 128256 * 4096
+SAMPLE = 2 * 4096 * 4096
+"""Bytes of the hidden states of 4,096 tokens."""
+
+
+def flows(instance, plan):
+    """Return the bytes between nodes, by phase and pair."""
+    costs = Iteration(pl.load(instance).corrected().view, PipelinePlan(**plan), play=False)
+    traffic = training_traffic(costs, PORTS)
+    return {
+        phase.name: {
+            (source, target): size * PORTS
+            for source, target, size in zip(phase.source, phase.target, phase.size, strict=True)
+        }
+        for phase in phases(traffic, traffic.nodes)
+    }
+
+
+def between_nodes(sends):
+    total = Counter()
+    for source, target, size in sends:
+        if source // 8 != target // 8 and size:
+            total[source // 8, target // 8] += size
+    return pytest.approx(dict(total), rel=1e-12)
+
+
+def rings(groups, size):
+    """Every member sends `size(rank)` bytes to the next."""
+    pairs = zip(groups.ravel(), np.roll(groups, -1, axis=1).ravel(), strict=True)
+    return between_nodes((source, target, size(source)) for source, target in pairs)
+
+
+@pytest.mark.parametrize(
+    ("sharding", "framework", "layers", "bytes_per_parameter"),
+    [
+        ("none", "megatron", [17, 15], 2 * 4),
+        ("optimizer", "megatron", [17, 15], 2 + 4),
+        ("gradients", "torchtitan", [32], 2 + 8 * 4),  # 8 micro-batches
+        ("parameters", "torchtitan", [32], 8 * (2 + 2 + 4)),
+        ("parameters", "torchtitan", [17, 15], 8 * (2 + 2) + 4),
+    ],
+)
+def test_data_ring(sharding, framework, layers, bytes_per_parameter):
+    plan = pipeline(layers, 2, data=8, sharding=sharding)
+    found = flows(job("llama-3-8b", framework=framework), plan)
+    tables = 2 // len(layers)
+
+    def size(rank):
+        parameters = (layers[rank // 16] * LLAMA_LAYER + tables * LLAMA_TABLE) / 2
+        return 7 / 8 * parameters * bytes_per_parameter
+
+    groups = rank_groups(tensor=2, data=8, pipeline=len(layers))
+    assert found["data"] == rings(groups["data"], size)
+
+
+@pytest.mark.parametrize(
+    ("data", "chunks", "sequence_parallel"), [(8, 1, True), (4, 2, False), (2, 4, True)]
+)
+def test_pipeline_with_stages_on_two_nodes_on_one_and_on_half_a_node(
+    data, chunks, sequence_parallel
+):
+    instance = job("llama-3-8b", sequence_parallel=sequence_parallel)
+    found = flows(instance, pipeline([8] * 4, 2, data=data, interleave=chunks))
+    size = 64 // data * SAMPLE / (2 if sequence_parallel else 1)
+    sends = [
+        (ranks[chunk % 4], ranks[(chunk + 1) % 4], size)
+        for ranks in rank_groups(tensor=2, data=data, pipeline=4)["pipeline"]
+        for chunk in range(4 * chunks - 1)
+    ]
+    assert found["forward"] == between_nodes(sends)
+    assert found["backward"] == between_nodes((b, a, size) for a, b, size in sends)
+    assert ("data" in found) == (data == 8)
+
+
+def test_hybrid_sharding():
+    plan = pipeline([32], 2, data=32, sharding="parameters", shard_group=8)
+    found = flows(job("llama-3-8b", framework="torchtitan"), plan)
+    parameters = (32 * LLAMA_LAYER + 2 * LLAMA_TABLE) / 2
+    mesh = np.arange(64).reshape(4, 8, 2)  # replicate, shard, tensor
+    shards = mesh.transpose(0, 2, 1).reshape(-1, 8)
+    replicas = mesh.reshape(4, -1).T
+    assert found == {
+        "shards": rings(shards, lambda _: 2 * 7 / 8 * parameters * (2 + 2 + 4)),
+        "replicas": rings(replicas, lambda _: 2 * 2 * 3 / 4 * parameters / 8 * 4),
+    }
+
+
+@pytest.mark.parametrize(("recompute", "rounds"), [("none", 3), ("selective", 4), ("full", 4)])
+def test_context_ring(recompute, rounds):
+    found = flows(job("llama-3-8b"), pipeline([32], 4, recompute, data=2, context=4))
+    keys_and_values = 2 * (4096 / 4) * (2 * 1024 / 4)
+    size = 32 * 32 * rounds * 3 * keys_and_values  # micro-batches, layers, rounds, hops
+    groups = rank_groups(tensor=4, context=4, data=2)
+    assert found["context"] == rings(groups["context"], lambda _: size)
+
+
+@pytest.mark.parametrize(("recompute", "exchanges"), [("none", 4), ("full", 6)])
+def test_experts(recompute, exchanges):
+    degrees = {"data": 32, "expert": 8, "expert_tensor": 2}
+    plan = pipeline([32], 2, recompute, sharding="optimizer", **degrees)
+    found = flows(job("mixtral-8x7b"), plan)
+    groups = rank_groups(tensor=2, **degrees)
+    copy = 2 * 32 * exchanges * SAMPLE / 2  # micro-batches, layers, exchanges, a GPU's tokens
+    assert found["experts"] == between_nodes(
+        (a, b, copy * 2 / 8) for group in groups["experts"] for a in group for b in group
+    )
+    routed = 32 * FEED_FORWARD / 2
+    assert found["expert_gradients"] == rings(
+        groups["expert_gradients"], lambda _: 3 / 4 * routed * 6
+    )
+    dense = 32 * (ATTENTION / 2 + 8 * 4096) + 32000 * 4096
+    assert found["data"] == rings(groups["data"], lambda _: 31 / 32 * dense * 6)
+    # DeepEP sends one copy if either of a token's two experts is on the other node.
+    deep = flows(job("mixtral-8x7b", dispatcher="deepep"), plan)
+    assert deep["experts"][0, 1] == pytest.approx(8 * copy * 3 / 4)
+
+
+def test_cost_model_1_gives_the_same_bytes():
+    plan = pipeline([17, 15], 2, data=8, sharded_optimizer=True)
+    first = flows(job("llama-3-8b") | {"cost_model": 1, "search": {}}, plan)
+    assert first == flows(job("llama-3-8b"), plan)
+
+
+@pytest.mark.parametrize(
+    ("plan", "pool", "message"),
+    [
+        (pipeline([32], 2, data=4), {}, "one node"),
+        (pipeline([16, 16], 4, data=3), {}, "`search.pipeline` to a divisor of 3"),
+        (pipeline([32], 16), {}, "tensor groups of 16"),
+        (pipeline([32], 2, data=4, context=3), {}, "`search.context`"),
+        (pipeline([32], data=16), {"nodes_per_domain": 2}, "NVLink domains"),
+    ],
+)
+def test_refusals(plan, pool, message):
+    instance = job("llama-3-8b")
+    instance["clusters"][0] |= pool
+    with pytest.raises(CapabilityError, match=message):
+        flows(instance, plan)
+
+
+def test_pools_that_meet_on_another_fabric_are_refused():
+    instance = job("llama-3-8b", nodes=2)
+    (pool,) = instance["clusters"]
+    ethernet = {"fabric": "eth", "protocol": "tcp", "bandwidth": "25 Gbit/s"}
+    pool["nics"].append(ethernet)
+    instance["clusters"].append(pool | {"name": "b", "nics": [ethernet]})
+    plan = pipeline([16, 16], 2, data=8)
+    plan["stages"][1]["hosts"] = [{"cluster": "b"}]
+    with pytest.raises(CapabilityError, match="another fabric"):
+        flows(instance, plan)
