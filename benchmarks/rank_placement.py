@@ -2,6 +2,8 @@
 
 The fabric is a rail-optimised three-tier fat-tree of 16,384 ports with static d-mod-k tables. The
 baselines sort the nodes by leaf and by name.
+
+The cases on groups have no cables. They give the bytes per port and step that leave the groups.
 """
 
 import json
@@ -36,6 +38,22 @@ def cases(*, quick: bool) -> Iterator[Case]:
                 methods = {"topoplan": "auto", "by leaf": "by_leaf", "by name": "by_name"}
                 contenders = {name: partial(_solve, path, each) for name, each in methods.items()}
                 yield Case(f"{job}, {nodes} nodes", f"{nodes * RAILS} ports", contenders)
+    for nodes in (64,) if quick else (512, 4096):
+        for job in ("moe",) if quick else JOBS:
+            data = on_groups(nodes, job)
+            methods = {"topoplan": "auto", "by group": "by_leaf", "by name": "by_name"}
+            contenders = {name: partial(_solve, data, each) for name, each in methods.items()}
+            yield Case(f"{job} on groups (bytes), {nodes} nodes", f"{nodes} nodes", contenders)
+
+
+def on_groups(nodes: int, job: str) -> dict[str, Any]:
+    """Return a job that chooses from 24 groups, which have about twice the nodes it needs."""
+    free = np.random.default_rng(0).integers(1, nodes // 6, size=24)
+    groups = {f"cell{at}": f"c{at}n[1-{count}]" for at, count in enumerate(free)}
+    head = {"problem": "rank_placement", "schema_version": 1, "name": f"{job} on groups"}
+    training = JOBS[job] | {"nodes": nodes}
+    topology = {"kind": "groups", "groups": groups}
+    return head | {"topology": topology, "workload": {"training": training}}
 
 
 def fabric(folder: Path, pods: int) -> dict[str, Any]:
@@ -77,5 +95,5 @@ def instance(topology: dict[str, Any], nodes: int, job: str) -> dict[str, Any]:
     return head | {"topology": topology, "workload": {"training": training}}
 
 
-def _solve(path: Path, method: str) -> Figure:
-    return Figure.of(pl.solve(path, method))
+def _solve(source: Path | dict[str, Any], method: str) -> Figure:
+    return Figure.of(pl.solve(source, method))

@@ -1,19 +1,21 @@
-"""Which link or NIC sets the time of each phase."""
+"""Which link or NIC sets the time of each phase, or which traffic leaves the groups."""
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
-from planner.models.base.quantities import DURATION, LINK_RATE
-from planner.models.base.readable import readable
+from planner.models.base.quantities import DURATION, LINK_RATE, SIZE
+from planner.models.base.readable import counted, readable
 from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan, violations
 
 REASONS = {
     "phase-nic": ("A NIC sets the time of a phase.", "`data` takes 160 ms at 400 Gbit/s"),
     "phase-link": ("A link between switches sets the time of a phase.", "two flows on one uplink"),
+    "phase-groups": ("Traffic of a phase leaves the groups.", "a stage that spans two racks"),
 }
 
 
@@ -23,6 +25,8 @@ def explain(
     """Return the bottleneck of each phase, the one with the most time to gain first."""
     if violations(instance.allocation, plan):
         return []
+    if instance.grouping:
+        return _between_groups(instance.grouping, plan.order(instance.allocation))
     cables, order = instance.cables, plan.order(instance.allocation)
     times, nic_times = cables.times(order), cables.nic_times(order)
     reasons = []
@@ -39,6 +43,30 @@ def explain(
             message = f"{takes}{nic}. {_busiest(cables, order, at, times[at])}"
             code, field = "phase-link", "topology"
         reasons.append(Reason(code=code, constraint=field, where=name, message=message))
+    return reasons
+
+
+def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
+    """Return the traffic of each phase that leaves the groups, the largest first."""
+    job = grouping.allocation
+    group = grouping.group[order]
+    leaving = grouping.leaving(order)
+    reasons = []
+    for at in np.argsort(-leaving, kind="stable").tolist():
+        phase = job.phases[at]
+        is_cut = group[phase.source] != group[phase.target]
+        message = f"All traffic of `{phase.name}` stays within the groups."
+        if is_cut.any():
+            by_group = np.bincount(group[phase.source], phase.size * is_cut)
+            name = job.leaves[grouping.members[by_group.argmax()][0]]
+            message = (
+                f"In `{phase.name}`, {is_cut.sum():,} of {counted(len(is_cut), 'flow')} per port "
+                f"cross between groups, with {readable(leaving[at], SIZE)}. The group that sends "
+                f"most is `{name}`, with {readable(by_group.max(), SIZE)}."
+            )
+        reasons.append(
+            Reason(code="phase-groups", constraint="topology", where=phase.name, message=message)
+        )
     return reasons
 
 

@@ -1,4 +1,4 @@
-"""Plots of a rank order: the leaf at each position, and the time of each phase."""
+"""Plots of a rank order: the leaf at each position, and the time or traffic of each phase."""
 
 from typing import cast
 
@@ -6,10 +6,11 @@ import numpy as np
 from matplotlib.colors import ListedColormap
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.quantities import DURATION
+from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted
 from planner.models.rank_placement.allocation import Allocation, natural
 from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan
 from planner.pictures import charts
@@ -26,6 +27,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `order` and `phases`."""
     instance = cast("RankPlacement", instance_of(result))
     order = cast("OrderPlan", result.plan).order(instance.allocation)
+    if groups := instance.grouping:
+        return _order(groups.allocation, order, "group"), _traffic(groups, order, result.bound)
     return _order(instance.allocation, order), _phases(instance.cables, order, result.bound)
 
 
@@ -82,3 +85,22 @@ def _phases(cables: Cables, order: IntArray, bound: float | None) -> Picture:
     ]
     caption = "Each phase takes as long as its busiest link or NIC, in a link-load model."
     return Picture("phases", "Time per phase", caption, figure, table)
+
+
+@guarded
+def _traffic(grouping: Grouping, order: IntArray, bound: float | None) -> Picture:
+    job = grouping.allocation
+    orders = {"plan": order, "by group": grouping.best_fit(), "by name": job.by_name()}
+    sizes = {name: grouping.leaving(each) for name, each in orders.items()}
+    names = [phase.name for phase in job.phases]
+    figure, (axes,) = canvas(rows=len(sizes))
+    parts = dict(zip(names, np.transpose(list(sizes.values())), strict=True))
+    charts.stacked_bars(axes, list(sizes), parts, ("traffic per port and step", SIZE))
+    if bound:
+        charts.limit(axes, bound, "bound", "x")
+    table = [
+        {"order": order_name} | {name: text(own[at], SIZE) for at, name in enumerate(names)}
+        for order_name, own in sizes.items()
+    ]
+    caption = "These are bytes, not times. A time needs the fabric's cables and rates."
+    return Picture("phases", "Traffic between groups", caption, figure, table)
