@@ -24,6 +24,7 @@ nav:
       - docs/tutorial.md
       - docs/results.md
       - docs/clusters.md
+      - docs/fabrics.md
       - docs/models.md
       - docs/studies.md
       - docs/python.md

@@ -17,7 +17,9 @@ FAULTS = {
 }
 
 STUDIES = "studies"
-"""The group of the shipped studies; every other group is a problem."""
+"""The group of the shipped studies."""
+FABRICS = "fabrics"
+"""The group of the shipped fabric dumps; every other group is a problem."""
 
 _PACKAGE = Path(__file__).parents[1]
 # A wheel has the instances inside the package, a checkout next to it.
@@ -29,7 +31,7 @@ _REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
 
 @dataclass(frozen=True)
 class Example:
-    """A shipped instance or study; `group` is the name of its problem, or `studies`."""
+    """A shipped instance, study or dump; `group` is its problem, `studies` or `fabrics`."""
 
     group: str
     path: Path
@@ -57,6 +59,9 @@ class Example:
 
     def files(self) -> dict[str, bytes]:
         """Return the example, first, and every file that it needs, by name, for one flat folder."""
+        if self.group == FABRICS:
+            together = sorted(self.path.parent.glob(f"{self.path.stem}.*"))
+            return {path.name: path.read_bytes() for path in (self.path, *together)}
         text = self.path.read_text(encoding="utf-8")
         needed: dict[str, bytes] = {}
         for reference in _REFERENCE.findall(_COMMENT.sub("", text)):
@@ -73,14 +78,16 @@ class Example:
 
 
 def groups() -> list[str]:
-    """Return the problems that have examples, and `studies`."""
-    return [*(problem.name for problem in problems() if problem.instances is not None), STUDIES]
+    """Return the problems that have examples, `fabrics` and `studies`."""
+    with_examples = (problem.name for problem in problems() if problem.instances is not None)
+    return [*with_examples, FABRICS, STUDIES]
 
 
 def examples(group: str) -> list[Example]:
-    """Return the examples of a problem, or the studies; raises `InputError` (`problem-unknown`)."""
-    folder = f"instances/{STUDIES}" if group == STUDIES else get(group).instances
-    paths = [] if folder is None else sorted((_ROOT / folder).glob("*.yaml"))
+    """Return the examples of a group; raises `InputError` (`problem-unknown`)."""
+    folder = f"instances/{group}" if group in (STUDIES, FABRICS) else get(group).instances
+    pattern = "*.ibnetdiscover" if group == FABRICS else "*.yaml"
+    paths = [] if folder is None else sorted((_ROOT / folder).glob(pattern))
     return [Example(group, path) for path in paths]
 
 

@@ -16,7 +16,12 @@ from planner.loading.documents.paths import format_path
 from planner.loading.shared.keys import sets_description, shared_paths
 from planner.loading.validation.spelling import respelled, respelled_head
 from planner.loading.validation.validate import folder_reader, validate_document
-from planner.loading.validation.versions import migrate, problem_of, with_default_head
+from planner.loading.validation.versions import (
+    description_kind,
+    migrate,
+    problem_of,
+    with_default_head,
+)
 from planner.loading.words import show
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.instance import Instance, Origin
@@ -109,11 +114,17 @@ def _replaced(instance: Instance, given: Overrides, folder: Path | None) -> Inst
 
 
 def override(data: Mapping[str, Any], overrides: Overrides) -> dict[str, Any]:
-    """Return a copy of the data of an instance with other values, not validated otherwise.
+    """Return a copy of the data of an instance or a cluster with other values, not validated.
 
     Raises `InputError` as `load_instance` does for overrides and for an unknown problem.
     """
-    document, _ = _changed(from_data(data), parse_overrides(overrides), None, "--set")
+    document = from_data(data)
+    if description_kind(document.data) == "cluster":
+        from planner.models.descriptions.cluster import Cluster
+
+        document = apply_overrides(document, parse_overrides(overrides), Cluster, "--set")
+    else:
+        document, _ = _changed(document, parse_overrides(overrides), None, "--set")
     if document.findings:
         raise InputError(document.report([]))
     changed: dict[str, Any] = document.data

@@ -19,7 +19,7 @@ def test_every_example_is_listed_with_a_summary(planner):
 
 
 def test_every_copy_holds_the_files_that_it_refers_to():
-    for each in EVERY:
+    for each in (each for each in EVERY if each.path.suffix == ".yaml"):
         files = each.files()
         texts = [content.decode() for name, content in files.items() if name.endswith(".yaml")]
         values = re.sub(r"(?m)^#.*", "", "".join(texts))

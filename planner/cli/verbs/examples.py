@@ -25,8 +25,8 @@ from planner.models.base.errors import refuse
 def command(*, name: str | None, output: Path | None, force: bool, as_json: bool) -> None:
     """List the example instances and studies, or copy one.
 
-    PROBLEM lists the examples of one problem, and `studies` the studies. PROBLEM/NAME copies
-    NAME.yaml and the files that it needs.
+    PROBLEM lists the examples of one problem, `studies` the studies, and `fabrics` the dumps to
+    import. PROBLEM/NAME copies the example and the files that it needs.
     """
     group, _, stem = (name or "").partition("/")
     if name is not None and stem:
@@ -62,7 +62,7 @@ def _list(group: str, *, as_json: bool) -> None:
 
 def _copy(name: str, folder: Path, *, force: bool, as_json: bool) -> None:
     """Copy an example; if one of its files would overwrite other content, copy nothing."""
-    from planner.api.examples import STUDIES, example
+    from planner.api.examples import FABRICS, STUDIES, example
     from planner.loading.output import write_files
 
     found = example(name)
@@ -86,6 +86,6 @@ def _copy(name: str, folder: Path, *, force: bool, as_json: bool) -> None:
     if as_json:
         show.document({"name": found.name, "files": [str(path) for path in wanted]})
         return
-    following = ("study", "run") if found.group == STUDIES else ("solve",)
+    following = {STUDIES: ("study", "run"), FABRICS: ("import",)}.get(found.group, ("solve",))
     show.wrapped(", ".join(map(str, wanted)), "wrote ")
     show.line(f"next: {show.command(*following, main)}")
