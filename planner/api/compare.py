@@ -228,10 +228,8 @@ def _with_baselines(
     }
     found = {}
     for name, result in results.items():
-        alike = _alike(result, results)
-        others = {
-            other: row for other, row in baselines.items() if other != name and other in alike
-        }
+        alike = _alike(result, results).keys() - {name}
+        others = {other: row for other, row in baselines.items() if other in alike}
         listed = {**result.baselines, **others}
         found[name] = result.model_copy(update={"baselines": listed}).sealed()
     return found

@@ -137,9 +137,8 @@ def _other_bounds(found: "Comparison") -> Iterator[str]:
     for row in found.rows:
         if row.objective is not None and row.best_bound != found.bound:
             bound = shown.judged(row.best_bound, found.problem, row.objective)
-            if found.bound_scope or bound != shown.judged(
-                found.bound, found.problem, row.objective
-            ):
+            common = shown.judged(found.bound, found.problem, row.objective)
+            if found.bound_scope or bound != common:
                 methods.setdefault(bound, []).append(row.method)
     for bound, names in methods.items():
         whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")

@@ -5,7 +5,7 @@ from planner.models.flow_splitting.caveats import FULL, share_words
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines import tables
-from planner.solvers.flow_splitting.baselines.ecmp import DRAWS
+from planner.solvers.flow_splitting.baselines.ecmp import DRAWS, is_hashed
 from planner.solvers.headline import LOWER, Baseline, Headline, Outcome
 
 MOST_HASHES = 2_000_000
@@ -13,7 +13,7 @@ MOST_HASHES = 2_000_000
 FEWEST_SAMPLES = 20
 """With fewer the mean of ECMP says too little."""
 TIERED_SAMPLES = 100
-"""Samples of all steps together on fat-trees and planes, where each is routed by itself."""
+"""Samples of all steps together on fat-trees, planes and graphs; each is routed by itself."""
 MOST_NODES = 150
 MOST_PATHS = 500
 """Of a graph: nodes for ECMP, and demands for routing one after another."""
@@ -22,7 +22,7 @@ MOST_PATHS = 500
 def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
     """Return the routing, and say so if it overloads the network."""
     flows = sum(len(step.traffic) for step in instance.view.steps)
-    if instance.view.fabric is None:
+    if not is_hashed(instance.view):
         return _on_graph(instance, flows, outcome)
     split = outcome.metrics["split_flows"]
     if outcome.method == "ecmp":
@@ -30,7 +30,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     elif outcome.method == "tables":
         decision = f"Route {counted(flows, 'flow')} by the forwarding tables"
     elif split is None:
-        decision = f"Spread {counted(flows, 'flow')} over the spines"
+        over = "the spines" if instance.view.network is None else "many paths"
+        decision = f"Spread {counted(flows, 'flow')} over {over}"
     elif split:
         splits = f"splitting {split:,.0f} into up to {outcome.metrics['max_parts']:.0f} subflows"
         decision = f"Pin {counted(flows, 'flow')} to paths, {splits}"
@@ -48,10 +49,17 @@ def _static(instance: FlowSplitting, flows: int, outcome: Outcome) -> list[Basel
 
 
 def _hashed(instance: FlowSplitting, flows: int) -> list[Baseline]:
-    fabric, steps = instance.view.fabric, len(instance.view.steps)
-    assert fabric is not None
-    samples = min(DRAWS, MOST_HASHES // max(flows, steps * fabric.up.size, 1))
-    if fabric.is_tiered:
+    view = instance.view
+    fabric, steps = view.fabric, len(view.steps)
+    if fabric is None:
+        assert view.network is not None
+        if view.network.nodes > MOST_NODES:
+            return []
+        links = len(view.network.rate)
+    else:
+        links = fabric.up.size
+    samples = min(DRAWS, MOST_HASHES // max(flows, steps * links, 1))
+    if fabric is None or fabric.is_tiered:
         samples = min(samples // 4, max(FEWEST_SAMPLES, TIERED_SAMPLES // steps))
     if samples < FEWEST_SAMPLES or steps > TIERED_SAMPLES:
         return []
@@ -77,8 +85,6 @@ def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline
         baselines = [greedy] if flows <= MOST_PATHS else []
     if view.network.nodes > MOST_NODES:
         baselines = []
-    if view.objective == "completion_time":
-        return Headline(decision=decision, outcome="completion time {}", baselines=baselines)
     words = "the busiest link takes {}" if view.unit == "s" else "maximum load/capacity {}"
     remark = ""
     if is_steady and outcome.value > FULL:

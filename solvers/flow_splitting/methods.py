@@ -293,7 +293,7 @@ _PLAIN = (
     Method(
         name="ecmp",
         proves="baseline",
-        summary="ECMP hashing (Monte Carlo); on graphs, equal splitting over shortest paths.",
+        summary="ECMP hashing (Monte Carlo); on graphs without hosts, equal splitting per hop.",
         entry=f"{_ROOM}.baselines.ecmp:solve",
         uses_seed=True,
         is_quick=is_quick,

@@ -1,12 +1,13 @@
 """ECMP: a hash of its header decides the path of every flow.
 
-On leaf-spine fabrics the hash is drawn many times; the plan is the first draw, and the statistics
+On fabrics the hash is drawn many times; the plan is the first draw, and the statistics
 say what to expect. The option `subflows` cuts every flow into equal sub-flows that are hashed by
-themselves (as MP-RDMA does). On graphs traffic splits equally over the shortest paths, counted in
-hops, at every node.
+themselves (as MP-RDMA does). Graphs with hosts are hashed too, switch by switch. On other graphs
+traffic splits equally over the shortest paths, counted in hops, at every node.
 """
 
 import functools
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -21,15 +22,18 @@ from planner.models.flow_splitting.proofs.metric import distances
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.contract import Answer, Run, Spread, StopReason
 from planner.solvers.flow_splitting.answer import (
     answer_for,
     cannot_list,
     completion_time,
+    is_listable,
     simple_proofs,
     unreachable_answer,
 )
+from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
 from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, explicit_plan, listed
 from planner.solvers.flow_splitting.pairs import Pairs, group_by_pair
 from planner.solvers.flow_splitting.routed import moves
@@ -163,17 +167,24 @@ def _highest(load: FloatArray, rate: FloatArray) -> FloatArray:
     return np.asarray(time.reshape(len(load), -1).max(axis=1, initial=0.0))
 
 
+def is_hashed(view: View) -> bool:
+    """Return whether ECMP hashes single flows; otherwise they are aggregates that split evenly."""
+    return view.objective == "completion_time"
+
+
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why flows cannot be hashed one by one, or `None`."""
     if instance.view.network is None:
         return cannot_list(instance)
+    if is_hashed(instance.view):
+        return None if all(map(is_listable, instance.view.steps)) else "there are too many flows"
     if instance.view.splitting == "free":
         return None
     return f"on graphs every node splits traffic, and splitting is `{instance.view.splitting}`"
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the first draw with statistics over all draws; on graphs the equal split.
+    """Return the first draw with statistics over all draws, or the equal split of aggregates.
 
     Options: `draws` (at least 1) and `subflows` (at least 1).
     """
@@ -182,8 +193,10 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     draws, subflows = whole_option(run, "draws", DRAWS), whole_option(run, "subflows", 1)
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    if instance.view.fabric is None:
+    if not is_hashed(instance.view):
         return _on_graph(instance)
+    if instance.view.fabric is None:
+        return _on_hosts(instance, run, draws, subflows)
     draw = _on_tiers if instance.view.fabric.is_tiered else _on_fabric
     return draw(instance, instance.view.fabric, run, draws, subflows)
 
@@ -200,10 +213,20 @@ def whole_option(run: Run, name: str, default: int) -> int:
 def _on_graph(instance: FlowSplitting) -> Answer:
     view = instance.view
     assert view.network is not None
-    found = [hop_count_plan(view.network, step.between_nodes) for step in view.steps]
-    plan = join_steps(view.steps, [plan for plan, _ in found])
-    objective = completion_time(view, [theta for _, theta in found])
-    return answer_for(instance, plan, simple_proofs(view), objective=objective)
+    plan, utilisation = hop_count_plan(view.network, view.steps[0].flows)
+    return answer_for(instance, plan, simple_proofs(view), objective=utilisation)
+
+
+def _on_hosts(instance: FlowSplitting, run: Run, draws: int, subflows: int) -> Answer:
+    view, rng = instance.view, run.rng("ecmp")
+    assert view.network is not None
+    steps = [HashedHops(view.network, step.flows, subflows) for step in view.steps]
+    plans, times = zip(*(step.draw_plan(rng) for step in steps), strict=True)
+    plan, objective = join_steps(view.steps, plans), completion_time(view, times)
+    answer = answer_for(instance, plan, simple_proofs(view), objective=objective)
+    return _with_statistics(
+        instance, answer, run, draws, times, lambda: [step.draw_time(rng) for step in steps]
+    )
 
 
 def _on_fabric(
@@ -237,15 +260,33 @@ def _on_tiers(
     steps = [Routes(fabric, step.flows) for step in view.steps]
 
     first = [moves.joined(moves.draw(routes, rng, subflows)) for routes in steps]
-    thetas = [[routes.time(parts) for routes, parts in zip(steps, first, strict=True)]]
-    objective = completion_time(view, thetas[0])
+    times = [routes.time(parts) for routes, parts in zip(steps, first, strict=True)]
+    objective = completion_time(view, times)
     answer = answer_for(
         instance, plan_of(steps[0], first), simple_proofs(view), objective=objective
     )
+
+    def draw() -> list[float]:
+        return [routes.time(moves.draw(routes, rng, subflows)) for routes in steps]
+
+    return _with_statistics(instance, answer, run, draws, times, draw)
+
+
+def _with_statistics(
+    instance: FlowSplitting,
+    answer: Answer,
+    run: Run,
+    draws: int,
+    first: Sequence[float],
+    draw: Callable[[], Sequence[float]],
+) -> Answer:
+    """Add statistics to the answer of a `first` sample; a sample is the link time of each step."""
     if "draws" not in run.options:
-        draws = min(draws, max(20, 5 * CHUNK // (1 + sum(len(each.flow) for each in first))))
+        parts = len(getattr(answer.plan, "size", ()))
+        draws = min(draws, max(20, 5 * CHUNK // (1 + parts)))
+    thetas = [first]
     while len(thetas) < draws and run.stopping() is None:
-        thetas.append([routes.time(moves.draw(routes, rng, subflows)) for routes in steps])
+        thetas.append(draw())
     stopped_by = run.stopping() if len(thetas) < draws else None
     statistics = _statistics(instance, np.array(thetas), run.seed)
     return replace(answer, statistics=statistics, stopped_by=stopped_by)

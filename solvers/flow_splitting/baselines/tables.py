@@ -4,7 +4,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.graph_plans import join_steps
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.models.flow_splitting.routes import Routed, Routes
@@ -19,14 +19,13 @@ from planner.solvers.flow_splitting.answer import (
     simple_proofs,
     unreachable_answer,
 )
+from planner.solvers.flow_splitting.baselines.hop_by_hop import link_time, paths_plan
 from planner.solvers.flow_splitting.caching import once
 from planner.solvers.flow_splitting.routed.plans import plan_of
 
 
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why the tables do not route this workload, or `None`."""
-    if instance.topology.forwarding is None:
-        return "the topology has no `forwarding` tables"
     found = _attempt(instance)
     return found if isinstance(found, str) else None
 
@@ -61,18 +60,27 @@ def _follow(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
             raise CapabilityError(f"step `{step.label}` has too many flows to list")
         if (step.flows.target_host < 0).any():
             raise CapabilityError("forwarding tables lead to hosts, and some flows end at a switch")
+    if view.is_steady:
+        raise CapabilityError("it needs sizes, and these demands are rates")
     cabling = compile_cabling(instance.topology)
-    assert view.fabric is not None
-    steps, link_times = [], []
+    # Leaves are the first switches. The arcs of a graph are the links of its cabling, in order.
+    switch = np.arange(len(cabling.switches))
+    if view.network is not None:
+        switch = np.full(view.network.nodes, -1)
+        switch[view.network.tail] = cabling.tail
+    routed, graph_plans, link_times = [], [], []
     for step in view.steps:
         flows = step.flows
         source, _, size = flows.crossing
-        paths = table_paths(cabling, forwarding, source, flows.target_host[flows.crosses])
-        path, hop = np.nonzero(paths >= 0)
-        load = sum_by(paths[path, hop], size[path], len(cabling.rate))
-        link_times.append(float((load / cabling.rate).max(initial=0.0)))
-        steps.append(_up_and_down(view.fabric, cabling, flows, paths))
-    return plan_of(Routes(view.fabric), steps), link_times
+        paths = table_paths(cabling, forwarding, switch[source], flows.target_host[flows.crosses])
+        link_times.append(link_time(paths, size, cabling.rate))
+        if view.fabric is None:
+            graph_plans.append(paths_plan(flows.crosses, size, paths))
+        else:
+            routed.append(_up_and_down(view.fabric, cabling, flows, paths))
+    if view.fabric is None:
+        return join_steps(view.steps, graph_plans), link_times
+    return plan_of(Routes(view.fabric), routed), link_times
 
 
 def _up_and_down(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) -> Routed:

@@ -1,0 +1,72 @@
+"""Flows that cross a graph one switch at a time, as arc[flow, hop] padded with -1."""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.proofs.metric import distances
+from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork
+
+
+def link_time(paths: IntArray, size: FloatArray, rate: FloatArray) -> float:
+    """Return the highest load over rate[arc], where each path carries its size[path]."""
+    path, hop = np.nonzero(paths >= 0)
+    load = sum_by(paths[path, hop], size[path], len(rate))
+    return float((load / rate).max(initial=0.0))
+
+
+def paths_plan(flow: IntArray, size: FloatArray, paths: IntArray) -> ExplicitPathsPlan:
+    """Return the plan of one step with a subflow per path."""
+    is_hop = paths >= 0
+    start = np.append(0, np.cumsum(is_hop.sum(axis=1)))
+    return ExplicitPathsPlan(flow=flow, size=size, path_start=start, arcs=paths[is_hop])
+
+
+class HashedHops:
+    """ECMP in one step: each switch hashes a subflow onto one of its arcs on a shortest path."""
+
+    def __init__(self, network: ArcNetwork, flows: Flows, subflows: int) -> None:
+        self._network = network
+        self._flow = np.repeat(flows.crosses, subflows)
+        self._size = flows.size[self._flow] / subflows
+        self._subflows = subflows
+        self._source = flows.source[self._flow]
+        self._target = flows.target[self._flow]
+        targets, self._row = np.unique(self._target, return_inverse=True)
+        hops = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
+        hops_left = hops[:, targets].T.astype(np.float32)
+        by_tail = np.argsort(network.tail, kind="stable")
+        tail, head = network.tail[by_tail], network.head[by_tail]
+        row, arc = np.nonzero(hops_left[:, tail] > hops_left[:, head])
+        # The next hops of each (target, switch) are a run of `_count` arcs in `_arcs`.
+        self._arcs = by_tail[arc]
+        self._count = np.bincount(row * network.nodes + tail[arc], minlength=hops_left.size)
+        self._first = np.cumsum(self._count) - self._count
+
+    def _draw(self, rng: np.random.Generator) -> IntArray:
+        """Return arc[subflow, hop]; every target is reachable."""
+        hops: list[IntArray] = []
+        moving, at = np.arange(len(self._flow)), self._source
+        while len(moving):
+            entry = self._row[moving] * self._network.nodes + at
+            arc = self._arcs[self._first[entry] + rng.integers(self._count[entry])]
+            hops.append(np.full(len(self._flow), -1))
+            hops[-1][moving] = arc
+            goes_on = self._network.head[arc] != self._target[moving]
+            moving, at = moving[goes_on], self._network.head[arc[goes_on]]
+        return np.array(hops, dtype=np.int64).reshape(len(hops), len(self._flow)).T
+
+    def draw_time(self, rng: np.random.Generator) -> float:
+        """Return the time of the busiest link in one random sample."""
+        return link_time(self._draw(rng), self._size, self._network.rate)
+
+    def draw_plan(self, rng: np.random.Generator) -> tuple[ExplicitPathsPlan, float]:
+        """Return one sample and its link time; subflows of a flow that share a path are merged."""
+        paths, flow, size = self._draw(rng), self._flow, self._size
+        if self._subflows > 1:
+            rows = np.column_stack([flow, paths])
+            _, first, count = np.unique(rows, axis=0, return_index=True, return_counts=True)
+            paths, flow, size = paths[first], flow[first], size[first] * count
+        return paths_plan(flow, size, paths), link_time(paths, size, self._network.rate)
