@@ -10,7 +10,7 @@ from planner.models.costs.traffic import Sent, boundary_bytes, stage_traffic, st
 from planner.models.heterogeneous_training.costs.layers import largest
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.prices import NO_RINGS
-from planner.models.topologies.training_traffic import Exchange, TrainingTraffic
+from planner.models.topologies.training_traffic import Exchange, TrainingTraffic, phases
 
 _DEGREES = {
     "context": "context",
@@ -57,7 +57,10 @@ def training_traffic(costs: Iteration, ports: int) -> TrainingTraffic:
             fields |= {"expert_group": exchange.group, "expert_size": exchange.size}
         elif exchange:
             other.append(exchange)
-    return TrainingTraffic.model_construct(**fields, other=tuple(other))
+    traffic = TrainingTraffic.model_construct(**fields, other=tuple(other))
+    if not phases(traffic, len(nodes)):
+        raise _refusal("a job that sends nothing", "give its layers `parameters` or `output`")
+    return traffic
 
 
 def _refusal(what: str, fix: str) -> CapabilityError:

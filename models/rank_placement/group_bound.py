@@ -57,7 +57,7 @@ def least_leaving(traffic: TrainingTraffic, nodes: int, most: int) -> FloatArray
         return np.where(np.arange(most + 1) % width, divided, 0.0)
     if traffic.interleaved and steps * len(counts) <= MOST_STEPS:
         first = counts[:, np.newaxis]  # One table for each count in the first stage.
-        closing = traffic.pipeline_size * np.abs(counts[:, np.newaxis] - counts)
+        closing = traffic.effective_wraparound_size * np.abs(counts[:, np.newaxis] - counts)
     else:
         first = counts[np.newaxis, :]
         closing = np.zeros((len(counts), 1))

@@ -59,6 +59,11 @@ class TrainingTraffic(Record):
     other: tuple[Exchange, ...] = ()
     """Further phases."""
 
+    @property
+    def effective_wraparound_size(self) -> float:
+        """`wraparound_size` or its default."""
+        return self.pipeline_size if self.wraparound_size is None else self.wraparound_size
+
 
 @dataclass(frozen=True, eq=False)
 class Phase:
@@ -77,8 +82,7 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     senders = np.arange(nodes if traffic.interleaved and nodes > width else nodes - width)
     receivers = (senders + width) % nodes
     activations = np.full(len(senders), traffic.pipeline_size)
-    if traffic.wraparound_size is not None:
-        activations[nodes - width :] = traffic.wraparound_size
+    activations[nodes - width :] = traffic.effective_wraparound_size
 
     def within_stages(
         name: str, pattern: Pattern, group: int, stride: int, size: StageSizes

@@ -39,7 +39,7 @@ def job_fields(
     from planner.models.heterogeneous_training.traffic import training_traffic
 
     launch = Launch(result, instance, f"A `{problem}` instance")
-    fields = _cluster_fields(result, options)
+    fields = _cluster_fields(result, launch, options)
     site = ClusterSource.model_validate(fields)
     nodes = launch.nodes()
     pools = _pools(launch, site, options)
@@ -60,6 +60,12 @@ def job_fields(
         log.warning(
             "warning: the cluster describes no switches, so every order and routing is equally "
             "good; name a cluster file that does with `--option cluster=FILE`"
+        )
+
+    if any(len(node) < pools[node[0].cluster][0].gpus_per_node for node in nodes):
+        log.warning(
+            "warning: the plan leaves GPUs of some nodes idle, but host files of a rank order list "
+            "all; start it with the export `megatron`, which knows the GPUs of each node rank"
         )
 
     job = {"hosts": hostlist(hosts)} | _with_units(traffic)
@@ -84,15 +90,18 @@ def _description(result: "Result", launch: Launch) -> str:
     )
 
 
-def _cluster_fields(result: "Result", options: Options) -> dict[str, Any]:
+def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[str, Any]:
     if "cluster" in options:
         document, _ = read_description(load_document(Path(options.text("cluster", ""))), Cluster)
         return dict(document.data)
     if written := (result.instance.written or {}).get("cluster"):
         return {"base": written} if isinstance(written, str) else dict(written)
     data = result.instance.data
-    kept = ("name", "nodes", "hosts", "gpus_per_node", "gpu", "nics")
-    pools = [{key: pool[key] for key in kept if key in pool} for pool in data["clusters"]]
+    kept = {"name", "nodes", "hosts", "gpus_per_node", "gpu", "nics"}
+    pools = [
+        pool.model_dump(mode="json", include=kept, exclude_none=True)
+        for pool in launch.view.clusters
+    ]
     return {"pools": pools} | {key: data[key] for key in ("links",) if key in data}
 
 
