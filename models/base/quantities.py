@@ -15,7 +15,7 @@ from fractions import Fraction
 from typing import Annotated, Any
 
 from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
-from pydantic_core import PydanticCustomError, core_schema
+from pydantic_core import PydanticCustomError, PydanticSerializationUnexpectedValue, core_schema
 from pydantic_core.core_schema import SerializationInfo, ValidationInfo
 
 from planner.models.base import units
@@ -240,7 +240,9 @@ class Quantity:
         normalised = bool((info.context or {}).get("normalised"))
         return parse(value, self.dimension, normalised=normalised)
 
-    def _write(self, value: float | str, info: SerializationInfo) -> str | float:
+    def _write(self, value: float | str | tuple[Any, ...], info: SerializationInfo) -> str | float:
+        if isinstance(value, tuple):  # The field also allows a list; pydantic tries that next.
+            raise PydanticSerializationUnexpectedValue("a list is not one quantity")
         if isinstance(value, str):
             return value  # a word that the field allows beside quantities, say `unlimited`
         normalised = isinstance(info.context, dict) and bool(info.context.get("normalised"))

@@ -12,7 +12,7 @@ import planner as pl
 from planner.models.base.errors import CapabilityError, InputError
 
 HOSTS = [f"n{number}" for number in range(1, 7)]
-PLAN = pipeline([16, 16], 8, data=2, sharding="optimizer")
+PLAN = pipeline([17, 15], 8, data=2, sharding="optimizer")
 ORDER = {"kind": "order", "hosts": ["n3", "n1", "n4", "n2"]}
 NICS = [{"fabric": "ib", "profile": "NDR", "count": 2}]
 
@@ -64,7 +64,10 @@ def test_from_a_plan_to_a_host_file_in_other_folders(site, tmp_path, caplog):
     assert traffic.pipeline_size == pytest.approx(32 * 4096 * 4096 * 2 / 2, rel=1e-5)
     assert "predicted to take" in instance.description
 
-    result = pl.evaluate(order, ORDER)
+    assert traffic.data_size[0] > traffic.data_size[1]
+
+    evaluated = pl.evaluate(order, ORDER)
+    result, *_ = evaluated.save(order.with_name("order.json"))
     (hosts,) = pl.export(result, "hostfile", tmp_path / "hosts")
     assert hosts.read_text() == "n3 slots=8\nn1 slots=8\nn4 slots=8\nn2 slots=8\n"
     assert "--master-addr n3" in caplog.text
@@ -76,7 +79,7 @@ def test_from_a_plan_to_a_host_file_in_other_folders(site, tmp_path, caplog):
 
     flows, *_ = pl.export(result, "flow-splitting", tmp_path / "b" / "traffic.yaml")
     routed = pl.solve(flows, "tables")
-    assert routed.objectives[0].value == pytest.approx(result.objectives[0].value)
+    assert routed.objectives[0].value == pytest.approx(evaluated.objectives[0].value)
 
 
 @pytest.mark.parametrize(
