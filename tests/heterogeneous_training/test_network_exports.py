@@ -155,7 +155,8 @@ def test_the_megatron_script_follows_a_host_file(tmp_path):
 
     assert start("n1") == "1 n11.site"
     assert start("n2.site") == "3 n11.site"
-    assert start("other", NODE_RANK="2", MASTER_ADDR="head") == "2 head"
+    assert start("other", NODE_RANK="2") == "2 n11.site"
+    assert start("n1", NODE_RANK="2", MASTER_ADDR="head", HOSTFILE="missing") == "2 head"
     assert start("n1", SLURM_HOSTFILE="") == "0 a-0"
     assert "must list other" in start("other")
     assert "must list 4 hosts" in start("n1", HOSTFILE="short")

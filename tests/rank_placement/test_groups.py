@@ -53,6 +53,7 @@ def drawn(seed):
         data_size=sizes(),
         pipeline_size=f"{rng.integers(1, 5)} GB",
         interleaved=bool(rng.integers(2)),
+        wraparound_size="500 MB" if seed % 2 else None,
         expert_group=int(rng.choice(divisors)),
         expert_size=sizes(),
         other=[other] * int(rng.integers(2)),

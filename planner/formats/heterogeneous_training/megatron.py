@@ -50,7 +50,7 @@ _TRIAL = (
 _HOST_FILE = r"""
 # SLURM_NODEID follows Slurm's order of the nodes, not that of a host file.
 host_file=${HOSTFILE:-$SLURM_HOSTFILE}
-if [ -n "$host_file" ]; then
+if [ -n "$host_file" ] && { [ -z "$NODE_RANK" ] || [ -z "$MASTER_ADDR" ]; }; then
   fail() { echo "$0: $*" >&2; exit 2; }
   [ -r "$host_file" ] || fail "Cannot read $host_file. Put it on a shared file system."
   hosts=$(awk '{ sub(/[#\r].*/, "") } NF && !seen[$1]++ { print $1 }' "$host_file")
