@@ -71,6 +71,7 @@ def isolated(script, folder):
     return sorted(done.stdout.splitlines())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("mpirun"), reason="needs Open MPI")
 @pytest.mark.parametrize(
     ("format", "launch_node", "variables"),
@@ -98,6 +99,7 @@ def test_mpirun(export, tmp_path, format, launch_node, variables):
     assert isolated(f"hostname {launch_node}; {variables} {command}", tmp_path) == RANKS
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("slurmd"), reason="needs slurmd")
 def test_srun(export, tmp_path):
     folder = tmp_path / "slurm"
