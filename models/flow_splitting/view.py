@@ -56,6 +56,8 @@ class View:
     """Of a graph with hosts: how `network` stands for it."""
     is_steady: bool = False
     """Whether the traffic is rates instead of sizes."""
+    counts_parts: bool = True
+    """False in a subproblem whose flows are sums of flows, so that saving parts gains nothing."""
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:

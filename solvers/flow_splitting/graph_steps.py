@@ -92,7 +92,8 @@ def _alone(instance: FlowSplitting, step: Step) -> FlowSplitting:
     """Return the instance of one step, run once."""
     floor = nic_time(instance.view, step) or 0.0
     only = Step(step.label, 1, step.between_nodes, floor)
-    return instance.model_copy(update={"view": replace(instance.view, steps=(only,))})
+    view = replace(instance.view, steps=(only,), counts_parts=only.traffic is step.traffic)
+    return instance.model_copy(update={"view": view})
 
 
 def _proof(answer: Answer) -> StepProof:

@@ -60,7 +60,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= MOST_PARTS:
         still = len(search.flows) - len(search.flows.crosses)
         least = parts_bound(view, value) - still
-        if len(plan.flow) > least:
+        if view.counts_parts and len(plan.flow) > least:
             plan = with_fewer_parts(plan, master, search.flows, least, run)
             value = utilisation(view.network, plan)
     return answer_for(

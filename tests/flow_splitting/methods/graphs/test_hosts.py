@@ -181,6 +181,20 @@ def test_all_pairs_are_not_listed(nic, time, judge):
     assert "flows" not in vars(step)
 
 
+@pytest.mark.parametrize("solve", [graph_steps.solve_free, ecmp.solve])
+def test_steps_are_evaluated_apart(solve):
+    """The subflows of one step do not serve another, and a violation names its step."""
+    collective = {"operation": "reduce_scatter", "algorithm": "halving_doubling", "size": 8.0}
+    instance = load(clos(1, nic=4), {"collective": collective})
+    plan = solve(instance, Run()).plan
+    # Messages of 4 and then of 2 cross the one link of leaf0.
+    assert evaluate(instance, plan).metrics["step_times"] == pytest.approx([4, 2])
+    moved = plan.model_copy(update={"step": 2 * plan.step})
+    first, *others = evaluate(instance, moved).violations
+    assert first.code == "unknown-step"
+    assert {each.where.split(",")[0] for each in others} == {"step 1 (exchange at distance 2)"}
+
+
 def test_jobs_share_a_nic():
     """Both flows get 2 of a's 4 until the first ends; the second then has 4 left at rate 4."""
     links = [("a", "s", 4), ("b", "s", 4), ("c", "s", 4)]
