@@ -35,7 +35,9 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     steps, rows = instance.view.steps, queue_pairs(instance, result.plan)
     fabric = instance.view.fabric
     if fabric is None or instance.is_normalised or getattr(instance.topology, "rails", None):
-        raise CapabilityError("htsim needs sizes in bytes, and a fabric without rails")
+        raise CapabilityError(
+            "htsim needs sizes in bytes, and a leaf-spine or fat-tree fabric without rails"
+        )
     parts: dict[tuple[int, int], list[float]] = {}
     for row in rows:
         parts.setdefault((row.step, row.flow), []).append(row.size)

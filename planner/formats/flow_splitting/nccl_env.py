@@ -39,7 +39,8 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     more queue pairs than NCCL opens.
     """
     most = result.metrics.get("max_parts")
-    if instance.view.fabric is None or not isinstance(most, int):
+    has_hosts = instance.view.fabric is not None or instance.view.hosts is not None
+    if not has_hosts or not isinstance(most, int):
         raise CapabilityError(
             "NCCL needs the number of subflows per flow, which this plan does not record"
         )
