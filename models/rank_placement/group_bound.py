@@ -52,9 +52,11 @@ def least_leaving(traffic: TrainingTraffic, nodes: int, most: int) -> FloatArray
     if traffic.pipeline == 1:
         return within[0, : most + 1]
     if steps > MOST_STEPS:
-        # Unless m is a whole number of stages, some stage is divided.
-        divided = within[:, 1:width].min() if width > 1 else 0.0
-        return np.where(np.arange(most + 1) % width, divided, 0.0)
+        # Some stage is divided, or else whole stages border on one that is outside.
+        divided = within[:, 1:width].min(initial=np.inf)
+        whole = min(divided, width * traffic.pipeline_size)
+        sizes = np.arange(most + 1)
+        return np.where(sizes % width, divided, whole * (sizes % nodes > 0))
     if traffic.interleaved and steps * len(counts) <= MOST_STEPS:
         first = counts[:, np.newaxis]  # One table for each count in the first stage.
         closing = traffic.effective_wraparound_size * np.abs(counts[:, np.newaxis] - counts)

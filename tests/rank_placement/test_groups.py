@@ -82,7 +82,7 @@ def test_the_example_by_hand():
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(14), *(pytest.param(at, marks=pytest.mark.slow) for at in range(14, 140))]
+    "seed", [*range(7), *(pytest.param(at, marks=pytest.mark.slow) for at in range(7, 140))]
 )
 def test_bound_and_search_against_brute_force(seed, monkeypatch):
     monkeypatch.setattr("planner.solvers.rank_placement.groups.REARRANGEMENTS", 30)
