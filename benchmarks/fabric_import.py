@@ -24,7 +24,9 @@ def report(*, quick: bool, repeats: int) -> str:
             for result, options in (("cluster", []), ("instance", ["--option", "workload=ring"])):
                 commands = (["import", dump, "-o", output, "--force", *options], ["check", output])
                 timings = [measure(functools.partial(_run, each), repeats) for each in commands]
-                times = [f"{time:.2f}" for each in timings for time in (each.median, each.processor)]
+                times = [
+                    f"{time:.2f}" for each in timings for time in (each.median, each.processor)
+                ]
                 rows.append((f"{ports:,}", f"{dump.stat().st_size / 1e6:.1f}", result, *times))
     columns = ("import wall s", "import CPU s", "check wall s", "check CPU s")
     return table(("ports", "dump MB", "result", *columns), rows)

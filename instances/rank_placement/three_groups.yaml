@@ -6,6 +6,7 @@ problem: rank_placement
 schema_version: 1
 name: three_groups
 description: Two pipeline stages of four nodes on three scheduler groups.
+source: Made up, small enough to check by hand.
 
 topology:
   kind: groups

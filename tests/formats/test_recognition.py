@@ -44,6 +44,7 @@ TEXTS = {
     "sailor": '{"A100-40": {"2": {"1": {"0": [0.004, 0.008, 0.003]}}}}',
     "sequence": '{"nodes": [{"name": "a", "type": "QuantumRouter"}]}',
     "sglang-recorder": '{"logical_count": [[1, 2], [3, 4]]}',
+    "slurm-topology": "# Rack 1\nSwitchName=s0 Nodes=gpu[01-16]\n",
     "sndlib": "?SNDlib native format\nNODES (\n  N1 ( 1 2 )\n)\n",
     "spark-events": SPARK,
     "topohub": '{"nodes": [{"id": 0}, {"id": 1}], "links": [{"source": 0, "target": 1}]}',
