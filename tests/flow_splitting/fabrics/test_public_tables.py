@@ -1,0 +1,58 @@
+"""Forwarding tables of real fabrics against the figures of an independent implementation."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+import planner as pl
+
+DATA = (
+    Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[4] / "shared/data") / "clusters"
+)
+DUMPS = {
+    "avakas": "avakas.ports",
+    "ndr_rails": "ndr_rails.ibnetdiscover",
+    "plafrim": "plafrim.ports",
+    "qdr_tapered": "qdr_tapered.ibnetdiscover",
+}
+JOBS = {
+    "dense": {"pipeline": 8, "data_size": "8 GB", "pipeline_size": "0.5 GB"},
+    "moe": {
+        "pipeline": 4,
+        "data_size": "2 GB",
+        "pipeline_size": "1 GB",
+        "expert_group": 8,
+        "expert_size": "56 GB",
+    },
+}
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not DATA.is_dir(), reason="set PLANNER_DATA")]
+
+
+def imported(fabric, folder, workload):
+    options = {"workload": "all_to_all", "tables": str(DATA / f"{fabric}.lfts.xz")}
+    file = folder / "fabric.yaml"
+    pl.convert("ibnetdiscover", DATA / DUMPS[fabric], file, options=options)
+    return pl.load(file, overrides={"workload": workload})
+
+
+@pytest.mark.parametrize("fabric", DUMPS)
+def test_busiest_cable_of_an_all_to_all(fabric, tmp_path):
+    answers = json.loads((DATA / "answers.json").read_text())
+    size = f"{answers[DUMPS[fabric]]['end_ports']} MB"
+    instance = imported(fabric, tmp_path, {"collective": {"operation": "all_to_all", "size": size}})
+    expected = answers[f"{fabric}.lfts.xz"]["all_to_all_cables_ms"]
+    assert 1000 * pl.solve(instance, "tables").metrics["theta"] == pytest.approx(expected, rel=1e-6)
+
+
+@pytest.mark.parametrize("job", JOBS)
+@pytest.mark.parametrize("fabric", ["avakas", "ndr_rails", "qdr_tapered"])
+def test_training_jobs_in_name_order(fabric, job, tmp_path):
+    draw = json.loads((DATA / "placements.json").read_text())["time_over_nic_time"][fabric]["draw0"]
+    instance = imported(fabric, tmp_path, {"training": {"hosts": draw["hosts"], **JOBS[job]}})
+    rows = [row for row in ("tables", "adaptive") if f"{job}, {row}" in draw]
+    for row, result in pl.compare(instance, rows).results.items():
+        expected = draw[f"{job}, {row}"]["by_name"]
+        assert result.value / result.metrics["nic_time"] == pytest.approx(expected, abs=5e-5)
