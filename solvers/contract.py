@@ -91,6 +91,8 @@ class Contender:
     method: str = "auto"
     changes: Mapping[str, Any] = field(default_factory=dict)
     """Values by path; the row is the result for the instance with these changes."""
+    is_relaxation: bool = False
+    """Whether the changed instance allows the plans of all rows, so its bound holds for them."""
     is_default: bool = False
     """Whether it is run if no methods are named. If none is, all methods are run instead."""
     time_limit: float | None = None

@@ -298,8 +298,13 @@ def _table(
     results: Mapping[str, Result],
     messages: Mapping[str, str],
 ) -> Comparison:
+    relaxed = [results[each.name] for each in lineup if each.is_relaxation and each.name in results]
+
+    def bounding(result: Result) -> list[Result]:
+        return [*_alike(result, results).values(), *relaxed]
+
     # Of the strongest bounds for each instance, only the weakest is valid for every row.
-    strongest = (_strongest(list(_alike(each, results).values())) for each in results.values())
+    strongest = (_strongest(bounding(each)) for each in results.values())
     best = _weakest([each for each in strongest if each is not None])
     rows = []
     for contender in lineup:
@@ -310,8 +315,7 @@ def _table(
                 Row(method=name, proves=proves, message=messages.get(name, "not run: interrupted"))
             )
         else:
-            alike = list(_alike(results[name], results).values())
-            own = _speaking_of(results[name], alike, instance)
+            own = _speaking_of(results[name], bounding(results[name]), instance)
             row = _row(name, kinds[results[name].method], results[name], own)
             rows.append(row.model_copy(update={"meaning": contender.meaning or None}))
     return Comparison(

@@ -143,7 +143,7 @@ def _other_bounds(found: "Comparison") -> Iterator[str]:
     for bound, names in methods.items():
         whose, it = ("its plan is", "it") if len(names) == 1 else ("their plans are", "them")
         if found.bound_scope is None:
-            yield f"{', '.join(names)}: status and ratio refer to the bound for such plans, {bound}"
+            yield f"{', '.join(names)}: status and ratio use the bound for such plans, {bound}"
             continue
         text = f"{whose} not among the {plans_with(found.bound_scope)}"
         yield f"{', '.join(names)}: {text}; the best bound on {it} is {bound}"

@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError
@@ -20,7 +20,17 @@ NAMED_TIES = 3
 
 def headline(run: "StudyRun") -> str:
     """Return the best and the worst case with their values, and the counts of the others."""
-    return " ".join(filter(None, (_extremes(run), _counts(run))))
+    return " ".join(filter(None, (_extremes(run), _fatal(run), _counts(run))))
+
+
+def _fatal(run: "StudyRun") -> str:
+    """Return the failures of a scenario that leave no plan: they are worse than any ranked case."""
+    axes = run.study.fields.axes.values()
+    has_scenario = any(isinstance(axis, Mapping) and "scenario" in axis for axis in axes)
+    infeasible = [entry for entry in run if entry.status == "infeasible"]
+    if not has_scenario or not infeasible or not any(entry.holds for entry in run):
+        return ""
+    return f"Infeasible: {_cases(run, infeasible)}."
 
 
 def _ranked_by(run: "StudyRun") -> "Series | None":

@@ -35,6 +35,7 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
             name="adaptive",
             changes={"workload.splitting": "free", "limits": {}},
             meaning="ideal adaptive routing, with flows split freely; real switches are no faster",
+            is_relaxation=True,
             is_default=is_default,
         ),
     ]

@@ -1,6 +1,7 @@
 """Training jobs, forwarding tables, the four-way comparison and single cable failures."""
 
 import itertools
+import json
 
 import numpy as np
 import pytest
@@ -131,6 +132,17 @@ def test_lanes_from_a_file_choose_among_unequal_cables(tmp_path):
     cases = dict(single_link_failures(instance))
     assert list(cases) == [f"{leaf} - {spine}" for leaf in "abc" for spine in SWITCHES[3:]]
     assert pl.load(instance, overrides=cases["b - s0"]).view.network.rate.tolist() == 12 * [1]
+
+
+@pytest.mark.slow
+def test_the_study_names_a_cable_that_cuts_the_job_off(tmp_path):
+    instance = load(graph(failed_links=[{"a": "s0", "b": "b"}]))
+    (tmp_path / "job.json").write_text(json.dumps(instance.data()))
+    axes = {"cable": {"scenario": "single_link_failures"}}
+    study = {"study": 1, "name": "x", "instance": "job.json", "axes": axes}
+    (tmp_path / "study.json").write_text(json.dumps(study))
+    headline = pl.study(tmp_path / "study.json").run().headline
+    assert "Infeasible: cable = b - s1." in headline
 
 
 def test_tables_of_a_fat_tree_choose_the_core():
