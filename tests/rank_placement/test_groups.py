@@ -45,7 +45,6 @@ def drawn(seed):
 
     other = {"name": "context", "pattern": str(rng.choice(["ring", "all_to_all"]))}
     other |= {"group": group, "stride": width // group, "size": sizes()}
-    wraparound = {"interleaved": True, "wraparound_size": f"{rng.integers(1, 9)} GB"}
     return on_groups(
         1 + rng.multinomial(nodes - 3 + rng.integers(3), [1 / 3] * 3),
         pools=[["g0n1", "g1n1", "g2n1"]] * (seed % 3 == 0),
@@ -53,7 +52,7 @@ def drawn(seed):
         pipeline=pipeline,
         data_size=sizes(),
         pipeline_size=f"{rng.integers(1, 5)} GB",
-        **[{}, {"interleaved": True}, wraparound][rng.integers(3)],
+        interleaved=bool(rng.integers(2)),
         wraparound_size="500 MB" if seed % 2 else None,
         expert_group=int(rng.choice(divisors)),
         expert_size=sizes(),
