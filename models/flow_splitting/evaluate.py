@@ -28,7 +28,6 @@ from planner.models.flow_splitting.listing import list_parts
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
-    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
@@ -121,7 +120,7 @@ def _outcomes(setting: Setting, plan: FlowPlan) -> tuple[list[Violation], Iterab
     steps = setting.steps
     if isinstance(plan, GraphPlan):
         faults: list[Violation] = []
-        if isinstance(plan, PathsByStepPlan | ArcsByStepPlan):
+        if isinstance(plan, PathsByStepPlan):
             faults, _ = rows_by_step(setting, plan)
         return faults, [_evaluate_on_graph(setting, plan, step) for step in range(len(steps))]
     if isinstance(plan, RulePlan):

@@ -3,7 +3,6 @@
 import re
 from collections import defaultdict
 from itertools import pairwise
-from typing import Any
 
 import numpy as np
 
@@ -15,7 +14,6 @@ from planner.models.flow_splitting.metrics import size_unit
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
-    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
@@ -131,16 +129,14 @@ def _on_graph(
         return arcs[0]
 
     size = table.numbers("size", size_unit(instance))
-    has_one_step = len(instance.view.steps) == 1
     if "path" not in table:
         links = zip(table.texts("link from"), table.texts("link to"), strict=True)
-        amounts = AggregatedArcsPlan(
+        return AggregatedArcsPlan(
             # The receiving half of a host repeats its name, and is no source.
             source=table.positions("source", list(dict.fromkeys(labels.ends))),
             arc=np.array([arc_of(row, "link to", ends) for row, ends in enumerate(links)]),
             size=size,
         )
-        return amounts if has_one_step else ArcsByStepPlan(step=step, **_columns(amounts))
     paths = [
         [arc_of(row, "path", ends) for ends in pairwise(hops)]
         for row, hops in enumerate(_hops(table))
@@ -151,8 +147,8 @@ def _on_graph(
         path_start=np.cumsum([0, *map(len, paths)]),
         arcs=np.array([arc for path in paths for arc in path]),
     )
-    return parts if has_one_step else PathsByStepPlan(step=step, **_columns(parts))
-
-
-def _columns(plan: ExplicitPathsPlan | AggregatedArcsPlan) -> dict[str, Any]:
-    return {name: column for name, column in plan if name != "kind"}
+    if len(instance.view.steps) == 1:
+        return parts
+    return PathsByStepPlan(
+        step=step, flow=parts.flow, size=size, path_start=parts.path_start, arcs=parts.arcs
+    )

@@ -1,24 +1,22 @@
 """Plans on graphs, step by step: the plan of each step from a whole plan, and the reverse."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
-    ArcsByStepPlan,
     ExplicitPathsPlan,
     GraphPlan,
     PathsByStepPlan,
 )
-from planner.models.flow_splitting.traffic import Flows, Step
+from planner.models.flow_splitting.traffic import Flows
 
 
 def step_column(plan: GraphPlan) -> IntArray:
     """Return step[entry]; a plan without that column is one for the first step."""
-    if isinstance(plan, PathsByStepPlan | ArcsByStepPlan):
+    if isinstance(plan, PathsByStepPlan):
         return plan.step
     return np.zeros(len(plan.size), dtype=np.int64)
 
@@ -39,20 +37,18 @@ def plan_of_step(plan: GraphPlan, step: int) -> GraphPlan:
     )
 
 
-def join_steps(steps: Sequence[Step], plans: Sequence[GraphPlan]) -> GraphPlan:
-    """Return one plan from a plan per step; it lists paths if all of them do."""
+def join_steps(plans: Sequence[ExplicitPathsPlan]) -> ExplicitPathsPlan:
+    """Return one plan from the paths of each step."""
     if len(plans) == 1:
         return plans[0]
-    paths = [plan for plan in plans if isinstance(plan, ExplicitPathsPlan)]
-    if len(paths) == len(plans):
-        hops = np.concatenate([np.diff(plan.path_start) for plan in paths])
-        start = np.append(0, np.cumsum(hops))
-        return PathsByStepPlan(path_start=start, **_stacked(paths, "flow", "size", "arcs"))
-    amounts = [
-        as_amounts(step.flows, plan) if isinstance(plan, ExplicitPathsPlan) else plan
-        for step, plan in zip(steps, plans, strict=True)
-    ]
-    return ArcsByStepPlan(**_stacked(amounts, "source", "arc", "size"))
+    hops = np.concatenate([np.diff(plan.path_start) for plan in plans])
+    return PathsByStepPlan(
+        step=np.repeat(np.arange(len(plans)), [len(plan.size) for plan in plans]),
+        flow=np.concatenate([plan.flow for plan in plans]),
+        size=np.concatenate([plan.size for plan in plans]),
+        path_start=np.append(0, np.cumsum(hops)),
+        arcs=np.concatenate([plan.arcs for plan in plans]),
+    )
 
 
 def as_amounts(flows: Flows, plan: ExplicitPathsPlan) -> AggregatedArcsPlan:
@@ -64,10 +60,3 @@ def as_amounts(flows: Flows, plan: ExplicitPathsPlan) -> AggregatedArcsPlan:
     source, arc = np.divmod(keys, arcs)
     size = np.bincount(entry, np.repeat(plan.size, hops), len(keys)).astype(np.float64)
     return AggregatedArcsPlan(source=source, arc=arc, size=size)
-
-
-def _stacked(plans: Sequence[GraphPlan], *names: str) -> dict[str, Any]:
-    """Return the named columns of all plans end to end, and the column `step`."""
-    columns = {name: np.concatenate([getattr(plan, name) for plan in plans]) for name in names}
-    step = np.repeat(np.arange(len(plans)), [len(plan.size) for plan in plans])
-    return {**columns, "step": step}

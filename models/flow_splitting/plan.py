@@ -2,7 +2,7 @@
 
 Leaf-spine fabrics have the kinds `explicit`, `aggregated` and `rule`; fat-trees and planes
 have `tiered`. Graphs have two:
-`explicit_paths` and `aggregated_arcs`, or with several steps `paths_by_step` and `arcs_by_step`.
+`explicit_paths` and `aggregated_arcs`, or with several steps `paths_by_step`.
 Flows are numbered as `traffic.steps` lists them; traffic
 that stays below one leaf takes no path and stands in no plan.
 """
@@ -116,14 +116,6 @@ class PathsByStepPlan(ExplicitPathsPlan):
     """Which step of the workload."""
 
 
-class ArcsByStepPlan(AggregatedArcsPlan):
-    """Traffic of each source on each arc of a graph with hosts, for a workload of several steps."""
-
-    kind: Literal["arcs_by_step"] = "arcs_by_step"  # type: ignore[assignment]
-    step: Integers
-    """Which step of the workload."""
-
-
 GraphPlan = ExplicitPathsPlan | AggregatedArcsPlan
 FlowPlan = ExplicitPlan | AggregatedPlan | RulePlan | ExplicitPathsPlan | AggregatedArcsPlan
 PLANS = (
@@ -134,5 +126,4 @@ PLANS = (
     AggregatedArcsPlan,
     TieredPlan,
     PathsByStepPlan,
-    ArcsByStepPlan,
 )

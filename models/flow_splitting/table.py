@@ -126,7 +126,6 @@ def _arcs(
     def make(rows: IntArray) -> list[Column]:
         arc = plan.arc[rows]
         return [
-            *_steps(instance, step_column(plan)[rows]),
             Column("source", pick(labels.ends, plan.source[rows])),
             Column("link from", pick(labels.ends, network.tail[arc])),
             Column("link to", pick(labels.ends, network.head[arc])),

@@ -56,8 +56,9 @@ class View:
     """Of a graph with hosts: how `network` stands for it."""
     is_steady: bool = False
     """Whether the traffic is rates instead of sizes."""
-    counts_parts: bool = True
-    """False in a subproblem whose flows are sums of flows, so that saving parts gains nothing."""
+    plan_form: Literal["any", "paths", "amounts"] = "any"
+    """What a subproblem on a graph is asked for: `paths` to be joined with those of other steps,
+    or only `amounts`, for which saving subflows gains nothing."""
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:

@@ -13,7 +13,7 @@ from planner.models.base.rounding import agrees
 from planner.models.flow_splitting.certificate import BoundsCertificate, StepProof
 from planner.models.flow_splitting.graph_plans import as_amounts, join_steps
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import ExplicitPathsPlan, GraphPlan
+from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, GraphPlan
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import AllPairs, Step
 from planner.solvers.contract import Answer, Part, Run
@@ -92,7 +92,11 @@ def _alone(instance: FlowSplitting, step: Step) -> FlowSplitting:
     """Return the instance of one step, run once."""
     floor = nic_time(instance.view, step) or 0.0
     only = Step(step.label, 1, step.between_nodes, floor)
-    view = replace(instance.view, steps=(only,), counts_parts=only.traffic is step.traffic)
+    view = replace(instance.view, steps=(only,))
+    if isinstance(step.traffic, AllPairs):
+        view = replace(view, plan_form="amounts")
+    elif len(instance.view.steps) > 1:
+        view = replace(view, plan_form="paths")
     return instance.model_copy(update={"view": view})
 
 
@@ -191,12 +195,11 @@ class _Steps:
 
 
 def _joined(steps: Sequence[Step], answers: Sequence[Answer]) -> GraphPlan:
-    plans = []
-    for step, answer in zip(steps, answers, strict=True):
-        plan = answer.plan
-        assert isinstance(plan, GraphPlan)
-        # These paths are those of pairs of switches, not of the flows of the step.
-        if isinstance(step.traffic, AllPairs) and isinstance(plan, ExplicitPathsPlan):
-            plan = as_amounts(step.between_nodes, plan)
-        plans.append(plan)
-    return join_steps(steps, plans)
+    plans = [each.plan for each in answers if isinstance(each.plan, ExplicitPathsPlan)]
+    if not plans:
+        assert isinstance(answers[0].plan, AggregatedArcsPlan)
+        return answers[0].plan
+    if isinstance(steps[0].traffic, AllPairs):
+        # This is the only step, and its paths are those of pairs of switches, not of its flows.
+        return as_amounts(steps[0].between_nodes, plans[0])
+    return join_steps(plans)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from planner.models.flow_splitting.evaluation.fluid import MOST
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
-from planner.solvers.contract import Answer, Method
+from planner.solvers.contract import Answer, Choice, Method, first_fit
 from planner.solvers.flow_splitting import colouring, rules
 from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
 from planner.solvers.flow_splitting.baselines import (
@@ -386,3 +386,12 @@ METHODS = (
         replans=True,
     ),
 )
+
+
+def choose(instance: FlowSplitting) -> Choice:
+    """Return the first method that fits, or else the one whose refusal names the limit."""
+    name = METHODS[0].name
+    if instance.view.network is not None:
+        on_graphs = {"free": "multi_commodity", "whole": "exact_paths", "equal": "equal_paths"}
+        name = on_graphs[instance.view.splitting]
+    return first_fit(METHODS, instance) or Choice(name, "no other method supports the instance")

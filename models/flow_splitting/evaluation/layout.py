@@ -10,7 +10,6 @@ from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.evaluation.outcome import Setting
 from planner.models.flow_splitting.plan import (
     AggregatedPlan,
-    ArcsByStepPlan,
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
@@ -25,7 +24,6 @@ COLUMNS = {
     "explicit_paths": ("flow", "size"),
     "aggregated_arcs": ("source", "arc", "size"),
     "paths_by_step": ("step", "flow", "size"),
-    "arcs_by_step": ("step", "source", "arc", "size"),
 }
 MOST = 1e40
 """Sizes above this are refused, so that no sum of parts overflows."""
@@ -67,7 +65,7 @@ def rule_count_faults(setting: Setting, plan: RulePlan) -> Iterator[Violation]:
 
 
 def rows_by_step(
-    setting: Setting, plan: ExplicitPlan | AggregatedPlan | PathsByStepPlan | ArcsByStepPlan
+    setting: Setting, plan: ExplicitPlan | AggregatedPlan | PathsByStepPlan
 ) -> tuple[list[Violation], list[IntArray]]:
     """Return the entries of each step, in order, and what is wrong with the columns."""
     faults: list[Violation] = []

@@ -222,7 +222,7 @@ def _on_hosts(instance: FlowSplitting, run: Run, draws: int, subflows: int) -> A
     assert view.network is not None
     steps = [HashedHops(view.network, step.flows, subflows) for step in view.steps]
     plans, times = zip(*(step.draw_plan(rng) for step in steps), strict=True)
-    plan, objective = join_steps(view.steps, plans), completion_time(view, times)
+    plan, objective = join_steps(plans), completion_time(view, times)
     answer = answer_for(instance, plan, simple_proofs(view), objective=objective)
     return _with_statistics(
         instance, answer, run, draws, times, lambda: [step.draw_time(rng) for step in steps]

@@ -79,7 +79,7 @@ def _follow(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
         else:
             routed.append(_up_and_down(view.fabric, cabling, flows, paths))
     if view.fabric is None:
-        return join_steps(view.steps, graph_plans), link_times
+        return join_steps(graph_plans), link_times
     return plan_of(Routes(view.fabric), routed), link_times
 
 

@@ -100,6 +100,8 @@ class FlowSearch:
             self._report("shortest paths")
         arcs = len(self.demand.network.rate)
         is_dense = int((self.demand.amount > 0).sum()) >= MANY * arcs
+        # Exponential prices give amounts on arcs, not paths.
+        is_dense &= self._view.plan_form != "paths"
         if self._trees is not None and is_dense and self.generation.gap > gap:
             self._deviate(self._trees, reports=reports)
         for _ in self.generation.rounds(self._run, gap):

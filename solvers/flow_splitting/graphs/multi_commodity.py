@@ -30,7 +30,8 @@ def refuses(instance: FlowSplitting) -> str | None:
     flows = listed(instance.view.steps[0])
     pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if pairs > LARGEST:
-        return f"it would need tables of {pairs} entries, more than {LARGEST}; use `ecmp`"
+        fix = "use `ecmp`" if instance.view.hosts is None else "use fewer hosts, or a `fat_tree`"
+        return f"it would need tables of {pairs} entries, more than {LARGEST}; {fix}"
     return None
 
 
@@ -60,7 +61,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= MOST_PARTS:
         still = len(search.flows) - len(search.flows.crosses)
         least = parts_bound(view, value) - still
-        if view.counts_parts and len(plan.flow) > least:
+        if view.plan_form != "amounts" and len(plan.flow) > least:
             plan = with_fewer_parts(plan, master, search.flows, least, run)
             value = utilisation(view.network, plan)
     return answer_for(

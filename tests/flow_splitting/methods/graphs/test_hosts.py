@@ -14,6 +14,7 @@ from planner.models.flow_splitting.traffic import AllPairs
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting import graph_steps
 from planner.solvers.flow_splitting.baselines import ecmp
+from planner.solvers.flow_splitting.graphs import multi_commodity
 
 SOLVE = {
     "free": graph_steps.solve_free,
@@ -193,6 +194,14 @@ def test_steps_are_evaluated_apart(solve):
     first, *others = evaluate(instance, moved).violations
     assert first.code == "unknown-step"
     assert {each.where.split(",")[0] for each in others} == {"step 1 (exchange at distance 2)"}
+
+
+def test_a_limit_is_named(monkeypatch):
+    """Where no method is left, the error is that of the method for graphs."""
+    monkeypatch.setattr(multi_commodity, "LARGEST", 1)
+    instance = load(clos(501, nic=1), {"collective": {"operation": "all_to_all", "size": 1.0}})
+    with pytest.raises(pl.CapabilityError, match="use fewer hosts"):
+        pl.solve(instance)
 
 
 def test_jobs_share_a_nic():
