@@ -32,6 +32,8 @@ def refuses(instance: FlowSplitting) -> str | None:
     """Say why an instance is not for this method, or return `None`."""
     if instance.view.network is None:
         return "it plans general graphs; use `lpt` for leaf-spine fabrics"
+    if instance.view.plan_form == "amounts":
+        return "it routes flow by flow; set `splitting` to `whole` to list those of an all-to-all"
     flows = len(instance.view.steps[0].traffic)
     if flows > FLOWS:
         return f"it routes flow by flow, and {flows} flows are more than {FLOWS}"

@@ -10,6 +10,7 @@ from planner.models.flow_splitting.enumeration import optimum
 from planner.models.flow_splitting.proofs.metric import widest_time
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.exact.lots import group
+from planner.solvers.flow_splitting.graph_steps import solve_whole
 from planner.solvers.flow_splitting.graphs import exact_paths, greedy_paths
 from planner.solvers.flow_splitting.graphs.path_program import PathProgramme
 from planner.solvers.flow_splitting.graphs.rerouting import Routing, recreate
@@ -134,7 +135,7 @@ def test_random_graphs_reach_the_enumerated_optimum(judge):
         instance = Instance.model_validate(data, context={"normalised": True})
         if exact_paths.refuses(instance) is not None:
             continue
-        found, _ = judge(instance, exact_paths.solve(instance, Run()))
+        found, _ = judge(instance, solve_whole(instance, Run()))
         best = optimum(instance)
         assert best is None or found.objective.value == pytest.approx(best, rel=1e-9)
         taken += 1
