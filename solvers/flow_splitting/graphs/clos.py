@@ -7,6 +7,7 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.proofs.metric import distances
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
@@ -53,6 +54,11 @@ class Clos:
         owner, arcs = owner[arcs >= 0], arcs[arcs >= 0]
         start = np.append(0, np.cumsum(np.bincount(owner, minlength=len(flow))))
         return flow, Paths(start, arcs[np.argsort(owner, kind="stable")])
+
+    def plan(self, flow: IntArray, size: FloatArray, paths: Paths) -> ExplicitPathsPlan:
+        """Return the plan with size[path] of flow[path] on paths between switches."""
+        flow, paths = self.with_hosts(flow, paths)
+        return paths.plan(flow, np.append(size, self.flows.size[flow[len(size) :]]))
 
 
 def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:

@@ -9,6 +9,7 @@ from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.graphs.clos import Clos
+from planner.solvers.flow_splitting.packing.cutting import NEGLIGIBLE
 
 SLACK = 1e-11
 """Relative excess over the time that counts as none: bounds are rounded down."""
@@ -33,14 +34,18 @@ class ClosRouting:
         self._capacity = np.append(clos.network.rate * time * (1 + SLACK), np.inf)
         self._load = np.zeros(len(self._capacity))
         self._row = self._first.copy()
+        self._pinned: set[int] = set()
+        self._pin_within_pods()
         for item in np.argsort(-self._size, kind="stable").tolist():
+            if item in self._pinned:
+                continue
             if run.stopping() is None:
-                busy = self._busy(item, self._size[item])
+                paths = self._paths(item)
+                busy = (self._load[paths] + self._size[item]) / self._capacity[paths]
                 # The sum decides where a common bottleneck makes paths equally busy.
                 self._row[item] += np.lexsort((busy.sum(axis=1), busy.max(axis=1)))[0]
             self._load[clos.table[self._row[item]]] += self._size[item]
-        if (self._size == self._size[0]).all():
-            self._repair()
+        self._repair()
 
     @property
     def rows(self) -> IntArray:
@@ -50,54 +55,92 @@ class ClosRouting:
     def whole(self) -> ExplicitPathsPlan:
         """Return the plan of one path per flow, whether or not it keeps to the time."""
         flows = self._clos.flows
-        return self._plan(flows.crosses, self.rows)
+        return self._clos.plan(flows.crosses, flows.crossing[2], self._clos.paths(self.rows))
 
-    def split(self) -> ExplicitPathsPlan | None:
-        """Return a plan within the time, with excess flows split equally; `None` if that fails."""
+    def split(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
+        """Return a plan within the time, with excess flows split; `None` if that fails."""
         if len(self._size) < len(self._item):
             return None
-        table, kept = self._clos.table, self._load.copy()
-        rows, excess = [[row] for row in self._row.tolist()], []
-        is_over = (self._load > self._capacity)[table[self._row]].sum(axis=1)
-        for item in np.lexsort((self._size, -is_over))[: np.count_nonzero(is_over)].tolist():
+        table, load, excess = self._clos.table, self._load.copy(), []
+        overloads = (load > self._capacity)[table[self._row]].sum(axis=1)
+        for item in np.lexsort((self._size, -overloads))[: np.count_nonzero(overloads)].tolist():
             arcs = table[self._row[item]]
-            if (self._load[arcs] > self._capacity[arcs]).any():
-                self._load[arcs] -= self._size[item]
+            if (load[arcs] > self._capacity[arcs]).any():
+                load[arcs] -= self._size[item]
                 excess.append(item)
+        whole = zip(self._row.tolist(), self._size.tolist(), strict=True)
+        parts = [{row: size} for row, size in whole]
         for item in excess:
-            rows[item] = self._fewest_parts(item)
-            if not rows[item]:
-                break
-        self._load = kept
-        if not all(rows):
-            return None
-        flow = np.repeat(self._clos.flows.crosses[np.argsort(self._item)], list(map(len, rows)))
-        return self._plan(flow, np.concatenate(rows))
+            parts[item] = (self._equal_parts if is_equal else self._free_parts)(item, load)
+            if not parts[item] or self._run.stopping() is not None:
+                return None
+        parts = [parts[item] for item in self._item.tolist()]
+        flow = np.repeat(self._clos.flows.crosses, list(map(len, parts)))
+        rows = np.array([row for each in parts for row in each])
+        size = np.array([size for each in parts for size in each.values()])
+        return self._clos.plan(flow, size, self._clos.paths(rows))
 
-    def _busy(self, item: int, size: float) -> FloatArray:
-        """Return load over capacity[path, hop] of the paths of an item, with `size` added."""
-        arcs = self._clos.table[self._first[item] : self._end[item]]
-        return (self._load[arcs] + size) / self._capacity[arcs]
+    def _paths(self, item: int) -> IntArray:
+        """Return arc[path, hop] of the paths of an item."""
+        return self._clos.table[self._first[item] : self._end[item]]
 
-    def _fewest_parts(self, item: int) -> list[int]:
-        """Place an item in as few equal parts as fit; return their rows, none if it fails."""
-        before, first = self._load, int(self._first[item])
-        for parts in range(1, min(PARTS, self._end[item] - first) + 1):
-            self._load, size = before.copy(), self._size[item] / parts
+    def _free_parts(self, item: int, load: FloatArray) -> dict[int, float]:
+        """Add an item to `load`, widest path first; return size by row, nothing if it fails."""
+        paths, left, parts = self._paths(item), self._size[item], {}
+        while left > 0:
+            room = (self._capacity[paths] - load[paths]).min(axis=1)
+            path = int(room.argmax())
+            if room[path] < NEGLIGIBLE * self._size[item]:
+                return {}
+            # What is within the slack of the capacity stays in this part, not in one of its own.
+            size = left if left < room[path] + NEGLIGIBLE * self._size[item] else room[path]
+            parts[self._first[item] + path] = size
+            load[paths[path]] += size
+            left -= size
+        return parts
+
+    def _equal_parts(self, item: int, load: FloatArray) -> dict[int, float]:
+        """Do the same with as few equal parts as fit."""
+        paths = self._paths(item)
+        for count in range(1, min(PARTS, len(paths)) + 1):
+            trial, size = load.copy(), self._size[item] / count
             taken: list[int] = []
-            while len(taken) < parts and self._run.stopping() is None:
-                busy = self._busy(item, size).max(axis=1)
+            while len(taken) < count:
+                busy = ((trial[paths] + size) / self._capacity[paths]).max(axis=1)
                 busy[taken] = np.inf
                 if busy.min() > 1:
                     break
                 taken.append(int(busy.argmin()))
-                self._load[self._clos.table[first + taken[-1]]] += size
-            if len(taken) == parts:
-                return [first + path for path in taken]
-        return []
+                trial[paths[taken[-1]]] += size
+            else:
+                load[:] = trial
+                return {self._first[item] + path: size for path in taken}
+        return {}
+
+    def _pin_within_pods(self) -> None:
+        """Fix items that stay in their pod on the switches that have lost uplinks.
+
+        At full load nothing else can use the links into those, and single moves do not find that.
+        """
+        table, network = self._clos.table, self._clos.network
+        if table.shape[1] <= 2:
+            return
+        uplinks = np.unique(table[table[:, 2] >= 0, 1])
+        upwards = sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
+        for item in np.flatnonzero((table[self._first] >= 0).sum(axis=1) == 2).tolist():
+            paths, size = self._paths(item), self._size[item]
+            switch = network.head[paths[:, 0]]
+            fits = (self._load[paths] + size <= self._capacity[paths]).all(axis=1)
+            lost = (upwards[switch].max() - upwards[switch]) * fits
+            if lost.max() > size / 2:
+                path = int(lost.argmax())
+                self._pinned.add(item)
+                self._row[item] += path
+                self._load[paths[path]] += size
+                upwards[switch[path]] += size
 
     def _repair(self) -> None:
-        """Remove overloads of equal items: first those at the leaves, then those further up."""
+        """Remove overloads: first those at the leaves, then those further up."""
         table = self._clos.table
         is_outer = np.zeros(len(self._load))
         is_outer[table[:, 0]] = 1.0
@@ -107,33 +150,41 @@ class ClosRouting:
             self._displace(1 + table.shape[1] * is_outer)
 
     def _displace(self, weight: FloatArray) -> None:
-        """Move the oldest item off each overloaded arc, if its overloads by weight[arc] allow.
+        """Move the oldest item off each overloaded arc, to where overloads weigh least.
 
         A move that only shifts an overload displaces the next item, as along an alternating path
-        of an edge colouring.
+        of an edge colouring. The placement with the least overload by weight[arc] is kept.
         """
-        table, load, capacity = self._clos.table, self._load, self._capacity
-        size, rng = self._size[0], self._run.rng("clos routing")
+        load, capacity = self._load, self._capacity
+        rng = self._run.rng("clos routing")
         users: list[list[int]] = [[] for _ in load]
-        for item, arcs in enumerate(table[self._row].tolist()):
-            for arc in arcs:
+        for item, arcs in enumerate(self._clos.table[self._row].tolist()):
+            for arc in arcs if item not in self._pinned else ():
                 users[arc].append(item)
         waiting = deque(np.flatnonzero((load > capacity) & (weight > 0)).tolist())
-        idle = 0
-        while waiting and idle < PATIENCE * len(self._row) and self._run.stopping() is None:
+        least, idle = np.inf, 0
+        while True:
+            overload = weight @ np.maximum(load - capacity, 0.0)
+            if overload < least * (1 - NEGLIGIBLE):
+                least, idle = overload, 0
+                best = self._row.copy(), load.copy()
+            if not waiting or idle > PATIENCE * len(self._row) or self._run.stopping() is not None:
+                self._row, self._load = best
+                return
             full = waiting.popleft()
-            if load[full] <= capacity[full]:
+            if load[full] <= capacity[full] or not users[full]:
                 continue
             item = users[full][0]
-            paths = table[self._first[item] : self._end[item]]
+            paths, size = self._paths(item), self._size[item]
             old = self._row[item] - self._first[item]
             load[paths[old]] -= size
-            cost = (weight[paths] * (load[paths] + size > capacity[paths])).sum(axis=1)
-            # Weights are whole numbers; the rest breaks ties, against staying on the full arc.
+            excess = np.ceil(np.maximum(load[paths] + size - capacity[paths], 0.0) / size)
+            cost = (weight[paths] * excess).sum(axis=1)
+            # Costs are whole numbers; the rest breaks ties, against staying on the full arc.
             new = (cost + (paths == full).any(axis=1) / 2 + rng.random(len(cost)) / 2).argmin()
             load[paths[new]] += size
             self._row[item] += new - old
-            idle = 0 if cost[new] < cost[old] else idle + 1
+            idle += 1
             for arc in paths[old].tolist():
                 users[arc].remove(item)
             for arc in paths[new].tolist():
@@ -141,8 +192,3 @@ class ClosRouting:
             for arc in (full, *paths[new].tolist()):
                 if weight[arc] and load[arc] > capacity[arc] and arc not in waiting:
                     waiting.append(arc)
-
-    def _plan(self, flow: IntArray, rows: IntArray) -> ExplicitPathsPlan:
-        """Return the plan that splits each flow equally over its rows."""
-        flow, paths = self._clos.with_hosts(flow, self._clos.paths(rows))
-        return paths.plan(flow, self._clos.flows.size[flow] / np.bincount(flow)[flow])

@@ -83,6 +83,9 @@ class PathGeneration:
         """Add the paths that are worth most by the prices of the master; `False` if none is new."""
         master, commodities, demand = self.master, self._commodities, self._commodities.demand
         length = master.length
+        if not length.any():
+            # The LP has reached the bound, so that no arc has a price.
+            return False
         distance, trees = shortest_trees(demand.network, demand.sources, length)
         exact = trees.lengths(length)
         self.learn(demand.bound(exact.reshape(distance.shape), length), length)
@@ -203,10 +206,12 @@ class PathMaster:
         if self.commodities.clos is not None:
             # The links of hosts are not in the LP; going below their time only splits more flows.
             lowest[0] = floor / self._unit
-        if vertex or count <= SIMPLEX_COLUMNS:
+        # A fabric starts so near its optimum that the simplex method wins at any size.
+        is_near = count <= SIMPLEX_COLUMNS or self.commodities.clos is not None
+        if vertex or is_near:
             how: dict[str, Any] = {"method": "simplex", "basis": self._basis}
             options = _OPTIONS | (_PRIMAL if self._basis is not None else {})
-            if self._basis is None and count > SIMPLEX_COLUMNS:
+            if self._basis is None and not is_near:
                 how = {"method": "ipm"}
         else:
             how, options = {"method": "ipm", "crossover": False}, _OPTIONS

@@ -53,10 +53,6 @@ class Commodities:
     clos: Clos | None = None
     """The fabric, where `flows` are those between its switches."""
 
-    def with_hosts(self, flow: IntArray, paths: Paths) -> tuple[IntArray, Paths]:
-        """Return flows and their paths from end to end, see `Clos.with_hosts`."""
-        return (flow, paths) if self.clos is None else self.clos.with_hosts(flow, paths)
-
 
 def on_trees(demand: Demand, flows: Flows, trees: Trees) -> Commodities:
     """Return a commodity per pair of nodes, on the tree of its source."""

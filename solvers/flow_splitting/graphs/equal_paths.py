@@ -62,7 +62,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (fabric := clos_of(instance.view)) is not None:
         clos, cut = fabric
         start = route_clos(instance.view, clos, cut.value, run)
-        if (split := start.split()) is not None:
+        if (split := start.split(is_equal=True)) is not None:
             return answer_for(instance, split, [cut], objective=utilisation(network, split))
     if (best := greedy_paths.opening(instance, run)) is not None:
         return best

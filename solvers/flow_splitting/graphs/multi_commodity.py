@@ -49,7 +49,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (fabric := clos_of(view)) is not None:
         clos, cut = fabric
         start = route_clos(view, clos, cut.value, run)
-        if (split := start.split()) is not None:
+        if (split := start.split(is_equal=False)) is not None:
             return answer_for(instance, split, [cut], objective=utilisation(view.network, split))
     search = FlowSearch(view, view.network, run, start)
     # A gap that is asked for is met with room to spare for rounding.

@@ -33,7 +33,8 @@ def flow_paths(master: PathMaster, most: int) -> tuple[IntArray, Paths]:
     first = np.searchsorted(commodity[order], commodities.of_flow)
     count = np.minimum(np.bincount(commodity), most)[commodities.of_flow]
     flow, at = spans(first, count)
-    return commodities.with_hosts(commodities.flows.crosses[flow], paths.take(order[at]))
+    found = commodities.flows.crosses[flow], paths.take(order[at])
+    return found if commodities.clos is None else commodities.clos.with_hosts(*found)
 
 
 def _all_paths(master: PathMaster) -> tuple[IntArray, FloatArray, Paths]:
@@ -62,8 +63,10 @@ def _paths_plan(
     number, path, amount = wrap_around(
         commodities.of_flow[order], flows.size[crossing], commodity[listed], size[listed]
     )
-    flow, used = commodities.with_hosts(crossing[number], paths.take(listed[path]))
-    return used.plan(flow, np.append(amount, flows.size[flow[len(amount) :]]))
+    used = paths.take(listed[path])
+    if commodities.clos is None:
+        return used.plan(crossing[number], amount)
+    return commodities.clos.plan(crossing[number], amount, used)
 
 
 def no_paths() -> ExplicitPathsPlan:
