@@ -32,6 +32,9 @@ def cases(*, quick: bool) -> Iterator[Case]:
     for radix in [8] if quick else [8, 16, 32]:
         yield _fat_tree(radix, "whole", 0.0)
         yield _fat_tree(radix, "free", 0.01)
+    for leaves in [8] if quick else [8, 32]:
+        yield _clos_as_graph(leaves, "free")
+        yield _clos_as_graph(leaves, "whole")
     yield _fluid(4 if quick else 20)
     for name in ["a2av_1024", "uniform_2048x64_failures"]:
         yield Case("shipped", name, {"topoplan": partial(solve, INSTANCES / f"{name}.yaml")})
@@ -185,6 +188,33 @@ def _all_paths(view: Any) -> Figure:
     solver.parameters.cp_model_presolve = False
     is_found = solver.solve(model) in (cp_model.OPTIMAL, cp_model.FEASIBLE)
     return Figure(solver.objective_value if is_found else None, word=solver.best_objective_bound)
+
+
+def _clos_as_graph(leaves: int, splitting: str) -> Case:
+    """A shift on a leaf-spine fabric with a link down, and the same network as a graph."""
+    spines = 16
+    hosts = range(leaves * spines)
+    flows = [
+        {"from": f"host{host}", "to": f"host{(host + 24) % len(hosts)}", "size": "1 GB"}
+        for host in hosts
+    ]
+    down = [{"leaf": "leaf0", "spine": "spine0"}]
+    cables = [(f"leaf{a}", f"spine{b}") for a in range(leaves) for b in range(spines) if a or b]
+    cables += [(f"host{host}", f"leaf{host // spines}") for host in hosts]
+    topologies = {
+        "topoplan": {
+            "kind": "graph",
+            "link_rate": RATE,
+            "nodes": sorted({node for cable in cables for node in cable}),
+            "links": [{"a": a, "b": b} for a, b in cables],
+        },
+        "topoplan, as leaf_spine": fabric(leaves, spines, spines, nic_rate=RATE, failed_links=down),
+    }
+    contenders = {
+        name: partial(solve, instance("clos", topology, splitting=splitting, flows=flows))
+        for name, topology in topologies.items()
+    }
+    return Case(f"Clos network as a graph, {splitting}", f"{len(hosts)} hosts", contenders)
 
 
 def _fluid(leaves: int) -> Case:

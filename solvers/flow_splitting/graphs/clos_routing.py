@@ -1,6 +1,6 @@
 """Flows of a fabric on shortest paths within a given time, without an LP."""
 
-from collections import deque
+from collections import defaultdict, deque
 
 import numpy as np
 
@@ -15,8 +15,12 @@ SLACK = 1e-11
 """Relative excess over the time that counts as none: bounds are rounded down."""
 PATIENCE = 2
 """Moves in a row without gain, per flow, at which a repair ends."""
+RETRIES = 10
+"""Further placements that are tried for equal parts."""
 PARTS = 64
 """Most equal parts of a flow."""
+_SAME = 1e-9
+"""Relative difference of two sums of overloads that is rounding error."""
 
 
 class ClosRouting:
@@ -25,6 +29,7 @@ class ClosRouting:
     def __init__(self, clos: Clos, time: float, run: Run, *, by_pair: bool = False) -> None:
         """Place the items, largest first, and move those on arcs that need more than `time`."""
         self._clos, self._run = clos, run
+        self._rng = run.rng("clos routing")
         size = clos.flows.crossing[2]
         self._item = clos.pair if by_pair else np.arange(len(size))
         self._size = sum_by(self._item, size, int(self._item.max()) + 1)
@@ -61,6 +66,15 @@ class ClosRouting:
         """Return a plan within the time, with excess flows split; `None` if that fails."""
         if len(self._size) < len(self._item):
             return None
+        plan = self._split_excess(is_equal=is_equal)
+        # Free parts that do not fit are for the LP; equal ones get other, equally good placements.
+        for _ in range(RETRIES if is_equal else 0):
+            if plan is None:
+                self._repair()
+                plan = self._split_excess(is_equal=True)
+        return plan
+
+    def _split_excess(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
         table, load, excess = self._clos.table, self._load.copy(), []
         overloads = (load > self._capacity)[table[self._row]].sum(axis=1)
         for item in np.lexsort((self._size, -overloads))[: np.count_nonzero(overloads)].tolist():
@@ -156,39 +170,39 @@ class ClosRouting:
         of an edge colouring. The placement with the least overload by weight[arc] is kept.
         """
         load, capacity = self._load, self._capacity
-        rng = self._run.rng("clos routing")
-        users: list[list[int]] = [[] for _ in load]
+        users: defaultdict[int, list[int]] = defaultdict(list)
         for item, arcs in enumerate(self._clos.table[self._row].tolist()):
             for arc in arcs if item not in self._pinned else ():
                 users[arc].append(item)
         waiting = deque(np.flatnonzero((load > capacity) & (weight > 0)).tolist())
-        least, idle = np.inf, 0
-        while True:
-            overload = weight @ np.maximum(load - capacity, 0.0)
-            if overload < least * (1 - NEGLIGIBLE):
-                least, idle = overload, 0
-                best = self._row.copy(), load.copy()
-            if not waiting or idle > PATIENCE * len(self._row) or self._run.stopping() is not None:
-                self._row, self._load = best
-                return
+        least, idle = weight @ np.maximum(load - capacity, 0.0), 0
+        best = self._row.copy(), load.copy()
+        while waiting and idle < PATIENCE * len(self._row) and self._run.stopping() is None:
             full = waiting.popleft()
             if load[full] <= capacity[full] or not users[full]:
                 continue
             item = users[full][0]
-            paths, size = self._paths(item), self._size[item]
-            old = self._row[item] - self._first[item]
-            load[paths[old]] -= size
-            excess = np.ceil(np.maximum(load[paths] + size - capacity[paths], 0.0) / size)
-            cost = (weight[paths] * excess).sum(axis=1)
-            # Costs are whole numbers; the rest breaks ties, against staying on the full arc.
-            new = (cost + (paths == full).any(axis=1) / 2 + rng.random(len(cost)) / 2).argmin()
-            load[paths[new]] += size
-            self._row[item] += new - old
-            idle += 1
-            for arc in paths[old].tolist():
+            for arc in self._clos.table[self._row[item]].tolist():
                 users[arc].remove(item)
-            for arc in paths[new].tolist():
+            for arc in self._move(item, full, weight):
                 users[arc].append(item)
-            for arc in (full, *paths[new].tolist()):
                 if weight[arc] and load[arc] > capacity[arc] and arc not in waiting:
                     waiting.append(arc)
+            waiting.extend([full] if load[full] > capacity[full] and full not in waiting else [])
+            overload = weight @ np.maximum(load - capacity, 0.0)
+            idle = 0 if overload < least * (1 - _SAME) else idle + 1
+            if overload <= least * (1 + _SAME):
+                least, best = overload, (self._row.copy(), load.copy())
+        self._row, self._load = best
+
+    def _move(self, item: int, full: int, weight: FloatArray) -> list[int]:
+        """Put an item on the path whose overloads weigh least, and return its arcs."""
+        paths, size, load = self._paths(item), self._size[item], self._load
+        load[self._clos.table[self._row[item]]] -= size
+        excess = np.ceil(np.maximum(load[paths] + size - self._capacity[paths], 0.0) / size)
+        # Costs are whole numbers; the rest breaks ties, against staying on the arc `full`.
+        ties = ((paths == full).any(axis=1) + self._rng.random(len(paths))) / 2
+        path = ((weight[paths] * excess).sum(axis=1) + ties).argmin()
+        self._row[item] = self._first[item] + path
+        load[paths[path]] += size
+        return list(paths[path].tolist())

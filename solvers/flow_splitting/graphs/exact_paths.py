@@ -103,7 +103,8 @@ class _Search:
         return self._routing(plan.flow, Paths(plan.path_start, plan.arcs))
 
     def _routing(self, flow: IntArray, paths: Paths) -> Routing:
-        routing = Routing(self.network, self.flows)
+        # On a fabric, no flow takes a detour for links that are within the bound anyway.
+        routing = Routing(self.network, self.flows, self.claim if self.start else 0.0)
         for number, path in zip(flow.tolist(), paths.lists(), strict=True):
             routing.put(number, path)
         return routing

@@ -18,6 +18,8 @@ from planner.solvers.flow_splitting.graphs.paths_plan import no_paths, utilisati
 
 LARGEST = 30_000_000
 """Most pairs of a sending node and any node or arc, which are held in tables."""
+MOST_ON_FABRIC = 50
+"""Most parts on a fabric that are made fewer by a search, which takes far longer than the rest."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -58,7 +60,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     value = utilisation(view.network, plan)
     master = search.generation.master
     is_open = not agrees(value, proof.value, max(CONTINUOUS, run.budget.gap))
-    if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= MOST_PARTS:
+    most = MOST_PARTS if start is None else MOST_ON_FABRIC
+    if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= most:
         still = len(search.flows) - len(search.flows.crosses)
         least = parts_bound(view, value) - still
         if view.plan_form != "amounts" and len(plan.flow) > least:

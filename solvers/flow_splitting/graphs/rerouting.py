@@ -25,7 +25,9 @@ TRIES = 150
 class Routing:
     """One path for each flow, and the load of each arc."""
 
-    def __init__(self, network: ArcNetwork, flows: Flows) -> None:
+    def __init__(self, network: ArcNetwork, flows: Flows, enough: float = 0.0) -> None:
+        """Start without paths; arcs up to the utilisation `enough` count as equally idle."""
+        self._enough = enough
         self._network, self._flows, self._rate = network, flows, network.rate
         self._tail, self._head = network.tail.tolist(), network.head.tolist()
         self._leaving: list[list[int]] = [[] for _ in range(network.nodes)]
@@ -117,7 +119,7 @@ class Routing:
         source, target = int(self._flows.source[flow]), int(self._flows.target[flow])
         busy = ((self._load + self._flows.size[flow]) / self._rate).tolist()
         reached: dict[int, int] = {}
-        queue = [(0.0, 0, source, -1)]
+        queue = [(self._enough, 0, source, -1)]
         while queue:
             worst, hops, node, arc = heapq.heappop(queue)
             if node in reached:

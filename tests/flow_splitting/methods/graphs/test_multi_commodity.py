@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 from repeats import repeated
-from small_graphs import graph
+from small_graphs import arc_optimum, graph
 
 from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.enumeration import optimum
@@ -105,28 +105,6 @@ def grid(side, size=1.0):
     down = [(n, n + side, 1.0) for n in range(nodes - side)]
     pairs = [(a, b) for a in range(nodes) for b in range(nodes) if a != b]
     return graph(nodes, across + down, [(a, b, size * (1 + (a * b) % 5)) for a, b in pairs])
-
-
-def arc_optimum(instance):
-    """Return the least utilisation by the LP over sources and arcs, solved by SciPy."""
-    from scipy.optimize import linprog
-
-    network, flows = instance.view.network, instance.view.steps[0].traffic
-    arcs, nodes = len(network.rate), network.nodes
-    sources = np.unique(flows.source)
-    incidence = np.zeros((nodes, arcs))
-    incidence[network.head, np.arange(arcs)] += 1
-    incidence[network.tail, np.arange(arcs)] -= 1
-    wanted = np.zeros((len(sources), nodes))
-    row = np.searchsorted(sources, flows.source)
-    np.add.at(wanted, (row, flows.target), flows.size)
-    np.add.at(wanted, (row, flows.source), -flows.size)
-    equal = np.kron(np.eye(len(sources)), incidence)
-    equal = np.hstack([equal, np.zeros((len(equal), 1))])
-    capacity = np.hstack([np.tile(np.eye(arcs), len(sources)), -network.rate[:, None]])
-    cost = np.append(np.zeros(equal.shape[1] - 1), 1.0)
-    found = linprog(cost, capacity, np.zeros(arcs), equal, wanted.ravel(), method="highs")
-    return found.fun
 
 
 def test_grid_meets_the_arc_programme(judge):
