@@ -102,11 +102,11 @@ class ClosRouting:
         """Add an item to `load`, widest path first; return size by row, nothing if it fails."""
         paths, left, parts = self._paths(item), self._size[item], {}
         while left > 0:
-            room = (self._capacity[paths] - load[paths]).min(axis=1)
+            room = (self._capacity[paths] / (1 + SLACK) - load[paths]).min(axis=1)
             path = int(room.argmax())
             if room[path] < NEGLIGIBLE * self._size[item]:
                 return {}
-            # What is within the slack of the capacity stays in this part, not in one of its own.
+            # A rest that is rounding error stays in this part.
             size = left if left < room[path] + NEGLIGIBLE * self._size[item] else room[path]
             parts[self._first[item] + path] = size
             load[paths[path]] += size
