@@ -32,7 +32,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     flows = listed(instance.view.steps[0])
     pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if pairs > LARGEST:
-        fix = "use `ecmp`" if instance.view.hosts is None else "use fewer hosts, or a `fat_tree`"
+        fix = "use `ecmp`" if instance.view.hosts is None else "use fewer hosts"
         return f"it would need tables of {pairs} entries, more than {LARGEST}; {fix}"
     return None
 
