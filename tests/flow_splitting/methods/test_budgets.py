@@ -12,7 +12,7 @@ from planner.api.running import run_method
 from planner.models.base.grouping import order_by
 from planner.models.flow_splitting import Instance, samples
 from planner.solvers.contract import Answer, Budget, Method, Run
-from planner.solvers.flow_splitting import METHODS
+from planner.solvers.flow_splitting import METHODS, graph_steps
 from planner.solvers.flow_splitting.caching import once
 from planner.solvers.flow_splitting.exact import assignment, lots
 from planner.solvers.flow_splitting.graphs import greedy_paths, rerouting
@@ -201,7 +201,7 @@ def test_openings_of_random_instances_hold(judge):
         data = samples.draw(np.random.default_rng(seed))
         instance = Instance.model_validate(data, context={"normalised": True})
         run = Run()
-        (opening if instance.view.network is None else greedy_paths.opening)(instance, run)
+        (opening if instance.view.network is None else graph_steps.opening)(instance, run)
         if run.has_plan:
             opened += 1
             judge(instance, run.incumbent)
