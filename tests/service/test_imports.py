@@ -69,6 +69,22 @@ def test_long_arrays_come_as_a_data_file(client):
     assert client.post("/v1/check", json=body).json()["findings"] == []
 
 
+def test_a_fabric_dump_takes_its_tables_only_from_the_upload(client):
+    dump, tables = (
+        ROOT / "instances/fabrics" / f"site.{end}" for end in ("ibnetdiscover", "lfts.xz")
+    )
+    files = {"site.txt": dump.read_text()}
+    for option in ("tables", "hostfile"):
+        answer = imported(client, "ibnetdiscover", files, **{option: str(tables)})
+        assert refused(answer) == (422, "file-not-sent")
+    files["site.xz"] = {"base64": base64.b64encode(tables.read_bytes()).decode()}
+    cluster = imported(client, "ibnetdiscover", files, tables="site.xz").json()
+    assert "\nkind: cluster\n" in cluster["instance"]
+    found = imported(client, "ibnetdiscover", files, tables="site.xz", problem="rank_placement")
+    body = {key: found.json()[key] for key in ("instance", "file_name", "files")}
+    assert client.post("/v1/check", json=body).json()["findings"] == []
+
+
 def test_uploads_reach_no_file_of_the_server(client, tmp_path):
     secret = tmp_path / "latency.csv"
     secret.write_text(",a,b\na,0,7\nb,7,0\n")

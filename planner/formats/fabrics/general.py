@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from fractions import Fraction
 from itertools import groupby
 from operator import attrgetter
@@ -16,7 +17,13 @@ def shape_of(wiring: Wiring, *, name: Callable[[int], str] | None = None) -> Sha
     try:
         return recognise(wiring)
     except NotLeafSpine as reason:
-        return as_graph(wiring, name=name, notes=(f"Not a leaf-spine fabric: {reason}.",))
+        graph = as_graph(wiring, name=name, notes=(f"Not a leaf-spine fabric: {reason}.",))
+    # Declared hosts never forward, which a device with several cables, as in a ring, may have to.
+    cables = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
+    if any(cables[host] != 1 for host in wiring.hosts):
+        return graph
+    fields = {"hosts": list(graph.hosts), **wiring.server_field()}
+    return replace(graph, topology={**graph.topology, **fields})
 
 
 def as_graph(
@@ -53,6 +60,4 @@ def as_graph(
         "links": links,
     }
     hosts = tuple(call(host) for host in sorted(wiring.hosts))
-    if wiring.names:
-        topology |= {"hosts": list(hosts), **wiring.server_field()}
     return Shape(topology=topology, hosts=hosts, notes=notes)

@@ -34,7 +34,7 @@ FABRIC_OPTIONS = {
     "size": OPTIONS["size"],
     "exclude": "ports to leave out, by words of their description, such as storage*,mlx5_8",
     **outputs.TRAINING_OPTIONS,
-    "problem": "training: flow_splitting or rank_placement (default: flow_splitting)",
+    "problem": "flow_splitting or rank_placement (default workload: training)",
     **outputs.CLUSTER_OPTIONS,
 }
 INFINIBAND_OPTIONS = {
@@ -78,6 +78,7 @@ def fabric_data(
     protocol
         Of the NICs in a cluster description, and the name of its fabric.
     """
+    workload = _workload(options)
     fabric = take_inventory(cables, rate_of, options)
     if not fabric.wiring.hosts:
         fix = "Check that the file is complete, and that the options leave some servers."
@@ -97,20 +98,11 @@ def fabric_data(
     for finding in found:
         header += ["", *finding.full()]
 
-    workload = options.choice("workload", (*CHOICES, "training"), "auto")
-    if workload != "training":
-        outputs.refuse_unused(
-            options, ["problem", *outputs.JOB_OPTIONS], "with `workload=training`"
-        )
-    if workload == "training" or "workload" not in options:
-        outputs.refuse_unused(options, ["size"], "to a collective `workload`")
-    if "workload" in options:
-        outputs.refuse_unused(options, outputs.CLUSTER_OPTIONS, "without `workload`")
     log.warning("%s", header[0])
     for finding in found:
         log.warning("warning: %s", finding.brief())
 
-    if "workload" not in options:
+    if workload is None:
         pools, comment = _pools(fabric, options, protocol)
         fields = origin | {"fabrics": {protocol: topology}}
         return outputs.cluster_data(
@@ -129,6 +121,22 @@ def fabric_data(
         "workload": traffic,
     }
     return InstanceData(values, header=header, comments={"workload": comment})
+
+
+def _workload(options: Options) -> str | None:
+    """Return the workload, `None` for a cluster description; refuse options that do not apply."""
+    is_instance = "workload" in options or "problem" in options
+    workload = (
+        options.choice("workload", (*CHOICES, "training"), "training") if is_instance else None
+    )
+    if workload != "training":
+        placing = ["problem"] if options.text("problem", "") == "rank_placement" else []
+        outputs.refuse_unused(options, [*placing, *outputs.JOB_OPTIONS], "with `workload=training`")
+    if workload not in CHOICES:
+        outputs.refuse_unused(options, ["size"], "with a collective as `workload`")
+    if is_instance:
+        outputs.refuse_unused(options, outputs.CLUSTER_OPTIONS, "without `workload` and `problem`")
+    return workload
 
 
 def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict[str, object], str]:

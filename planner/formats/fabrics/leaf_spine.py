@@ -114,7 +114,8 @@ def _bundles(
     rates: defaultdict[tuple[int, int], list[Fraction]] = defaultdict(list)
     for cable in fabric:
         if (cable.a in leaves) == (cable.b in leaves):
-            tier = "leaves" if cable.a in leaves else "switches without hosts"
+            lower = "switches with hosts" if names else "leaves"
+            tier = lower if cable.a in leaves else "switches without hosts"
             raise NotLeafSpine(f"{name(cable.a)} and {name(cable.b)}, both {tier}, are linked")
         ends = (cable.a, cable.b) if cable.a in leaves else (cable.b, cable.a)
         rates[ends].append(cable.rate)

@@ -184,7 +184,8 @@ def _blocks(
         upper = sorted(spines.intersection(group))
         cables = [count for switch in lower for count in neighbours[switch].values()]
         usual = _usual(cables)
-        if cables and sum(cables) > LEAST_LINKED * usual * len(lower) * len(upper):
+        has_pattern = cables.count(usual) > 1
+        if has_pattern and sum(cables) > LEAST_LINKED * usual * len(lower) * len(upper):
             yield lower, upper, usual
 
 

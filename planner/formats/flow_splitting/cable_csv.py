@@ -166,14 +166,17 @@ def _rate(file: Source, line: int, cell: str, unit: str, options: Options) -> Fr
 
 
 def _guess_switches(cables: Collection[Link]) -> set[str]:
-    """Return the devices with names of switches; if some cables have none, all but dead ends."""
+    """Return the devices named like switches, and those not cabled like servers.
+
+    A server is cabled only to devices named like switches, or to one device by a few cables.
+    """
     peers: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for link in cables:
         peers[link.near.device][link.far.device] += 1
         peers[link.far.device][link.near.device] += 1
     named = {device for device in peers if _SWITCH_NAME.search(device)}
-    if all(link.near.device in named or link.far.device in named for link in cables):
-        return named
     return named | {
-        device for device, own in peers.items() if len(own) > 1 or own.total() > SERVER_PORTS
+        device
+        for device, own in peers.items()
+        if not named.issuperset(own) and (len(own) > 1 or own.total() > SERVER_PORTS)
     }

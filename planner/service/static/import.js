@@ -1,7 +1,7 @@
 // Import: the file of another tool, its format and options, and from there to the editor.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, unique, useOnce } from "./api.js";
-import { draftOfFiles, edit, go, hasDocument, isSidecar, newDraft, recall, remember } from "./drafts.js";
+import { draftOfFiles, edit, go, hasDocument, isSidecar, newDraft, recall, remember, saveFile } from "./drafts.js";
 import { FilePicker, Trouble, useAction, useWindow, Waiting, words } from "./parts.js";
 import { trainFile } from "./train.js";
 
@@ -39,6 +39,7 @@ export function Import({ path }) {
   const [state, setState] = useState(() => recall(path));
   const formats = useOnce("imports");
   const { run, error, isBusy, clear } = useAction();
+  const [saved, setSaved] = useState([]);
   const { files = {}, candidates = {}, file, options } = state ?? {};
   const likely = candidates[file] ?? [];
   const format = formats.data?.find((each) => each.name === state?.format);
@@ -46,12 +47,21 @@ export function Import({ path }) {
   function change(values) {
     remember(path, { ...state, ...values });
     setState(recall(path));
+    setSaved([]);
     clear();
+  }
+  /** A cluster description has nothing to solve, so it is downloaded and not opened. */
+  function download({ instance, file_name, files: others, notes }) {
+    const all = { [file_name]: instance, ...others };
+    for (const name of Object.keys(all)) saveFile({ files: all }, name);
+    const names = Object.keys(all).map((name) => `\`${name}\``).join(" and ");
+    setSaved([`Downloaded the cluster description ${names}. To plan here, choose a problem.`, ...notes]);
   }
   const send = (open) =>
     run(async () => {
       const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value.trim()));
       const found = await api("imports", { body: { format: format.name, file, files, options: given } });
+      if (/^kind: cluster$/m.test(found.instance)) return download(found);
       const address = `edit/${unique()}`;
       remember(address, newDraft(found.instance, found.file_name, found.files));
       open(address);
@@ -102,6 +112,7 @@ export function Import({ path }) {
       </label>
       <p class="faint">${words(format?.summary)}</p>
       ${format && html`<${Options} key=${format.name} format=${format} values=${options} hasFailed=${!!error} onChange=${(values) => change({ options: values })} />`}
+      ${saved.map((note) => html`<p class="warning">${words(note)}</p>`)}
       <${Trouble} error=${error} />
       <div class="buttons">
         <button class="primary" aria-busy=${!!isBusy}>Import</button>

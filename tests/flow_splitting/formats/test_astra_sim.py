@@ -167,9 +167,10 @@ def test_other_shapes_become_graphs(read, change, reason):
     assert values["topology"]["kind"] == "graph"
     assert values["topology"]["nodes"][:5] == ["host0", "host1", "host2", "host3", "switch4"]
     assert reason in " ".join(values.header)
-    found = load_instance(dict(values)).view.network
+    found = load_instance(dict(values)).topology
+    assert bool(found.hosts) == ((0, 5) not in change)  # With two cables, it may forward.
     links = sum(len(v) if isinstance(v, list) else 1 for v in (fabric_lines() | change).values())
-    assert len(found.rate) == 2 * links
+    assert len(found.links) == links
 
 
 def test_different_latencies_are_told(read):
