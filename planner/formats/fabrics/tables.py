@@ -28,15 +28,15 @@ Owners = dict[int, tuple[str, int]]
 """By LID: the port GUID that the tables give for it, and the first line that does."""
 
 _HEADER = re.compile(
-    r"^[ \t]*Unicast lids \[\w+-(0x[0-9a-f]{1,4}|[1-9]\d{0,4}|0)\] of switch .{0,300}?"
-    r"guid 0x([0-9a-f]{1,16})\b.*:[ \t]*$",
+    r"^[ \t]*Unicast\s+lids\s+\[\w+-(0x[0-9a-f]{1,4}|[1-9]\d{0,4}|0)\].{0,300}?"
+    r"guid\s+0x([0-9a-f]{1,16})\b.*:[ \t]*$",
     re.MULTILINE | re.IGNORECASE,
 )
 _ENTRY = re.compile(
     r"0x([0-9a-fA-F]{4})\s+(\d{3})"
-    r"(?:\s+[:#].*?portguid 0x([0-9a-fA-F]{16}).*|\s+[:#].*|)"
+    r"(?:\s+[:#].*?portguid\s+0x([0-9a-fA-F]{16}).*|\s+[:#].*|)"
 )
-_FOOTER = re.compile(r"(\d{1,5}) (valid )?lids dumped")
+_FOOTER = re.compile(r"(\d{1,5})\s+(valid\s+)?lids\s+dumped")
 _TITLES = re.compile(r"Lid\s+Out\s+Destination|Port\s+Info")
 _SAME_TIME = "Dump the fabric and its tables at the same time."
 

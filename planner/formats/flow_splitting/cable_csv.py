@@ -22,6 +22,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table
 from planner.loading.words import fold
 from planner.models.base.faults import fix_of
+from planner.models.base.lookalikes import lookalike_notes
 from planner.models.base.quantities import LINK_RATE, parse
 
 FORMAT = Format(
@@ -107,7 +108,7 @@ def read(source: Path, options: Options) -> InstanceData:
         links.append(Link(near, far, rate_text(rate), line))
     cables, _ = merge_ends(file, links)
     devices = {end.device for link in cables for end in (link.near, link.far)}
-    doubts = []
+    doubts = [Finding("Similar names", list(lookalike_notes(sorted(devices), "devices")))]
     if "switches" in options:
         switches = matching(options, "switches", devices)
     else:

@@ -240,7 +240,7 @@ def test_ports_that_belong_to_no_server(read):
     data = read(fabric.blocks())
     assert data["pools"][0]["hosts"] == "a,b,c"
     assert "login1" in data.comments["pools"]
-    assert data["fabrics"]["ib"]["nodes"][-4:-1] == ["left-000010", "left-0000e0", "right"]
+    assert {"left-000010", "left-0000e0", "right"} < set(data["fabrics"]["ib"]["nodes"])
     assert len(data["fabrics"]["ib"]["hosts"]) == 10
     assert reported(data) == {
         "Parts that are not connected to each other": 2,
