@@ -264,3 +264,14 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
     page.select_option(".export select", "sglang")
     page.get_by_role("button", name="Export", exact=True).click()
     assert page.wait_for_selector("form .warning:has-text('--ep-size')")
+
+
+@pytest.mark.slow
+def test_a_fabric_dump_is_downloaded_as_a_cluster_or_opened_as_an_instance(page, tmp_path):
+    drop(page, "site.txt", (INSTANCES / "fabrics" / "site.ibnetdiscover").read_text())
+    see(page, "text=Recognised as ibnetdiscover")
+    assert pl.Cluster.load(saved(page, ".import .primary", tmp_path)).gpus == 256
+    see(page, "text=Cables missing")
+    page.get_by_label("Problem").select_option("rank_placement")
+    click(page, "Import")
+    see(page, "text=No errors")
