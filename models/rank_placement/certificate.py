@@ -33,7 +33,7 @@ def counting_bound(instance: RankPlacement) -> tuple[str, float]:
     """Return the name of the objective, and a value that no order beats."""
     if instance.grouping:
         return TRAFFIC, instance.grouping.bound[0]
-    return TIME, time_bound(instance.cables)
+    return TIME, time_bound(instance.cables, instance.workload.training)
 
 
 def check_certificate(

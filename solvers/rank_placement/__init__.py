@@ -1,6 +1,8 @@
 """Methods for the rank order of a training job."""
 
-from planner.solvers.contract import Method
+from typing import Any
+
+from planner.solvers.contract import Answer, Method
 
 METHODS = (
     Method(
@@ -20,3 +22,10 @@ METHODS = (
         }.items()
     ),
 )
+
+
+def recheck_seconds(instance: Any, answer: Answer) -> float:
+    """Return about how long verification takes; balancing for adaptive routing dominates."""
+    return (
+        0.0 if instance.grouping else 2e-4 * instance.cables.ports[: instance.allocation.nodes].size
+    )

@@ -1,0 +1,58 @@
+"""The search for an order on a fabric with cables."""
+
+from planner.models.base.arrays import IntArray
+from planner.models.rank_placement.certificate import (
+    CountingCertificate,
+    EnumerationCertificate,
+    counting_bound,
+)
+from planner.models.rank_placement.enumeration import best_order
+from planner.models.rank_placement.instance import RankPlacement
+from planner.models.rank_placement.plan import OrderPlan
+from planner.solvers.contract import Answer, Run
+from planner.solvers.rank_placement.descent import Descent
+from planner.solvers.rank_placement.starts import best_start
+
+_EFFORT_PER_NODE = 500_000
+"""About 30 ms of search."""
+_MOST_EFFORT = 400_000_000
+_WITH_TIME_LIMIT = 10
+"""The effort is multiplied by this if the user has set a time limit."""
+
+
+def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
+    """Return the best order found. A usual order is kept unless another is strictly better."""
+    cables, job = instance.cables, instance.allocation
+    bound = counting_bound(instance)[1]
+    enough = bound * (1 + max(run.budget.gap, 1e-9))
+    proof: CountingCertificate | EnumerationCertificate = CountingCertificate(value=bound)
+
+    def report(phase: str, order: IntArray) -> float:
+        time = float(cables.times(order).sum())
+        answer = Answer(plan=OrderPlan.of(job, order), objective=time, certificate=proof)
+        run.report(phase, answer=answer, bound=bound)
+        return time
+
+    order = cables.best_of([job.as_given(), job.by_name(), job.by_leaf()])
+    time, stopped = report("usual orders", order), None
+    if time > enough and (stopped := run.stopping()) is None:
+        block = instance.workload.training.expert_group
+        descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
+        effort = min(_EFFORT_PER_NODE * job.nodes, _MOST_EFFORT)
+        effort *= 1 if run.budget.time_limit is None else _WITH_TIME_LIMIT
+        exact = best_order(instance)
+        for is_better in descent.steps() if exact is None else ():
+            # Under adaptive routing the search sees only cuts, and a true time is costly.
+            if is_better and cables.forwarding is not None:
+                report("search", descent.order)
+            if descent.best.sum() <= enough or descent.loads.effort > effort:
+                break
+            if stopped := run.stopping():
+                break
+        order = cables.best_of([order, descent.order if exact is None else exact])
+        if exact is not None and (least := float(cables.times(exact).sum())) > enough:
+            proof = EnumerationCertificate(value=least)
+        time = report("search", order)
+    return Answer(
+        plan=OrderPlan.of(job, order), objective=time, certificate=proof, stopped_by=stopped
+    )

@@ -1,0 +1,124 @@
+"""The link loads of an order, kept up to date while nodes are exchanged."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by
+from planner.models.rank_placement.cables import Cables
+
+_ENTRY_BITS = 24
+"""Low bits of a sort key that hold the number of its flow, so that no `argsort` is needed."""
+
+
+@dataclass(frozen=True, eq=False)
+class Changes:
+    """What each of several moves would add to the loads; one entry per move and cell."""
+
+    move: IntArray
+    cell: IntArray
+    seconds: FloatArray
+
+
+class Loads:
+    """A cell is one link in one phase. Positions from `nodes` on hold the spare candidates."""
+
+    def __init__(self, cables: Cables) -> None:
+        job, routes = cables.allocation, cables.routes
+        count = len(job.names)
+        flows = [(each.source, each.target, each.size) for each in job.phases]
+        phase_of = list(range(len(flows)))
+        self._site, links, rate = routes.site, routes.link, routes.rate
+        self._nic_site = len(links)
+        if (cables.node_rate != cables.node_rate[0]).any():
+            # The order matters to the NICs: a flow from a position to itself loads its node's.
+            nics = np.full((1, count, max(links.shape[2], 1)), -1, np.int32)
+            nics[0, :, 0] = len(rate) + np.arange(count)
+            links = np.pad(links, ((0, 0), (0, 0), (0, not links.shape[2])), constant_values=-1)
+            links, rate = np.concatenate([links, nics]), np.append(rate, cables.node_rate)
+            flows += [(np.arange(job.nodes),) * 2 + (sizes,) for sizes in cables.port_bytes]
+            phase_of *= 2
+        self._links = links.reshape(len(links) * count, links.shape[2])
+        """Link[route, slot]; a route is site x candidates + target."""
+        self._has_links = (self._links >= 0).any(axis=1)
+        self.source, self.target, self._size = map(np.concatenate, zip(*flows, strict=True))
+        self._first_cell = np.repeat(phase_of, [len(each[0]) for each in flows]) * len(rate)
+        self._pace = np.tile(1 / rate, len(job.phases))
+        self.shape = (len(job.phases), len(rate))
+        ends = np.concatenate([self.source, self.target])
+        slot = rank_by(ends)
+        self._incident = np.full((count, slot.max() + 1), -1)
+        """Flow[position, slot] that starts or ends there; -1 in unused slots."""
+        self._incident[ends, slot] = np.tile(np.arange(len(self.source)), 2)
+        self._incident[self.target, slot[len(self.source) :]] = np.where(
+            self.source == self.target, -1, np.arange(len(self.source))
+        )
+        self.effort = 0
+        """Array entries processed: a measure of time that is the same on every machine."""
+        self.reset(job.as_given())
+
+    def reset(self, order: IntArray) -> None:
+        """Start from an order of the job's positions."""
+        self.order = np.append(order, np.setdiff1d(np.arange(len(self._site)), order))
+        self._route = self._routes(self.order[self.source], self.order[self.target])
+        flow, cell = self._cells(np.arange(len(self.source)), self._route)
+        self.seconds = np.bincount(cell, self._size[flow], len(self._pace)) * self._pace
+        """Seconds[cell]."""
+
+    def flow_costs(self, price: FloatArray) -> FloatArray:
+        """Return for each flow the sum of price[cell] along its route."""
+        flows = np.flatnonzero(self._has_links[self._route])
+        entry, cell = self._cells(flows, self._route[flows])
+        return np.bincount(flows[entry], price[cell], len(self.source))
+
+    def changes(self, these: IntArray, those: IntArray) -> Changes:
+        """Return the effect of exchanging the nodes at position[move, k] of the two arrays."""
+        moves, positions = np.arange(len(these))[:, None], np.hstack([these, those])
+        trial = np.tile(self.order, (len(these), 1))
+        trial[moves, positions] = self.order[np.hstack([those, these])]
+        incident = self._incident[positions]
+        move, end, slot = np.nonzero(incident >= 0)
+        flow = incident[move, end, slot]
+        source = self.source[flow]
+        sender = trial[move, source]
+        route = self._routes(sender, trial[move, self.target[flow]])
+        # A flow whose two ends both move is listed twice; it counts at its source.
+        is_first = (source == positions[move, end]) | (sender == self.order[source])
+        changed = np.flatnonzero(is_first & (route != self._route[flow]))
+        move, flow = np.tile(move[changed], 2), np.tile(flow[changed], 2)
+        route = np.append(route[changed], self._route[flow[: len(changed)]])
+        size = self._size[flow] * np.repeat([1, -1], len(changed))
+        used = np.flatnonzero(self._has_links[route])
+        entry, cell = self._cells(flow[used], route[used])
+        keys = np.sort((move[used][entry] * len(self._pace) + cell) << _ENTRY_BITS | entry)
+        entry, keys = keys & (1 << _ENTRY_BITS) - 1, keys >> _ENTRY_BITS
+        starts = np.flatnonzero(np.diff(keys, prepend=-1))
+        move = move[used][entry[starts]]
+        cell = keys[starts] - move * len(self._pace)
+        self.effort += incident.size + len(keys)
+        return Changes(move, cell, np.add.reduceat(size[used][entry], starts) * self._pace[cell])
+
+    def exchange(self, these: IntArray, those: IntArray) -> None:
+        """Exchange the nodes at two lists of distinct positions."""
+        positions = np.append(these, those)
+        self.order[positions] = self.order[np.append(those, these)]
+        flows = np.unique(self._incident[positions])
+        flows = flows[flows >= 0]
+        route = self._routes(self.order[self.source[flows]], self.order[self.target[flows]])
+        entry, cell = self._cells(np.tile(flows, 2), np.append(route, self._route[flows]))
+        size = np.append(self._size[flows], -self._size[flows])
+        np.add.at(self.seconds, cell, size[entry] * self._pace[cell])
+        self._route[flows] = route
+
+    def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
+        site = np.where(sender == receiver, self._nic_site, self._site[sender])
+        return site * len(self._site) + receiver
+
+    def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
+        """Return an entry per link of some flows' routes: the index in `flows`, and the cell."""
+        links = self._links[routes]
+        used = np.flatnonzero(links >= 0)
+        entry = used // max(links.shape[1], 1)
+        self.effort += len(used) // 4
+        return entry, self._first_cell[flows][entry] + links.ravel()[used]
