@@ -37,6 +37,7 @@ nav:
           - docs/training_costs.md
           - docs/training_launch.md
           - docs/problems/heterogeneous_training.md
+          - docs/problems/rank_placement.md
           - docs/problems/hierarchical_sharding.md
           - docs/problems/operator_sharding.md
           - docs/problems/wan_training.md
@@ -77,6 +78,7 @@ nav:
           - network_split: docs/instances/network_split.md
           - operator_sharding: docs/instances/operator_sharding.md
           - passing_order: docs/instances/passing_order.md
+          - rank_placement: docs/instances/rank_placement.md
           - rcpsp: docs/instances/rcpsp.md
           - wan_training: docs/instances/wan_training.md
       - Benchmark results: benchmarks/results.md

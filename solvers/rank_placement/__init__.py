@@ -26,6 +26,6 @@ METHODS = (
 
 def recheck_seconds(instance: Any, answer: Answer) -> float:
     """Return about how long verification takes; balancing for adaptive routing dominates."""
-    return (
-        0.0 if instance.grouping else 2e-4 * instance.cables.ports[: instance.allocation.nodes].size
-    )
+    if instance.grouping:
+        return 0.0
+    return float(2e-4 * instance.allocation.nodes * instance.cables.ports.shape[1])
