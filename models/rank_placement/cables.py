@@ -170,7 +170,14 @@ class Cables:
 
     def best_of(self, orders: Sequence[IntArray]) -> IntArray:
         """Return the fastest order; of equally fast ones the first with the least `crossing`."""
-        times = np.array([self.times(order).sum() for order in orders])
+        times = np.array([self.route_times(self.routes, order).sum() for order in orders])
+        if self.forwarding is None:
+            # So far these are lower bounds; balance only the orders that can win.
+            best = np.inf
+            for at in np.argsort(times, kind="stable"):
+                if times[at] <= best * (1 + 1e-10):
+                    times[at] = self.adaptive_times(orders[at]).sum()
+                    best = min(best, times[at])
         fastest = np.flatnonzero(times <= times.min() * (1 + 1e-10))
         return min(
             (orders[at] for at in fastest), key=lambda order: np.float32(self.crossing(order))

@@ -11,6 +11,8 @@ from planner.models.rank_placement.instance import RankPlacement
 
 MOST_ORDERS = 5_040
 """All orders of seven nodes."""
+MOST_BALANCED = 120
+"""The same under adaptive routing, where an order takes up to a hundred times as long."""
 
 
 def all_orders(job: Allocation) -> list[IntArray] | None:
@@ -24,6 +26,9 @@ def all_orders(job: Allocation) -> list[IntArray] | None:
 def best_order(instance: RankPlacement) -> IntArray | None:
     """Return an optimal order; `None` where there are too many."""
     orders = all_orders(instance.allocation)
+    is_adaptive = not instance.grouping and instance.cables.forwarding is None
+    if is_adaptive and len(orders or ()) > MOST_BALANCED:
+        return None
     return None if orders is None else (instance.grouping or instance.cables).best_of(orders)
 
 

@@ -32,7 +32,9 @@ _TIE = 1e-9
 class Descent:
     """The search on `cables.routes`; `order` is the best one found and `best` its phase times."""
 
-    def __init__(self, cables: Cables, start: IntArray, block: int, rng: np.random.Generator):
+    def __init__(
+        self, cables: Cables, start: IntArray, block: int, rng: np.random.Generator
+    ) -> None:
         self.loads = Loads(cables)
         self._job, self._block, self._rng = cables.allocation, block, rng
         self._floor = nic_bounds(cables)
@@ -61,6 +63,7 @@ class Descent:
                 target = np.maximum(self._floor, self.best - self._one_flow * is_lowered)
             self.loads.reset(self.order)
             yield from self._round(np.repeat(target * (1 + _TIE), self.loads.shape[1]))
+            self.loads.effort += _STEP_EFFORT
             yield False
 
     def _round(self, target: FloatArray) -> Iterator[bool]:

@@ -10,7 +10,7 @@ from planner.models.rank_placement.plan import OrderPlan
 from planner.solvers.headline import LESS, Baseline, Headline, Outcome
 
 _LITTLE = 0.05
-"""Share of the time of the order by leaf below which a possible gain is called little."""
+"""A possible speed-up over the order by leaf is called little below this."""
 
 
 def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Headline:
@@ -28,7 +28,7 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     how = next((how for how, order in usual.items() if OrderPlan.of(job, order) == plan), None)
     nodes = counted(len(job.names), "node")
     nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
-    decision = f"Use {nodes} {how or 'in the planned order'}"
+    decision = f"Use {nodes} {how or 'in this order'}"
     by_name = Baseline(name="the order by name", method="by_name")
     if groups:
         return Headline(
@@ -53,16 +53,18 @@ def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:
     cables = instance.cables
     by_leaf = float(cables.adaptive_times(cables.allocation.by_leaf()).sum())
     if cables.forwarding is not None:
-        own = readable(outcome.metrics["adaptive_time"], DURATION)
-        other = readable(by_leaf, DURATION)
-        alike = "as would the order by leaf" if own == other else f"and the order by leaf {other}"
-        return f"With adaptive routing it would take {own}, {alike}."
-    gain = 1 - counting_bound(instance)[1] / by_leaf if by_leaf else 0
-    if gain < 1e-6:
+        own = outcome.metrics["adaptive_time"]
+        other = f"and the order by leaf {readable(by_leaf, DURATION)}"
+        if math.isclose(own, by_leaf, rel_tol=0.005):
+            other = "about the same as the order by leaf"
+        return f"With adaptive routing it would take {readable(own, DURATION)}, {other}."
+    bound = counting_bound(instance)[1]
+    if by_leaf <= bound * (1 + 1e-6):
         return "With adaptive routing no order is faster than sorting by leaf."
-    if gain < _LITTLE:
+    if by_leaf < bound * (1 + _LITTLE):
+        percent = math.ceil(1000 * (by_leaf / bound - 1)) / 10
         return (
-            "With adaptive routing there is little to gain: no order saves more than "
-            f"{math.ceil(1000 * gain) / 10:g} % over sorting by leaf."
+            "With adaptive routing there is little to gain: no order is more than "
+            f"{percent:g} % faster than sorting by leaf."
         )
     return ""
