@@ -33,8 +33,11 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
         run.report(phase, answer=answer, bound=bound)
         return time
 
+    begun = run.elapsed()
     order = cables.best_of([job.as_given(), job.by_name(), job.by_leaf()])
     time, stopped = report("usual orders", order), None
+    # Balancing the final order takes about as long as it took for the usual ones.
+    reserve = run.elapsed() - begun if cables.forwarding is None else 0.0
     if time > enough and (stopped := run.stopping()) is None:
         block = instance.workload.training.expert_group
         descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
@@ -47,7 +50,8 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
                 report("search", descent.order)
             if descent.best.sum() <= enough or descent.loads.effort > effort:
                 break
-            if stopped := run.stopping():
+            is_late = (left := run.remaining()) is not None and left < reserve
+            if stopped := run.stopping() or ("time" if is_late else None):
                 break
         order = cables.best_of([order, descent.order if exact is None else exact])
         if exact is not None and (least := float(cables.times(exact).sum())) > enough:
