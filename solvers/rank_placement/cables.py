@@ -36,8 +36,8 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     begun = run.elapsed()
     order = cables.best_of([job.as_given(), job.by_name(), job.by_leaf()])
     time, stopped = report("usual orders", order), None
-    # Balancing the final order takes about as long as it took for the usual ones.
-    reserve = run.elapsed() - begun if cables.forwarding is None else 0.0
+    # The final order is closer to its limits than the usual ones, and takes longer to balance.
+    reserve = 4 * (run.elapsed() - begun) if cables.forwarding is None else 0.0
     if time > enough and (stopped := run.stopping()) is None:
         block = instance.workload.training.expert_group
         descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
