@@ -27,6 +27,7 @@ __all__ = [
     "network_split",
     "operator_sharding",
     "passing_order",
+    "rank_placement",
     "rcpsp",
     "wan_training",
 ]
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from planner.types import network_split as network_split
     from planner.types import operator_sharding as operator_sharding
     from planner.types import passing_order as passing_order
+    from planner.types import rank_placement as rank_placement
     from planner.types import rcpsp as rcpsp
     from planner.types import wan_training as wan_training
 else:

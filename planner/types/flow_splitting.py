@@ -31,6 +31,7 @@ else:
     from planner.models.flow_splitting.plan import AggregatedPlan as _AggregatedPlan
     from planner.models.flow_splitting.plan import ExplicitPathsPlan as _ExplicitPathsPlan
     from planner.models.flow_splitting.plan import ExplicitPlan as _ExplicitPlan
+    from planner.models.flow_splitting.plan import PathsByStepPlan as _PathsByStepPlan
     from planner.models.flow_splitting.plan import Rule as _Rule
     from planner.models.flow_splitting.plan import RulePlan as _RulePlan
     from planner.models.flow_splitting.plan import TieredPlan as _TieredPlan
@@ -49,6 +50,8 @@ else:
     from planner.models.topologies.fabrics.leaf_spine import Planes as _Planes
     from planner.models.topologies.fabrics.leaf_spine import Rails as _Rails
     from planner.models.topologies.fabrics.leaf_spine import SpineGroup as _SpineGroup
+    from planner.models.topologies.training_traffic import Exchange as _Exchange
+    from planner.models.topologies.training_traffic import TrainingTraffic as _TrainingTraffic
 
     class FlowSplitting(_FlowSplitting):
         """Split and route the flows of `workload` on `topology`."""
@@ -302,15 +305,17 @@ else:
             *,
             a: str | int,
             b: str | int,
+            links: int | None = ...,
         ) -> None: ...
 
     class Workload(_Workload):
-        """Exactly one of `flows`, `flow_table`, `demands`, `collective` and `jobs`."""
+        """Exactly one of `flows`, `flow_table`, `demands`, `collective`, `training` and `jobs`."""
 
         flows: tuple[Flow, ...]
         flow_table: Sidecar | None
         demands: Demands | None
         collective: Collective | None
+        training: TrainingTraffic | None
         jobs: tuple[Job, ...]
 
         def __init__(
@@ -321,6 +326,7 @@ else:
             flow_table: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             demands: _Demands | _input.Fields | _abc.Sequence[_typing.Any] | _input.Network | _input.Array | None = ...,
             collective: _Collective | _input.Fields | None = ...,
+            training: _TrainingTraffic | _input.Fields | None = ...,
             jobs: _abc.Sequence[_Job | _input.Fields] | _input.Array = ...,
             fluid: bool = ...,
             software_overhead: _input.Quantity = ...,
@@ -391,12 +397,46 @@ else:
             step: int | None = ...,
         ) -> None: ...
 
+    class TrainingTraffic(_TrainingTraffic):
+        """A training job. Of n nodes in `pipeline` stages, position i is in stage i div (n / pipeline)."""
+
+        other: tuple[Exchange, ...]
+
+        def __init__(
+            self,
+            *,
+            hosts: _abc.Sequence[str | int] | _input.Array | str | int = ...,
+            nodes: int | None = ...,
+            pipeline: int = ...,
+            data_size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields = ...,
+            pipeline_size: _input.Quantity = ...,
+            interleaved: bool = ...,
+            wraparound_size: _input.Quantity | None = ...,
+            expert_group: int = ...,
+            expert_size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields = ...,
+            other: _abc.Sequence[_Exchange | _input.Fields] | _input.Array = ...,
+        ) -> None: ...
+
+    class Exchange(_Exchange):
+        """A further phase within each pipeline stage, such as a context-parallel ring."""
+
+        def __init__(
+            self,
+            *,
+            name: str | int,
+            pattern: _typing.Literal["ring", "all_to_all"],
+            group: int,
+            stride: int = ...,
+            size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields,
+        ) -> None: ...
+
     class Job(_Job):
-        """One of several concurrent jobs. Give one of `flows`, `flow_table` and `collective`."""
+        """One of several concurrent jobs. Give exactly one field besides `name`."""
 
         flows: tuple[Flow, ...]
         flow_table: Sidecar | None
         collective: Collective | None
+        training: TrainingTraffic | None
 
         def __init__(
             self,
@@ -405,6 +445,7 @@ else:
             flows: _abc.Sequence[_Flow | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             flow_table: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             collective: _Collective | _input.Fields | None = ...,
+            training: _TrainingTraffic | _input.Fields | None = ...,
         ) -> None: ...
 
     class Limits(_Limits):
@@ -508,4 +549,18 @@ else:
             up_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             down_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             core: _abc.Sequence[_typing.Any] | _input.Array,
+        ) -> None: ...
+
+    class PathsByStepPlan(_PathsByStepPlan):
+        """Every subflow with its path through a graph with hosts, for a workload of several steps."""
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["paths_by_step"] = ...,
+            flow: _abc.Sequence[_typing.Any] | _input.Array,
+            size: _abc.Sequence[_typing.Any] | _input.Array,
+            path_start: _abc.Sequence[_typing.Any] | _input.Array,
+            arcs: _abc.Sequence[_typing.Any] | _input.Array,
+            step: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...
