@@ -15,13 +15,14 @@ from planner.models.flow_splitting.input.workload import Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.servers import job_notes, server_ports
 
 
 class FlowSplitting(Instance):
     """Split and route the flows of `workload` on `topology`.
 
-    On fabrics the objective is the completion time: the sum over steps of the time that the busiest
-    link or NIC needs. On graphs it is the maximum link utilisation (MLU).
+    On fabrics and graphs with hosts the objective is the completion time: the sum over steps of the
+    time that the busiest link or NIC needs. Otherwise it is the maximum link utilisation (MLU).
     """
 
     problem: Literal["flow_splitting"]
@@ -58,6 +59,7 @@ class FlowSplitting(Instance):
         else:
             arcs = 2 * len(topology.links) + len(topology.arcs)
             sizes = [counted(len(topology.node_names()), "node"), counted(arcs, "arc")]
+            sizes += [counted(len(topology.hosts), "host")] if topology.hosts else []
         if topology.failed_links:
             sizes.append(counted(len(topology.failed_links), "failed link"))
         flows = sum(step.repeat * len(step.traffic) for step in steps)
@@ -65,7 +67,10 @@ class FlowSplitting(Instance):
         return f"{', '.join(sizes)}; {counted(flows, 'flow')} in {times}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield a note where row 0 of a demand matrix could be mistaken for the node `0`."""
+        """Yield which servers a job leaves out, and if row 0 of a matrix is not the node `0`."""
+        for job in (self.workload, *self.workload.jobs):
+            if job.training is not None:
+                yield from job_notes(server_ports(self.topology), job.training)
         demands = self.workload.demands
         if not isinstance(self.topology, Graph) or demands is None or demands.matrix is None:
             return

@@ -37,8 +37,9 @@ class TrainingTraffic(Record):
     """
 
     hosts: Hosts = ()
-    """The servers, as a list or a range such as `"gpu[01-16]"`; all of them if not given.
-    `flow_splitting` takes them in this order, and `rank_placement` chooses among them."""
+    """The servers, as a list or a range such as `"gpu[01-16]"`; if not given, all that have the
+    usual number of ports. `flow_splitting` takes the first `nodes` in this order, and
+    `rank_placement` chooses among them."""
     nodes: Count | None = None
     """Nodes of the job; all `hosts` if not given."""
     pipeline: Count = 1
@@ -49,12 +50,19 @@ class TrainingTraffic(Record):
     """Activations sent to the same position of the next stage; as much comes back."""
     interleaved: bool = False
     """Whether the last stage also sends to the first, as with virtual pipeline stages."""
+    wraparound_size: AnySize | None = None
+    """With `interleaved`, what the last stage sends to the first; `pipeline_size` if not given."""
     expert_group: Count = 1
     """Consecutive nodes that exchange tokens all-to-all."""
     expert_size: StageSizes = 0.0
     """Sent to the other nodes of the expert group together. One value, or one per stage."""
     other: tuple[Exchange, ...] = ()
     """Further phases."""
+
+    @property
+    def effective_wraparound_size(self) -> float:
+        """`wraparound_size` or its default."""
+        return self.pipeline_size if self.wraparound_size is None else self.wraparound_size
 
 
 @dataclass(frozen=True, eq=False)
@@ -74,6 +82,7 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
     senders = np.arange(nodes if traffic.interleaved and nodes > width else nodes - width)
     receivers = (senders + width) % nodes
     activations = np.full(len(senders), traffic.pipeline_size)
+    activations[nodes - width :] = traffic.effective_wraparound_size
 
     def within_stages(
         name: str, pattern: Pattern, group: int, stride: int, size: StageSizes

@@ -9,12 +9,20 @@ from dataclasses import replace
 from planner.models.flow_splitting.evaluation.fluid import MOST
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
-from planner.solvers.contract import Answer, Method
+from planner.solvers.contract import Answer, Choice, Method, first_fit
 from planner.solvers.flow_splitting import colouring, rules
 from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
-from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt, wcmp_limits
+from planner.solvers.flow_splitting.baselines import (
+    ecmp,
+    ethereal,
+    greedy_online,
+    lpt,
+    tables,
+    wcmp_limits,
+)
 from planner.solvers.flow_splitting.equal import equal_parts, equal_search
 from planner.solvers.flow_splitting.exact import by_cpsat, by_milp
+from planner.solvers.flow_splitting.graph_steps import in_any_step
 from planner.solvers.flow_splitting.graphs import (
     equal_paths,
     exact_paths,
@@ -29,7 +37,7 @@ from planner.solvers.flow_splitting.search import local_search
 _ROOM = "planner.solvers.flow_splitting"
 _BACKEND = {"backend": "MILP solver: highs (default) or cbc."}
 _OPENING = f"{_ROOM}.round_robin:opening"
-_PATHS = f"{_ROOM}.graphs.greedy_paths:opening"
+_PATHS = f"{_ROOM}.graph_steps:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
 
 QUICK = 1_000_000
@@ -240,10 +248,10 @@ _PLAIN = (
         name="multi_commodity",
         proves="exact",
         summary="Graphs: multi-commodity flow by path column generation, with few flows split.",
-        entry=f"{_ROOM}.graphs.multi_commodity:solve",
+        entry=f"{_ROOM}.graph_steps:solve_free",
         isolated=True,
         opening=_PATHS,
-        refuses=multi_commodity.refuses,
+        refuses=in_any_step(multi_commodity.refuses),
         fits=_fits("a graph with splittable flows"),
         wins_on="sndlib_germany50",
     ),
@@ -251,11 +259,11 @@ _PLAIN = (
         name="exact_paths",
         proves="bounded",
         summary="Graphs: one path per flow, by integer programming with the flow LP as bound.",
-        entry=f"{_ROOM}.graphs.exact_paths:solve",
+        entry=f"{_ROOM}.graph_steps:solve_whole",
         uses_seed=True,
         isolated=True,
         opening=_PATHS,
-        refuses=exact_paths.refuses,
+        refuses=in_any_step(exact_paths.refuses),
         fits=_fits("a graph with one path per flow"),
         wins_on="graph_single_paths",
         options=_BACKEND,
@@ -266,11 +274,11 @@ _PLAIN = (
         summary=(
             "Graphs: equal subflows on the paths of the flow LP, or on all paths if there are few."
         ),
-        entry=f"{_ROOM}.graphs.equal_paths:solve",
+        entry=f"{_ROOM}.graph_steps:solve_equal",
         uses_seed=True,
         isolated=True,
         opening=_PATHS,
-        refuses=equal_paths.refuses,
+        refuses=in_any_step(equal_paths.refuses),
         fits=_fits("a graph with equally split flows"),
         wins_on="graph_equal_parts",
     ),
@@ -278,14 +286,14 @@ _PLAIN = (
         name="greedy_paths",
         proves="baseline",
         summary="Graphs: unsplittable flows, largest first, each on the least loaded path.",
-        entry=f"{_ROOM}.graphs.greedy_paths:solve",
-        refuses=greedy_paths.refuses,
+        entry=f"{_ROOM}.graph_steps:solve_greedily",
+        refuses=in_any_step(greedy_paths.refuses),
         fits=_fits("a graph where no exact method applies"),
     ),
     Method(
         name="ecmp",
         proves="baseline",
-        summary="ECMP hashing (Monte Carlo); on graphs, equal splitting over shortest paths.",
+        summary="ECMP hashing (Monte Carlo); on graphs without hosts, equal splitting per hop.",
         entry=f"{_ROOM}.baselines.ecmp:solve",
         uses_seed=True,
         is_quick=is_quick,
@@ -360,6 +368,13 @@ METHODS = (
     ),
     *map(_on_two_tiers, _PLAIN),
     Method(
+        name="tables",
+        proves="baseline",
+        summary="Static routing: the paths of the fabric's own `forwarding` tables.",
+        entry=f"{_ROOM}.baselines.tables:solve",
+        refuses=tables.refuses,
+    ),
+    Method(
         name="fewest_changes",
         proves="bounded",
         summary="Reroutes a previous plan: as fast as a new one, with few subflows changed.",
@@ -371,3 +386,12 @@ METHODS = (
         replans=True,
     ),
 )
+
+
+def choose(instance: FlowSplitting) -> Choice:
+    """Return the first method that fits, or else the one whose refusal names the limit."""
+    name = METHODS[0].name
+    if instance.view.network is not None:
+        on_graphs = {"free": "multi_commodity", "whole": "exact_paths", "equal": "equal_paths"}
+        name = on_graphs[instance.view.splitting]
+    return first_fit(METHODS, instance) or Choice(name, "no other method supports the instance")

@@ -13,11 +13,13 @@ from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs.column_generation import CLOSED
 from planner.solvers.flow_splitting.graphs.fewer_parts import MOST as MOST_PARTS
 from planner.solvers.flow_splitting.graphs.fewer_parts import with_fewer_parts
-from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch
+from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.paths_plan import no_paths, utilisation
 
 LARGEST = 30_000_000
 """Most pairs of a sending node and any node or arc, which are held in tables."""
+MOST_ON_FABRIC = 50
+"""Most parts on a fabric that are made fewer by a search, which takes far longer than the rest."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -30,7 +32,8 @@ def refuses(instance: FlowSplitting) -> str | None:
     flows = listed(instance.view.steps[0])
     pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if pairs > LARGEST:
-        return f"it would need tables of {pairs} entries, more than {LARGEST}; use `ecmp`"
+        fix = "use `ecmp`" if instance.view.hosts is None else "use fewer hosts"
+        return f"it would need tables of {pairs} entries, more than {LARGEST}; {fix}"
     return None
 
 
@@ -44,17 +47,24 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return unreachable
     if not len(listed(view.steps[0]).crosses):
         return answer_for(instance, no_paths(), simple_proofs(view), objective=0.0)
-    search = FlowSearch(view, view.network, run)
+    start = None
+    if (fabric := clos_of(view)) is not None:
+        clos, cut = fabric
+        start = route_clos(view, clos, cut.value, run)
+        if (split := start.split(is_equal=False)) is not None:
+            return answer_for(instance, split, [cut], objective=utilisation(view.network, split))
+    search = FlowSearch(view, view.network, run, start)
     # A gap that is asked for is met with room to spare for rounding.
     search.improve(gap=max(CLOSED, run.budget.gap / 2 if run.budget.gap > CONTINUOUS else 0.0))
     plan, proof = search.plan(), search.proof()
     value = utilisation(view.network, plan)
     master = search.generation.master
     is_open = not agrees(value, proof.value, max(CONTINUOUS, run.budget.gap))
-    if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= MOST_PARTS:
+    most = MOST_PARTS if start is None else MOST_ON_FABRIC
+    if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= most:
         still = len(search.flows) - len(search.flows.crosses)
         least = parts_bound(view, value) - still
-        if len(plan.flow) > least:
+        if view.plan_form != "amounts" and len(plan.flow) > least:
             plan = with_fewer_parts(plan, master, search.flows, least, run)
             value = utilisation(view.network, plan)
     return answer_for(

@@ -158,7 +158,6 @@ def test_ends_of_a_line_may_be_swapped(read):
         ({(4, 5): "400Gbps 1ns 0"}, "both leaves"),
         ({(6, 7): "400Gbps 1ns 0"}, "both switches without hosts"),
         ({(0, 5): "400Gbps 1ns 0"}, "is not attached to exactly one switch"),
-        ({(0, 4): "100Gbps 1ns 0"}, "different rates"),
         ({(4, 6): ["400Gbps 1ns 0", "100Gbps 1ns 0"]}, "parallel links 4-6"),
     ],
 )
@@ -168,9 +167,10 @@ def test_other_shapes_become_graphs(read, change, reason):
     assert values["topology"]["kind"] == "graph"
     assert values["topology"]["nodes"][:5] == ["host0", "host1", "host2", "host3", "switch4"]
     assert reason in " ".join(values.header)
-    found = load_instance(dict(values)).view.network
+    found = load_instance(dict(values)).topology
+    assert bool(found.hosts) == ((0, 5) not in change)  # With two cables, it may forward.
     links = sum(len(v) if isinstance(v, list) else 1 for v in (fabric_lines() | change).values())
-    assert len(found.rate) == 2 * links
+    assert len(found.links) == links
 
 
 def test_different_latencies_are_told(read):

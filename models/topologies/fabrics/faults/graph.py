@@ -1,11 +1,12 @@
 """Faults of a graph: nodes and links that do not exist, loops and missing rates."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.faults.links import Loc, check_rates, check_repeats
 from planner.models.topologies.fabrics.graph import Arc, FailedEdge, Graph, Link
-from planner.models.topologies.naming import Naming
+from planner.models.topologies.naming import Naming, unknown_node
 
 FAULTS = {
     "loop": (
@@ -19,6 +20,8 @@ FAULTS = {
         "Name two nodes that are joined, or remove the entry.",
     ),
 }
+_REPORTED = 10
+"""Errors of one kind in `hosts`; the hosts of another fabric would give thousands."""
 
 
 def check_graph(graph: Graph) -> Iterator[Issue]:
@@ -43,12 +46,26 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
     down = ((frozenset((edge.a, edge.b)), f"{edge.a}-{edge.b}") for edge in graph.failed_links)
     yield from check_repeats(down, (*loc, "failed_links"))
     yield from _check_failures(graph, (*loc, "failed_links"), names)
+    yield from _check_hosts(graph, names)
+
+
+def _check_hosts(graph: Graph, nodes: Naming) -> Iterator[Issue]:
+    """Check that hosts are different nodes."""
+    hosts = graph.host_names()
+    unknown = [at for at, host in enumerate(hosts) if nodes.find(host) is None]
+    for at in unknown[:_REPORTED]:
+        yield unknown_node(("topology", "hosts", at), hosts[at], "node", nodes)
+    for host in hosts.repeated()[:_REPORTED]:
+        message = f"the host `{host}` is listed twice"
+        yield Issue(
+            code="name-repeated", loc=("topology", "hosts"), message=message, fix="List it once."
+        )
 
 
 def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
     """Check that what is down was there; ends that are no nodes are reported elsewhere."""
-    joined = {frozenset((link.a, link.b)) for link in graph.links}
-    joined |= {frozenset((arc.source, arc.target)) for arc in graph.arcs}
+    parallel = Counter(frozenset((link.a, link.b)) for link in graph.links)
+    joined = parallel.keys() | {frozenset((arc.source, arc.target)) for arc in graph.arcs}
     for position, edge in enumerate(graph.failed_links):
         ends = frozenset((edge.a, edge.b))
         is_pair = len(ends) == 2 and all(names.find(end) is not None for end in ends)
@@ -58,6 +75,14 @@ def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
                 loc=(*loc, position),
                 message=f"no link or arc joins `{edge.a}` and `{edge.b}`",
                 fix="Name two nodes that are joined, or remove the entry.",
+            )
+        elif is_pair and (edge.links or 0) > parallel[ends]:
+            yield Issue(
+                code="out-of-range",
+                loc=(*loc, position, "links"),
+                message=f"{edge.links} links are down between `{edge.a}` and `{edge.b}`, where "
+                f"there are {parallel[ends]}",
+                fix=f"Give at most {parallel[ends]}, or leave `links` out if all are down.",
             )
 
 

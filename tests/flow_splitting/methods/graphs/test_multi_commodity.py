@@ -3,11 +3,12 @@
 import numpy as np
 import pytest
 from repeats import repeated
-from small_graphs import graph
+from small_graphs import arc_optimum, graph
 
 from planner.models.flow_splitting import Instance, samples
 from planner.models.flow_splitting.enumeration import optimum
 from planner.solvers.contract import Budget, Run
+from planner.solvers.flow_splitting.graph_steps import solve_free
 from planner.solvers.flow_splitting.graphs.demand import demand_of
 from planner.solvers.flow_splitting.graphs.flow_deviation import Deviation
 from planner.solvers.flow_splitting.graphs.multi_commodity import refuses, solve
@@ -106,28 +107,6 @@ def grid(side, size=1.0):
     return graph(nodes, across + down, [(a, b, size * (1 + (a * b) % 5)) for a, b in pairs])
 
 
-def arc_optimum(instance):
-    """Return the least utilisation by the LP over sources and arcs, solved by SciPy."""
-    from scipy.optimize import linprog
-
-    network, flows = instance.view.network, instance.view.steps[0].traffic
-    arcs, nodes = len(network.rate), network.nodes
-    sources = np.unique(flows.source)
-    incidence = np.zeros((nodes, arcs))
-    incidence[network.head, np.arange(arcs)] += 1
-    incidence[network.tail, np.arange(arcs)] -= 1
-    wanted = np.zeros((len(sources), nodes))
-    row = np.searchsorted(sources, flows.source)
-    np.add.at(wanted, (row, flows.target), flows.size)
-    np.add.at(wanted, (row, flows.source), -flows.size)
-    equal = np.kron(np.eye(len(sources)), incidence)
-    equal = np.hstack([equal, np.zeros((len(equal), 1))])
-    capacity = np.hstack([np.tile(np.eye(arcs), len(sources)), -network.rate[:, None]])
-    cost = np.append(np.zeros(equal.shape[1] - 1), 1.0)
-    found = linprog(cost, capacity, np.zeros(arcs), equal, wanted.ravel(), method="highs")
-    return found.fun
-
-
 def test_grid_meets_the_arc_programme(judge):
     """Every pair of a 5 x 5 grid: the value of the arc LP, its proof, and few flows cut."""
     instance = grid(5)
@@ -205,9 +184,9 @@ def test_random_graphs_reach_their_optimum(count, judge):
         instance = Instance.model_validate(data, context={"normalised": True})
         if refuses(instance) is not None:
             continue
-        found, bound = judge(instance, solve(instance, Run()))
+        found, bound = judge(instance, solve_free(instance, Run()))
         value, best = found.objective.value, optimum(instance)
-        assert value == pytest.approx(bound.bounds["max_utilisation"], rel=1e-9)
+        assert value == pytest.approx(bound.bounds[found.objective.name], rel=1e-9)
         assert best is None or value == pytest.approx(best, rel=1e-7)
         taken += 1
     assert taken >= count // 20

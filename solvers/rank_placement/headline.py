@@ -1,0 +1,70 @@
+"""The headline: the order, against the usual ones, and what adaptive routing changes."""
+
+import math
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted, readable
+from planner.models.rank_placement.certificate import counting_bound
+from planner.models.rank_placement.instance import RankPlacement
+from planner.models.rank_placement.plan import OrderPlan
+from planner.solvers.headline import LESS, Baseline, Headline, Outcome
+
+_LITTLE = 0.05
+"""A possible speed-up over the order by leaf is called little below this."""
+
+
+def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Headline:
+    """Return what to do with the nodes, and the communication time or the traffic."""
+    job = instance.allocation
+    groups = instance.grouping
+    by_leaf = (
+        {"sorted by group": groups.best_fit()} if groups else {"sorted by leaf": job.by_leaf()}
+    )
+    usual = {
+        "in the given order": job.as_given(),
+        "sorted by name": job.by_name(),
+        **by_leaf,
+    }
+    how = next((how for how, order in usual.items() if OrderPlan.of(job, order) == plan), None)
+    nodes = counted(len(job.names), "node")
+    nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
+    decision = f"Use {nodes} {how or 'in this order'}"
+    by_name = Baseline(name="the order by name", method="by_name")
+    if groups:
+        return Headline(
+            decision=decision,
+            outcome="{} of traffic between groups per port and step",
+            baselines=[Baseline(name="the order by group", method="by_leaf"), by_name],
+            comparative=LESS,
+            remark="This is traffic, not time; a time needs the fabric's cables and rates.",
+        )
+    return Headline(
+        decision=decision,
+        outcome="{} of modelled communication per step",
+        baselines=[
+            Baseline(name="the order by leaf", method="by_leaf"),
+            by_name,
+        ],
+        remark=_adaptive_remark(instance, outcome),
+    )
+
+
+def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:
+    cables = instance.cables
+    by_leaf = float(cables.adaptive_times(cables.allocation.by_leaf()).sum())
+    if cables.forwarding is not None:
+        own = outcome.metrics["adaptive_time"]
+        other = f"and the order by leaf {readable(by_leaf, DURATION)}"
+        if math.isclose(own, by_leaf, rel_tol=0.005):
+            other = "about the same as the order by leaf"
+        return f"With adaptive routing it would take {readable(own, DURATION)}, {other}."
+    bound = counting_bound(instance)[1]
+    if by_leaf <= bound * (1 + 1e-6):
+        return "With adaptive routing no order is faster than sorting by leaf."
+    if by_leaf < bound * (1 + _LITTLE):
+        percent = math.ceil(1000 * (by_leaf / bound - 1)) / 10
+        return (
+            "With adaptive routing there is little to gain: no order is more than "
+            f"{percent:g} % faster than sorting by leaf."
+        )
+    return ""
