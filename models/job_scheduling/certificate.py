@@ -4,6 +4,8 @@ from bisect import bisect_left
 from heapq import heappop, heappush
 from typing import Literal
 
+from pydantic import Field
+
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import CheckedBound, Reason
 from planner.models.base.quantities import DURATION
@@ -12,6 +14,7 @@ from planner.models.base.record import Count
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
 from planner.models.job_scheduling.instance import JobScheduling, Node, View
+from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
 
 REASONS = {
     "completion-out-of-reach": (
@@ -36,6 +39,8 @@ class WorkCertificate(Certificate):
     """Bound when all cores form one fast preemptive machine."""
     joint: float
     """Bound from the later of the two k-th completion times; at least as large as either."""
+    optimum: float | None = Field(default=None, exclude_if=lambda value: value is None)
+    """Minimum over all schedules, move delays included; verification searches them again."""
 
 
 CERTIFICATES = (WorkCertificate,)
@@ -61,7 +66,15 @@ def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> 
     for name, total in zip(("own_work", "shared", "joint"), sums, strict=True):
         if wrong := tuple(compare_values(name, getattr(certificate, name), view.mean(total))):
             return CheckedBound(bounds={}, violations=wrong)
-    mean, misses = lower(view.mean(max(sums))), max(sums) > view.allowed
+    least = max(sums)
+    if certificate.optimum is not None:
+        best = best_sequence(instance, count) if instance.tasks <= FEW_TASKS else None
+        if best is None or not best.is_optimal:
+            return refused("certificate-kind", "there are too many schedules to try them all")
+        least = best.total
+        if wrong := tuple(compare_values("optimum", certificate.optimum, view.mean(least))):
+            return CheckedBound(bounds={}, violations=wrong)
+    mean, misses = lower(view.mean(least)), least > view.allowed
     if misses and count >= instance.executors:
         return CheckedBound(bounds={}, infeasible=True, reasons=(_out_of_reach(instance, mean),))
     if instance.objective == "executors":
@@ -78,7 +91,8 @@ def _out_of_reach(instance: JobScheduling, mean: float) -> Reason:
         critical = readable(view.mean(paths), DURATION)
         way = f"; the critical paths take {critical} with any number of executors"
     else:
-        way = f", or `executors` to at least {too_few(instance, instance.tasks) + 1}"
+        too_small = max(too_few(instance, instance.tasks), instance.executors)
+        way = f", or `executors` to at least {too_small + 1}"
     return Reason(
         code="completion-out-of-reach",
         constraint="limits.mean_completion",

@@ -11,12 +11,18 @@ from planner.models.base.quantities import DURATION
 from planner.models.job_scheduling.certificate import makespan
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
 from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.sequences import Sequencer
 from planner.models.job_scheduling.warnings import warnings
 
 VIOLATIONS = {
     "job-order": (
         "`order` does not list every job once, or is given with another rule.",
         "`order: [a, a]`",
+    ),
+    "task-sequence": (
+        "`sequence` does not list every task once, after its parent stages and on an existing "
+        "core, or is given with another rule.",
+        "`core: 4` with 4 cores",
     ),
     "rule-unsupported": (
         "The scheduler does not support the rule.",
@@ -55,7 +61,7 @@ BY_RANK = "plans that dispatch by rank"
 
 def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
     """Replay a plan; one with a faulty order has no value."""
-    if faults := tuple(_order_faults(instance, plan)):
+    if faults := (*_order_faults(instance, plan), *_sequence_errors(instance, plan)):
         return Evaluation(
             objectives=_objectives(instance, None, None), metrics={}, violations=faults
         )
@@ -88,7 +94,7 @@ def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
         metrics=metrics,
         violations=tuple(violations),
         warnings=tuple(warnings(instance, plan, replay.total)),
-        scope=None if plan.rule in ("fair", "shortest_remaining", "hold") else BY_RANK,
+        scope=BY_RANK if plan.rule in ("fifo", "shortest_work", "order") else None,
     )
 
 
@@ -105,3 +111,20 @@ def _order_faults(instance: JobScheduling, plan: DispatchPlan) -> Iterator[Viola
     for names, what in ((due - given, "missing"), (given - due, "surplus")):
         for name in list(names)[:20]:
             yield Violation(code="job-order", constraint="jobs", where=f"{name} is {what}")
+
+
+def _sequence_errors(instance: JobScheduling, plan: DispatchPlan) -> Iterator[Violation]:
+    due = instance.tasks if plan.rule == "sequence" else 0
+    if len(plan.sequence) != due:
+        where = f"{len(plan.sequence)} steps instead of {due}"
+        yield Violation(code="task-sequence", constraint="jobs", where=where)
+    elif due:
+        sequencer = Sequencer(instance, plan.executors)
+        state = sequencer.empty
+        for number, (at, core) in enumerate(plan.steps(instance)):
+            if at is None or core >= len(state.cores) or not sequencer.may_start(state, at):
+                step = plan.sequence[number]
+                where = f"step {number}: {step.stage} of {step.job} cannot start on core {core}"
+                yield Violation(code="task-sequence", constraint="jobs", where=where)
+                return
+            state = sequencer.then(state, at, core)

@@ -10,10 +10,13 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from planner.models.base.artefacts import Plan
-from planner.models.base.record import Count, Name, Number
+from planner.models.base.record import Count, Index, Name, Number, Record
 from planner.models.job_scheduling.instance import MOST_TASKS, JobScheduling, ticks
+from planner.models.job_scheduling.sequences import NO_JOB, Sequencer
 
-Rule = Literal["fifo", "fair", "shortest_work", "shortest_remaining", "hold", "order"]
+Rule = Literal[
+    "fifo", "fair", "shortest_work", "shortest_remaining", "hold", "order", "reserve", "sequence"
+]
 
 RULES: dict[Rule, str] = {
     "fifo": "the job that arrived first (Spark's default)",
@@ -23,6 +26,17 @@ RULES: dict[Rule, str] = {
 }
 """Who gets a free core, by the rules that know nothing of later arrivals."""
 SPARK_RULES: tuple[Rule, ...] = ("fifo", "fair")
+
+
+class Step(Record):
+    """The next task of a stage, on a core."""
+
+    job: Name
+    """Name of the job."""
+    stage: Name
+    """Name of the stage."""
+    core: Index
+    """Number of the core, from 0."""
 
 
 class DispatchPlan(Plan):
@@ -39,6 +53,21 @@ class DispatchPlan(Plan):
     """For the rule `hold`, which is `shortest_remaining` with fewer moves: a job takes up to
     width * sqrt(work / move_delay) cores, and while it has tasks left only shorter jobs get them.
     """
+    # The fields below are not written at their defaults, so that old results keep their digest.
+    reserved: Index = Field(default=0, exclude_if=lambda cores: not cores)
+    """For the rule `reserve`, which is otherwise `shortest_remaining`: the number of cores that
+    long tasks leave to short ones. Long tasks always get at least one core."""
+    short_task: Number = Field(default=0.0, ge=0, le=1e30, exclude_if=lambda time: not time)
+    """For the rule `reserve`: the longest task time that counts as short, in seconds."""
+    sequence: tuple[Step, ...] = Field(default=(), max_length=1000, exclude_if=lambda s: not s)
+    """For the rule `sequence`: every task once. Each is dispatched as soon as it is ready, its core
+    is free and the previous one has been dispatched."""
+
+    def steps(self, instance: JobScheduling) -> list[tuple[int | None, int]]:
+        """Return stage and core of each step of `sequence`; `None` for an unknown stage."""
+        view = instance.view
+        number = {(view.names[s.job], s.name): at for at, s in enumerate(view.stages)}
+        return [(number.get((step.job, step.stage)), step.core) for step in self.sequence]
 
 
 PLANS = (DispatchPlan,)
@@ -74,7 +103,7 @@ class Replay:
         self.bars: list[tuple[int, int, int, list[int]]] | None = [] if bars else None
         """(start, end, stage, cores) of tasks that start together, if asked for."""
         rank = {name: at for at, name in enumerate(plan.order)}
-        by_work = plan.rule in ("shortest_work", "shortest_remaining", "hold")
+        by_work = plan.rule in ("shortest_work", "shortest_remaining", "hold", "reserve")
         first = view.work if by_work else [rank.get(name, 0) for name in view.names]
         # A key is priority * jobs + job: whole numbers compare faster than pairs.
         self._key = [priority * jobs + job for job, priority in enumerate(first)]
@@ -97,9 +126,30 @@ class Replay:
             # k = sqrt(work / delay) minimises work / k + k * delay: its own time, and the moves.
             self._room = [math.ceil(plan.width * math.sqrt(w / self._delay)) for w in view.work]
         awaited = {at for job in until or range(jobs) for at in view.stages_of[job]}
-        self._run(self._dispatch_held if holds else self._dispatch, awaited)
+        self._short_task = ticks(plan.short_task)
+        self._long_room = max(1, plan.executors * instance.cores - plan.reserved)
+        self._long_ends: list[tuple[int, int]] = []  # (end, count) of running long tasks
+        self._maybe_short: list[int] = []  # heap of the keys of jobs whose next task has changed
+        if plan.rule == "sequence":
+            self._follow(Sequencer(instance, plan.executors), plan.steps(instance))
+        elif plan.rule == "reserve":
+            self._run(self._dispatch_reserved, awaited)
+        else:
+            self._run(self._dispatch_held if holds else self._dispatch, awaited)
         self.completion = [end - begin for end, begin in zip(self.end, view.arrival, strict=True)]
         self.total = sum(self.completion)
+
+    def _follow(self, sequencer: Sequencer, steps: list[tuple[int | None, int]]) -> None:
+        state = sequencer.empty
+        for at, core in steps:
+            assert at is not None
+            job, time = self._stages[at].job, sequencer.times[at][state.started[at]]
+            self.moves += state.cores[core].job not in (NO_JOB, job)
+            state = sequencer.then(state, at, core)
+            finish = state.cores[core].free
+            self.end[job] = max(self.end[job], finish)
+            if self.bars is not None:
+                self.bars.append((finish - time, finish, at, [core]))
 
     def _run(self, dispatch: Callable[[int], None], awaited: set[int]) -> None:
         events, stages, is_fair = self._events, self._stages, self._rule == "fair"
@@ -109,9 +159,7 @@ class Replay:
             now, at, cores = heappop(events)
             job = stages[at].job
             if not cores:
-                if not self._ready[job]:
-                    insort(self._queue, self._key[job])
-                heappush(self._ready[job], (self._stage_rank[at], at))
+                self._release(job, at)
             elif self._delay:
                 self._idle.setdefault(job, []).extend(cores)
                 self._idle.move_to_end(job)
@@ -130,6 +178,13 @@ class Replay:
             if not events or events[0][0] > now:
                 dispatch(now)
 
+    def _release(self, job: int, stage: int) -> None:
+        if not self._ready[job]:
+            insort(self._queue, self._key[job])
+        heappush(self._ready[job], (self._stage_rank[stage], stage))
+        if self._rule == "reserve":
+            heappush(self._maybe_short, self._key[job])
+
     def _dispatch(self, now: int) -> None:
         queue, idle = self._queue, self._idle
         while queue and (self._free or idle):
@@ -138,6 +193,38 @@ class Replay:
                 most = (queue[1] - queue[0]) // self._jobs + 1  # until it overtakes the next
             last = job if job in idle else FREE if self._free else next(iter(idle))
             self._start(now, job, last, most)
+
+    def _dispatch_reserved(self, now: int) -> None:
+        queue, idle = self._queue, self._idle
+        while self._long_ends and self._long_ends[0][0] <= now:
+            self._long_room += heappop(self._long_ends)[1]
+        while queue and (self._free or idle):
+            job = queue[0] % self._jobs if self._long_room else self._first_short()
+            if job is None:
+                break
+            last = job if job in idle else FREE if self._free else next(iter(idle))
+            if self._is_short(job):
+                self._start(now, job, last, MOST_TASKS)
+            else:
+                end, count = self._start(now, job, last, self._long_room)
+                heappush(self._long_ends, (end, count))
+                self._long_room -= count
+            heappush(self._maybe_short, self._key[job])
+
+    def _is_short(self, job: int) -> bool:
+        """Return whether the next ready task of a job is short."""
+        _, stage = self._ready[job][0]
+        time, _ = self._unstarted[stage][-1]
+        return time <= self._short_task
+
+    def _first_short(self) -> int | None:
+        """Return the first job whose next task is short, without a scan of the whole queue."""
+        while self._maybe_short:
+            key = heappop(self._maybe_short)
+            job = key % self._jobs
+            if key == self._key[job] and self._ready[job] and self._is_short(job):
+                return job
+        return None
 
     def _dispatch_held(self, now: int) -> None:
         idle, ready = self._idle, self._ready
@@ -161,8 +248,11 @@ class Replay:
         """Return the rank by which a job keeps its cores: last, once all its tasks have started."""
         return self._key[job] if self._key[job] >= self._jobs else math.inf
 
-    def _start(self, now: int, job: int, last: int, most: int) -> None:
-        """Start up to `most` equal tasks of a job on idle cores whose `last` job was this one."""
+    def _start(self, now: int, job: int, last: int, most: int) -> tuple[int, int]:
+        """Start up to `most` equal tasks of a job on idle cores whose `last` job was this one.
+
+        Return their end and their number.
+        """
         ready, pool = self._ready[job], self._free if last == FREE else self._idle[last]
         _, at = ready[0]
         runs = self._unstarted[at]
@@ -186,8 +276,9 @@ class Replay:
             heappop(ready)
             if not ready:
                 del self._queue[bisect_left(self._queue, self._key[job])]
-        if self._rule in ("fair", "shortest_remaining", "hold"):
+        if self._rule in ("fair", "shortest_remaining", "hold", "reserve"):
             self._shift(job, count if self._rule == "fair" else -count * time)
+        return now + time, count
 
     def _shift(self, job: int, priority: int) -> None:
         old = self._key[job]

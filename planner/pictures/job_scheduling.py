@@ -66,17 +66,19 @@ def _rules(instance: JobScheduling, plan: DispatchPlan) -> Picture:
 @guarded
 def _executors(instance: JobScheduling, plan: DispatchPlan) -> Picture:
     counts = sorted({max(1, round(plan.executors * share)) for share in (0.5, 0.75, 1, 1.5, 2)})
-    means = [_mean(instance, plan, executors=count) for count in counts]
+    here = _mean(instance, plan)
+    # A sequence names its cores, so it cannot run on another number of them.
+    rule = "shortest_remaining" if plan.sequence else plan.rule
+    means = [_mean(instance, plan, executors=count, rule=rule) for count in counts]
     bounds = [certify(instance, count).joint for count in counts]
     figure, (axes,) = canvas()
     charts.lines(
         axes,
-        {plan.rule: (counts, means), "lower bound": (counts, bounds)},
+        {rule: (counts, means), "lower bound": (counts, bounds)},
         ("executors", "1"),
         MEAN,
     )
     charts.from_zero(axes)
-    here = means[counts.index(plan.executors)]
     charts.ring(axes, (plan.executors, here), "this plan")
     if instance.limits.mean_completion is not None:
         charts.limit(axes, instance.limits.mean_completion, "limit")

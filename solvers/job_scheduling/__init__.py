@@ -6,10 +6,13 @@ from typing import Any
 
 from planner.models.job_scheduling.instance import JobScheduling
 from planner.models.job_scheduling.plan import RULES, SPARK_RULES
+from planner.models.job_scheduling.sequences import FEW_TASKS
 from planner.solvers.contract import Answer, Method
 
 EFFORT = 3_000_000
 """Tasks that an open-ended step replays when there is no time limit: some seconds."""
+MOST_ORDERED = 6
+"""Jobs up to which every order is tried."""
 
 
 def recheck_seconds(instance: JobScheduling, answer: Answer | None = None) -> float:
@@ -26,7 +29,7 @@ def _batch(instance: JobScheduling) -> str | None:
 def _refusal(rule: str, instance: JobScheduling) -> str | None:
     if instance.scheduler == "spark" and rule not in SPARK_RULES:
         return f"Spark has no rule `{rule}`; use `best_rule`, or set `scheduler: custom`"
-    if rule == "order" and len(instance.jobs) > 6:
+    if rule == "order" and len(instance.jobs) > MOST_ORDERED and instance.tasks > FEW_TASKS:
         return "there are over six jobs; use `best_rule`"
     return None
 
@@ -45,15 +48,17 @@ METHODS = (
     _method(
         name="order",
         proves="bounded",
-        summary="All rules, then every order of up to six jobs; assumes that arrivals are known.",
+        summary="All rules, every order of up to six jobs, and every schedule of up to ten tasks; "
+        "assumes that arrivals are known.",
         refuses=partial(_refusal, "order"),
         fits=_batch,
+        follows=lambda instance: instance.tasks <= FEW_TASKS,
         wins_on="nightly_batch",
     ),
     _method(
         name="best_rule",
         proves="bounded",
-        summary="The best online rule, including `hold` if there is a move delay.",
+        summary="The best online rule, including `reserve`, and `hold` if there is a move delay.",
         fits=lambda instance: "a scheduler can follow a rule without knowing later arrivals",
     ),
     *(

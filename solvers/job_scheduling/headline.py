@@ -15,12 +15,17 @@ _RULES = {
     "shortest_work": "by shortest job first",
     "shortest_remaining": "by shortest remaining work",
     "hold": "by shortest remaining work, holding executors",
+    "sequence": "in a fixed sequence of tasks",
 }
 
 
 def headline(instance: JobScheduling, plan: DispatchPlan, outcome: Outcome) -> Headline:
     """Return the rule, and the mean job completion time or the executors that it needs."""
     rule = _RULES.get(plan.rule) or f"in the priority order {named(plan.order)}"
+    if plan.rule == "reserve":
+        short = readable(plan.short_task, DURATION)
+        kept = f"keeping {counted(plan.reserved, 'core')} for tasks of up to {short}"
+        rule = f"{_RULES['shortest_remaining']}, {kept}"
     jobs = counted(len(instance.view.names), "job")
     failures = {"completion-over-limit": "misses the limit on the completion time"}
     if outcome.objective == "executors":

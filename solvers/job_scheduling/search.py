@@ -2,20 +2,24 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
-from itertools import permutations
+from functools import cached_property, partial
+from itertools import pairwise, permutations
 from time import process_time
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.job_scheduling.certificate import certify, check_certificate, too_few
-from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Replay, Rule
+from planner.models.job_scheduling.instance import SECOND, JobScheduling
+from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Replay, Rule, Step
+from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
 from planner.solvers.contract import Answer, Run
-from planner.solvers.job_scheduling import EFFORT, recheck_seconds
+from planner.solvers.engines.outcome import is_closed
+from planner.solvers.job_scheduling import EFFORT, MOST_ORDERED, recheck_seconds
 
 WIDTHS = (3.0, 1.5, 6.0)
 """Of the rule `hold`: narrow jobs suit a long queue, wide ones an empty cluster."""
+LONGER = 2
+"""Factor between the values of `short_task` that the rule `reserve` is tried with."""
 
 
 class Search:
@@ -31,6 +35,7 @@ class Search:
         self.proof = certify(instance, max(self.least - 1, 1) if self.is_sizing else most)
         self.checked = check_certificate(instance, self.proof)
         self.total: dict[DispatchPlan, int] = {}
+        self.is_custom = len(self.rules) > 1 and instance.scheduler != "spark"
         self.best = self._plans(most)[0]
         self.notes: list[str] = []
 
@@ -46,7 +51,11 @@ class Search:
     def _merit(self, plan: DispatchPlan) -> tuple[float, int, int]:
         """Of equal plans, prefer the one that Spark can follow."""
         count = plan.executors if self.keeps(plan) else float("inf")
-        return count, self.total[plan], [*RULES, "hold", "order"].index(plan.rule)
+        return (
+            count,
+            self.total[plan],
+            [*RULES, "hold", "order", "reserve", "sequence"].index(plan.rule),
+        )
 
     def keeps(self, plan: DispatchPlan) -> bool:
         """Return whether a plan that was tried keeps the limit."""
@@ -59,7 +68,7 @@ class Search:
         least = {rule: mean(total) for total, rule in reversed(tried)}
         others = ", ".join(f"`{rule}` {readable(time, DURATION)}" for rule, time in least.items())
         notes = [f"Mean completion on {counted(count, 'executor')}: {others}.", *self.notes]
-        if self.best.order and self.view.arrival[0] < self.view.arrival[-1]:
+        if (self.best.order or self.best.sequence) and self.view.arrival[0] < self.view.arrival[-1]:
             notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
         value = count if self.is_sizing else mean(self.total[self.best])
         return Answer(plan=self.best, objective=value, certificate=self.proof, notes=tuple(notes))
@@ -67,10 +76,11 @@ class Search:
     def _plans(self, count: int) -> list[DispatchPlan]:
         """Return the plans of the rules on so many executors, the most promising first."""
         plan = partial(DispatchPlan, executors=count)
-        may_hold = len(self.rules) > 1 and self.instance.scheduler != "spark"
-        widths = WIDTHS if self.instance.move_delay and may_hold else ()
+        widths = WIDTHS if self.instance.move_delay and self.is_custom else ()
         plans = [plan(rule="hold", width=width) for width in widths]
         for rule in self.rules:
+            if rule == "order" and len(self.view.names) > MOST_ORDERED:
+                continue
             orders = permutations(self.view.names if rule == "order" else ())
             plans += [plan(rule=rule, order=order) for order in orders]
         return plans
@@ -85,7 +95,7 @@ class Search:
             count = min(low + step, (low + high) // 2)
             yield (plan := self._plans(count)[0])
             low, high, step = (low, count, step) if self.keeps(plan) else (count, high, 2 * step)
-        enough = len(self.total) + EFFORT / (self.instance.tasks + 5 * len(self.view.stages))
+        enough = len(self.total) + self._affordable()
         for count in range(low, self.least - 1, -1):
             if self.run.remaining() is None and len(self.total) > enough:
                 untried = f"Not every number of executors from {self.least} to {count} was tried"
@@ -93,6 +103,90 @@ class Search:
                 break
             yield from self._plans(count)
         yield from self._plans(self.best.executors)
+        if self.is_custom and self.view.arrival[0] < self.view.arrival[-1]:
+            yield from self._reserving()
+        if "order" in self.rules and self.instance.tasks <= FEW_TASKS:
+            yield from self._sequences()
+
+    def _affordable(self) -> float:
+        """Return how many replays an open-ended step takes when there is no time limit."""
+        return EFFORT / (self.instance.tasks + 5 * len(self.view.stages))
+
+    def _is_closed(self) -> bool:
+        if self.checked.infeasible or not self.keeps(self.best):
+            return self.checked.infeasible
+        value = self.best.executors if self.is_sizing else self.view.mean(self.total[self.best])
+        return is_closed(value, self.checked.bounds[self.instance.objective], self.run.budget.gap)
+
+    def _fewer(self) -> int:
+        """Return the most executors on which a plan could be better than the best."""
+        is_sized = self.is_sizing and self.keeps(self.best)
+        return self.best.executors - 1 if is_sized else self.instance.executors
+
+    def _reserving(self) -> Iterator[DispatchPlan]:
+        """Yield plans of the rule `reserve`, bisecting the number of executors."""
+        enough = len(self.total) + self._affordable()
+        low = self.least
+        while low <= (high := self._fewer()) and not self._is_closed():
+            count = (low + high) // 2
+            for plan in self._reserving_on(count):
+                if self.run.remaining() is None and len(self.total) > enough:
+                    self.notes.append("With a time limit, more settings of `reserve` are tried.")
+                    return
+                yield plan
+            if self._fewer() == high:
+                low = count + 1
+
+    def _reserving_on(self, count: int) -> Iterator[DispatchPlan]:
+        """For each limit on short tasks, double the reserved cores while that pays, then refine."""
+        cores = min(count * self.instance.cores, self.instance.tasks)
+        for short in self._short_tasks:
+            plan = partial(DispatchPlan, executors=count, rule="reserve", short_task=short / SECOND)
+            totals: dict[int, int] = {}
+            reserved = 1
+            while reserved < cores and reserved <= 4 * min(
+                totals, key=totals.__getitem__, default=1
+            ):
+                yield plan(reserved=reserved)
+                totals[reserved] = self.total[plan(reserved=reserved)]
+                reserved *= 2
+            step = min(totals, key=totals.__getitem__, default=0) // 2
+            while step:
+                best = min(totals, key=totals.__getitem__)
+                for reserved in (best - step, best + step):
+                    if 0 < reserved < cores:
+                        yield plan(reserved=reserved)
+                        totals[reserved] = self.total[plan(reserved=reserved)]
+                step //= 2
+
+    @cached_property
+    def _short_tasks(self) -> list[int]:
+        """Up to four limits on short tasks, in ticks, those below the widest gaps first."""
+        times = sorted({time for stage in self.view.stages for time, _ in stage.runs})
+        chosen: list[int] = []
+        for short, _ in sorted(pairwise(times), key=lambda pair: pair[0] / pair[1]):
+            is_new = all(max(short, other) >= LONGER * min(short, other) for other in chosen)
+            if is_new and LONGER * short <= times[-1] and len(chosen) < 4:
+                chosen.append(short)
+        return chosen
+
+    def _sequences(self) -> Iterator[DispatchPlan]:
+        """Yield the best of all schedules, on ever fewer executors, and keep its proof."""
+        count = min(self._fewer(), self.instance.tasks) if self.is_sizing else self._fewer()
+        while count >= self.least and not self._is_closed() and not self.run.stopping():
+            best = best_sequence(self.instance, count, self.run.stopping)
+            is_enough = best.total <= self.view.allowed
+            if best.is_optimal and not (self.is_sizing and is_enough):
+                optimum = {"optimum": self.view.mean(best.total)}
+                self.proof = certify(self.instance, count).model_copy(update=optimum)
+                self.checked = check_certificate(self.instance, self.proof)
+            stages = self.view.stages
+            steps = [
+                Step(job=self.view.names[stages[at].job], stage=stages[at].name, core=core)
+                for at, core in best.steps
+            ]
+            yield DispatchPlan(executors=count, rule="sequence", sequence=tuple(steps))
+            count = count - 1 if is_enough else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +216,8 @@ class BestOf:
             if search.total and (stopped := run.stopping()):
                 break
             search.replay(plan)
+        if search.checked.infeasible:
+            return Answer(infeasible=True, certificate=search.proof)
         answer = replace(search.answer(), stopped_by=stopped)
         if search.keeps(search.best) or (len(self.rules) == 1 and not stopped):
             return answer

@@ -39,7 +39,7 @@ def times(stage):
     return list(stage.task_times) or [stage.task_time] * stage.tasks
 
 
-def second_by_second(instance, rule):
+def second_by_second(instance, rule, reserved=0, short_task=0):
     jobs = sorted(instance.jobs, key=lambda job: job.arrival)
     left = [{stage.name: times(stage) for stage in job.stages} for job in jobs]
     ends = [{stage.name: [] for stage in job.stages} for job in jobs]
@@ -58,15 +58,25 @@ def second_by_second(instance, rule):
         "shortest_work": lambda j: sum(sum(times(stage)) for stage in jobs[j].stages),
         "shortest_remaining": lambda j: sum(map(sum, left[j].values())),
     }
+    keys["reserve"] = keys["shortest_remaining"]
+    long_room = max(1, instance.executors * instance.cores - reserved)
+    long_ends = []
     now = 0
     while any(any(each.values()) for each in left):
         offers = [(j, s) for j, job in enumerate(jobs) for s in job.stages if ready(j, s)]
+        if sum(end > now for end in long_ends) >= long_room:
+            first = {
+                j: min((s for k, s in offers if k == j), key=lambda s, j=j: -path(j, s))
+                for j, _ in offers
+            }
+            offers = [(j, s) for j, s in first.items() if left[j][s.name][0] <= short_task]
         if (
             offers
             and sum(map(keys["fair"], range(len(jobs)))) < instance.executors * instance.cores
         ):
             j, stage = min(offers, key=lambda o: (keys[rule](o[0]), o[0], -path(*o)))
-            ends[j][stage.name].append(now + left[j][stage.name].pop(0))
+            ends[j][stage.name].append(now + (time := left[j][stage.name].pop(0)))
+            long_ends += [now + time] * (time > short_task)
         else:
             now += 1
     return [max(map(max, each.values())) * SECOND for each in ends]
@@ -103,30 +113,34 @@ def test_replay_is_the_plain_one(rule):
         assert Replay(instance, plan).end == second_by_second(instance, rule), seed
 
 
-@pytest.mark.parametrize("rule", [*RULES, "hold"])
+@pytest.mark.parametrize("rule", [*RULES, "hold", "reserve"])
 def test_bars_are_a_schedule_with_moves(rule):
     for seed in range(40):
         instance = drawn(seed, move_delay="2 s")
-        plan = DispatchPlan(executors=instance.executors, rule=rule, width=0.5 + seed % 3)
-        bars, moves, total = timeline(instance, plan), 0, 0
-        assert len(bars.lanes) <= instance.executors * instance.cores
-        for a, b in itertools.pairwise(np.lexsort((bars.start, bars.lane))):
-            if bars.lane[a] == bars.lane[b]:
-                moves += (moved := bars.group[a] != bars.group[b])
-                assert bars.start[b] >= bars.end[a] + 2 * moved
-        for each in instance.jobs:
-            own = bars.group == bars.groups.index(each.name)
-            total += bars.end[own].max() - each.arrival
-            for stage in each.stages:
-                at, before = (
-                    own & np.isin(bars.details["stage"], n) for n in (stage.name, stage.after)
-                )
-                assert (bars.end - bars.start)[at].tolist() == times(stage)
-                assert (
-                    bars.start[at].min() >= bars.end[before].max(initial=each.arrival) + stage.wait
-                )
-        found = evaluate(instance, plan)
-        assert (found.objective.value, found.metrics["moves"]) == (total / len(bars.groups), moves)
+        settings = {"width": 0.5 + seed % 3, "reserved": 1 + seed % 2, "short_task": 2}
+        plan = DispatchPlan(executors=instance.executors, rule=rule, **settings)
+        assert_is_a_schedule(instance, plan)
+
+
+def assert_is_a_schedule(instance, plan):
+    """Cores that change jobs take 2 s."""
+    bars, moves, total = timeline(instance, plan), 0, 0
+    assert len(bars.lanes) <= instance.executors * instance.cores
+    for a, b in itertools.pairwise(np.lexsort((bars.start, bars.lane))):
+        if bars.lane[a] == bars.lane[b]:
+            moves += (moved := bars.group[a] != bars.group[b])
+            assert bars.start[b] >= bars.end[a] + 2 * moved
+    for each in instance.jobs:
+        own = bars.group == bars.groups.index(each.name)
+        total += bars.end[own].max() - each.arrival
+        for stage in each.stages:
+            at, before = (
+                own & np.isin(bars.details["stage"], n) for n in (stage.name, stage.after)
+            )
+            assert (bars.end - bars.start)[at].tolist() == times(stage)
+            assert bars.start[at].min() >= bars.end[before].max(initial=each.arrival) + stage.wait
+    found = evaluate(instance, plan)
+    assert (found.objective.value, found.metrics["moves"]) == (total / len(bars.groups), moves)
 
 
 def test_hold_keeps_a_core_over_a_narrow_stage():
@@ -146,6 +160,95 @@ def test_no_schedule_beats_the_bounds():
         own, shared, joint = totals(instance.view, instance.executors)
         assert max(own, shared) <= joint <= total * SECOND
         assert makespan(instance.view, instance.executors) <= last * SECOND
+
+
+def best_in_start_order(instance):
+    """Least sum of completions: every order of dispatch and every core, move delays included."""
+    tasks = [(job, s, time) for job in instance.jobs for s in job.stages for time in times(s)]
+
+    @functools.cache
+    def rest(spans, cores):
+        rows = list(zip(tasks, spans, strict=True))
+        if all(spans):
+            return sum(max(s[1] for t, s in rows if t[0] is j) - j.arrival for j in instance.jobs)
+        found = []
+        for at, (job, stage, time) in enumerate(tasks):
+            parents = [s for t, s in rows if t[0] is job and t[1].name in stage.after]
+            ahead = [s for t, s in rows[:at] if t[1] is stage]
+            if spans[at] or not all(parents + ahead):
+                continue
+            ready = max([job.arrival, *(end for _, end in parents)]) + stage.wait
+            for core, (free, last) in enumerate(cores):
+                begin = max(free, ready, *(begin for begin, _ in ahead))
+                end = begin + time + instance.move_delay * (last not in ("", job.name))
+                then = tuple(sorted((*cores[:core], (end, job.name), *cores[core + 1 :])))
+                found.append(rest((*spans[:at], (begin, end), *spans[at + 1 :]), then))
+        return min(found)
+
+    return rest((None,) * len(tasks), ((0, ""),) * instance.executors)
+
+
+@pytest.mark.parametrize(
+    ("count", "tasks"), [(12, 5), pytest.param(100, 6, marks=pytest.mark.slow)]
+)
+def test_small_instances_are_solved_and_proved(count, tasks):
+    drawings = (drawn(seed, cores=1, move_delay=f"{seed % 2 * 2} s") for seed in itertools.count())
+    small = (each for each in drawings if each.tasks <= tasks and len(each.jobs) > 1)
+    for instance in itertools.islice(small, count):
+        result = pl.solve(instance)
+        assert result.value == best_in_start_order(instance) / len(instance.jobs)
+        assert (result.status, result.bound_verified) == ("optimal", True)
+        if instance.move_delay:
+            assert_is_a_schedule(instance, result.plan)
+
+
+def test_a_limit_between_bound_and_optimum_is_decided():
+    limits = {"mean_completion": "5.5 s"}
+    (why,) = pl.solve(two(limits=limits)).why
+    assert "below 6 s. Raise the limit, or `executors` to at least 3" in why.message
+    result = pl.solve(two(limits=limits, objective="executors", executors=50))
+    assert (result.value, result.bound) == (3, 3)
+    wrong = certify(two(), 2).model_copy(update={"optimum": 6.5})
+    assert check_certificate(two(), wrong).violations
+
+
+@pytest.mark.parametrize(
+    ("steps", "rule"),
+    [
+        ("A scan 0, A scan 1, A sum 0", "sequence"),
+        ("A scan 0, A sum 1, A scan 0, B scan 1", "sequence"),
+        ("A scan 0, A scan 1, A scan 0, B scan 1", "sequence"),
+        ("A scan 0, A scan 2, A sum 0, B scan 1", "sequence"),
+        ("A scan 0, A scan 1, A sum 0, B sum 1", "sequence"),
+        ("A scan 0, A scan 1, A sum 0, B scan 1", "fifo"),
+    ],
+)
+def test_broken_sequences(steps, rule):
+    rows = (step.split() for step in steps.split(","))
+    sequence = [{"job": job, "stage": stage, "core": int(core)} for job, stage, core in rows]
+    found = evaluate(two(), DispatchPlan(executors=2, rule=rule, sequence=sequence))
+    assert [each.code for each in found.violations] == ["task-sequence"]
+
+
+@pytest.mark.parametrize("batches", [[14], [7, 7]])
+def test_long_tasks_leave_a_core_to_later_queries(batches):
+    jobs = [job(f"batch{at}", ("a", tasks, 300, "")) for at, tasks in enumerate(batches)]
+    jobs += [job(f"query{at}", ("a", 1, 2, ""), arrival=10 * at) for at in range(1, 6)]
+    mean = (600 + 300 * (len(batches) - 1) + 5 * 2) / len(jobs)  # two waves on seven cores
+    result = pl.solve(two(jobs=jobs, executors=8))
+    assert result.value == pytest.approx(mean)
+    assert result.status == "optimal" or len(batches) > 1
+    assert (result.plan.rule, result.plan.reserved) == ("reserve", 1)
+    limits = {"mean_completion": f"{mean + 5} s"}
+    assert pl.solve(two(jobs=jobs, executors=50, objective="executors", limits=limits)).value == 8
+
+
+def test_replay_with_reserved_cores_is_the_plain_one():
+    for seed in range(60):
+        instance = drawn(seed, move_delay=0)
+        settings = {"reserved": 1 + seed % 2, "short_task": 1 + seed % 3}
+        plan = DispatchPlan(executors=instance.executors, rule="reserve", **settings)
+        assert Replay(instance, plan).end == second_by_second(instance, "reserve", **settings), seed
 
 
 def test_first_rows_are_those_of_the_whole_replay():
@@ -171,7 +274,7 @@ def test_no_untried_plan_is_offered_for_a_target():
 def test_worked_example():
     result = pl.solve(TWO)
     proof = result.certificate
-    assert (proof.own_work, proof.shared, proof.joint) == (4.5, 4, 5)
+    assert (proof.own_work, proof.shared, proof.joint, proof.optimum) == (4.5, 4, 5, 6)
     assert best_of_all(two())[0] == 2 * result.value == 12
     assert [each.where[:3] for each in explain(two(), result.plan, proof)] == ["75%", "25%"]
 
@@ -191,7 +294,8 @@ def test_more_executors_can_end_later():
     jobs = [job("long", ("a", 1, 2, ""), ("b", 1, 1, ""), ("c", 2, 10, "ab"))]
     jobs += [job(f"short{n}", ("a", 1, 1, ""), arrival=3) for n in range(3)]
     limits = {"mean_completion": "8 s"}
-    assert pl.solve(two(jobs=jobs, limits=limits)).status == "unknown"
+    assert pl.solve(two(jobs=jobs, limits=limits), "fair").status == "violates_limits"
+    assert pl.solve(two(jobs=jobs, limits=limits)).status == "optimal"
     assert pl.solve(two(jobs=jobs, limits=limits, objective="executors")).value == 1
 
 

@@ -175,7 +175,7 @@ def test_lanes_are_bounded_by_their_headway(paths, objective, value):
     assert (result.status, result.value, result.bound_verified) == ("optimal", value, True)
 
 
-@pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 600), marks=pytest.mark.slow)])
 def test_no_order_beats_the_queues_at_lanes(seeds):
     for seed in seeds:
         rng = np.random.default_rng(seed)
