@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from planner.api.evaluate import evaluate
     from planner.api.exchange import applicable_exports, convert, export, import_
     from planner.api.explain import Explanation, explain
+    from planner.api.formulate import formulate
     from planner.api.load import load, replace
     from planner.api.recertify import Recertification, recertify
     from planner.api.schema import schema
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from planner.results.result import Result
     from planner.results.verification import Verification
     from planner.solvers.contract import Budget, Method, Progress
+    from planner.solvers.formulation import Formulation
     from planner.studies.present import plot, report
     from planner.studies.run import StudyRun
     from planner.studies.sources import study
@@ -58,6 +60,7 @@ __all__ = [
     "Comparison",
     "Explanation",
     "Finding",
+    "Formulation",
     "InputError",
     "Instance",
     "Job",
@@ -85,6 +88,7 @@ __all__ = [
     "evaluate",
     "explain",
     "export",
+    "formulate",
     "import_",
     "instance",
     "load",
@@ -113,6 +117,7 @@ _WHERE = {
     "planner.api.evaluate": ("evaluate",),
     "planner.api.exchange": ("applicable_exports", "convert", "export", "import_"),
     "planner.api.explain": ("Explanation", "explain"),
+    "planner.api.formulate": ("formulate",),
     "planner.api.load": ("load", "replace"),
     "planner.api.recertify": ("Recertification", "recertify"),
     "planner.api.schema": ("schema",),
@@ -135,6 +140,7 @@ _WHERE = {
     "planner.results.result": ("Result",),
     "planner.results.verification": ("Verification",),
     "planner.solvers.contract": ("Budget", "Method", "Progress"),
+    "planner.solvers.formulation": ("Formulation",),
     "planner.studies.present": ("plot", "report"),
     "planner.studies.run": ("StudyRun",),
     "planner.studies.sources": ("study",),

@@ -79,6 +79,8 @@ class Method:
     """Whether the objective depends on the seed; a study repeats only such methods per seed."""
     options: Mapping[str, str] = field(default_factory=dict)
     """The method's options: name -> description."""
+    backends: tuple[str, ...] = ()
+    """The values of its option `backend`, the default first; checked before it runs."""
 
 
 @dataclass(frozen=True, slots=True)

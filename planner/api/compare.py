@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from pydantic import Field
 
-from planner.api.request import AUTO, Request, choose_method, find_method, request
+from planner.api.request import AUTO, Request, check_backend, choose_method, find_method, request
 from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, instance_of, problem_of
 from planner.catalog import Problem
@@ -248,6 +248,8 @@ def _check_options(methods: Sequence[Method], options: Mapping[str, Any]) -> Non
             message = f"none of the methods has an option `{name}`"
             fix = f"Their options: {', '.join(f'`{each}`' for each in known) or 'none'}."
             raise refuse("option-unknown", message, fix, path=name)
+    for method in methods:
+        check_backend(method, options)
 
 
 def _able(problem: Problem, instance: Instance) -> list[str]:

@@ -5,8 +5,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.api.sources import ResultSource, result_of
+from planner.api.sources import InstanceSource, ResultSource, instance_of, result_of, stored_result
 from planner.models.base.errors import refuse
+from planner.models.base.instance import Instance
 from planner.results.result import Result
 from planner.results.verify import reload_instance
 from planner.results.warnings import warnings_of
@@ -83,7 +84,7 @@ def convert(
 
 
 def export(
-    result: ResultSource,
+    result: ResultSource | InstanceSource,
     format: str,
     path: str | Path,
     *,
@@ -95,7 +96,7 @@ def export(
     Parameters
     ----------
     result
-        A result, or the path of its file.
+        A result, or the path of its file. The formats `mps` and `lp` also take an instance.
     format
         Name of the format.
     path
@@ -119,6 +120,11 @@ def export(
     from planner.formats import export_file
     from planner.formats.registry import get_format
 
+    if not isinstance(result, Result) and _is_instance(result, format):
+        return _export_instance(result, format, Path(path), options)
+    if isinstance(result, Instance | Mapping):
+        message = f"the format `{format}` needs a result, not an instance"
+        raise refuse("file-format-export", message, "Solve the instance first.", "format")
     found = result_of(result)
     if not isinstance(result, Result):
         folder = Path(result).parent if data_dir is None else Path(data_dir)
@@ -132,6 +138,34 @@ def export(
         for warning in warnings_of(found):
             logging.getLogger(__name__).warning("warning: %s", warning)
     return export_file(format, found, instance, path, options)
+
+
+def takes_instance(format: str) -> bool:
+    """Return whether a format of this name exports instances that were not solved."""
+    from planner.formats import formats
+
+    return any(kind.name == format and kind.takes_instance for kind in formats())
+
+
+def _is_instance(source: InstanceSource, format: str) -> bool:
+    """Return whether a source is an instance that the format takes in place of a result."""
+    if not takes_instance(format):
+        return False
+    return isinstance(source, Instance | Mapping) or stored_result(Path(source)) is None
+
+
+def _export_instance(
+    source: InstanceSource, format: str, path: Path, options: Mapping[str, Any] | None
+) -> list[Path]:
+    from planner.api.solve import solve
+    from planner.formats import export_file
+    from planner.formats.formulations import needs_result
+
+    if isinstance(source, str | Path):
+        keep_inputs(path, [Path(source)])
+    instance = instance_of(source)
+    result = solve(instance) if needs_result(instance) else None
+    return export_file(format, result, instance, path, options)
 
 
 def applicable_exports(

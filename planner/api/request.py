@@ -9,9 +9,10 @@ from typing import Any
 from planner.api.limits import read_gap, read_seconds
 from planner.catalog import Problem
 from planner.loading.words import suggest
-from planner.models.base.errors import CapabilityError, InputError, refuse
+from planner.models.base.errors import BackendError, CapabilityError, InputError, refuse
 from planner.models.base.instance import Instance
 from planner.solvers.contract import Budget, Choice, Listener, Method, first_fit
+from planner.solvers.engines.versions import require_usable
 
 FAULTS = {
     "method-unknown": (
@@ -116,12 +117,37 @@ def find_method(problem: Problem, name: str) -> Method:
 
 
 def check_options(method: Method, options: Mapping[str, Any]) -> None:
-    """Refuse options that a method does not read; raises `InputError` (`option-unknown`)."""
+    """Refuse options that a method does not read, and a back end that it cannot use.
+
+    Raises `InputError` (`option-unknown`), and what `check_backend` raises.
+    """
     unknown = sorted(options.keys() - method.options.keys())
     if unknown:
         message = f"the method `{method.name}` has no option `{unknown[0]}`"
         known = ", ".join(f"`{name}`" for name in method.options) or "none"
         raise _bad("option-unknown", message, f"Its options: {known}.", unknown[0])
+    check_backend(method, options)
+
+
+def check_backend(method: Method, options: Mapping[str, Any]) -> None:
+    """Refuse a back end before the run, which may end without ever calling it.
+
+    Raises `CapabilityError` for one that is unknown or not installed.
+    """
+    if not method.backends or "backend" not in options:
+        return
+    backend = options["backend"]
+    export = "`planner export mps` or " if "highs" in method.backends else ""
+    elsewhere = f"For another solver, get the model with {export}`planner.formulate` in Python."
+    if backend not in method.backends:
+        known = " or ".join(f"`{name}`" for name in method.backends)
+        raise CapabilityError(
+            f"the method `{method.name}` has no back end `{backend}`. Choose {known}. {elsewhere}"
+        )
+    try:
+        require_usable(backend)
+    except BackendError as error:
+        raise CapabilityError(f"the back end `{backend}` is missing: {error} {elsewhere}") from None
 
 
 def choose_method(problem: Problem, instance: Instance, name: str) -> tuple[Method, str | None]:

@@ -65,6 +65,9 @@ class Problem:
     from_text: str | None = None
     """`module:function` `(instance, text) -> Plan | None`: reads a plan from a plain text file,
     such as a host file. It returns `None` for text in another form."""
+    formulations: Mapping[str, str] = field(default_factory=dict)
+    """Name -> `module:name` of a `solvers.formulation.Builder`: the solver models that `formulate`
+    offers, the default first. One called `linear` brings the exports `mps` and `lp`."""
     pictures: str | None = None
     """Module with `pictures(result)`, if that is not `planner.pictures.<name>`."""
     instances: str | None = None

@@ -45,6 +45,8 @@ class Format:
     check: str | None = None
     """For a slow exporter, the checks with which it refuses a result: `(result, instance)`,
     raising `CapabilityError`. Without it, `applicable_exports` does a trial run of the exporter."""
+    takes_instance: bool = False
+    """Whether an unsolved instance can be exported too; the exporter's `result` may be `None`."""
     target: Target | None = None
     """The program that loads the export; `None` for a table, plot or report for general use."""
 

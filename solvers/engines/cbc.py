@@ -105,7 +105,7 @@ def _judge(
 
 
 def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
-    command = [_binary(), "model.mps"]
+    command = [executable(), "model.mps"]
     if (folder / "start.txt").exists():
         command += ["-mips", "start.txt"]
     remaining = run.remaining()
@@ -123,7 +123,7 @@ def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
     return [*command, "-saveSolution", "solution.bin"]
 
 
-def _binary() -> str:
+def executable() -> str:
     """Return the path of the CBC that PuLP brings, else of the one on the path."""
     import pulp
 

@@ -1,6 +1,7 @@
 """The files that go to and come from CBC."""
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
@@ -38,53 +39,65 @@ def write_mps(programme: Linear, path: Path) -> None:
     Fields stand at the places of fixed MPS, by which CBC tells where the names of sets are. Rows
     without a limit are written as further objectives, which CBC drops.
     """
+    rows, columns = programme.matrix.shape
+    with path.open("w", encoding="ascii") as file:
+        file.write("NAME          MODEL\n")
+        names = [f"X{column}" for column in range(columns)]
+        write_sections(programme, file, names, [f"C{row}" for row in range(rows)])
+
+
+def write_sections(
+    programme: Linear, file: IO[str], columns: Sequence[str], rows: Sequence[str]
+) -> None:
+    """Write an MPS file from `ROWS` on, with these names of columns and rows."""
     low, high = programme.row_lower, programme.row_upper
     equal = low == high
     ranged = np.isfinite(low) & np.isfinite(high) & ~equal
     kinds = np.select([equal, np.isfinite(low), np.isfinite(high)], ["E", "G", "L"], "N")
     limits = np.where(np.isfinite(low), low, high)
-    with path.open("w", encoding="ascii") as file:
-        file.write("NAME          MODEL\nROWS\n N  OBJ\n")
-        file.writelines(f" {kind}  C{row}\n" for row, kind in enumerate(kinds))
-        file.write("COLUMNS\n")
-        _write_columns(programme, file)
-        file.write("RHS\n")
-        for row in np.flatnonzero(np.isfinite(limits) & (limits != 0)):
-            file.write(_line("RHS", f"C{row}", limits[row]))
-        if ranged.any():
-            file.write("RANGES\n")
-        for row in np.flatnonzero(ranged):
-            file.write(_line("RNG", f"C{row}", high[row] - low[row]))
-        file.write("BOUNDS\n")
-        _write_bounds(programme, file)
-        file.write("ENDATA\n")
+    file.write("ROWS\n N  OBJ\n")
+    file.writelines(f" {kind}  {rows[row]}\n" for row, kind in enumerate(kinds))
+    file.write("COLUMNS\n")
+    _write_columns(programme, file, columns, rows)
+    file.write("RHS\n")
+    for row in np.flatnonzero(np.isfinite(limits) & (limits != 0)):
+        file.write(_line("RHS", rows[row], limits[row]))
+    if ranged.any():
+        file.write("RANGES\n")
+    for row in np.flatnonzero(ranged):
+        file.write(_line("RNG", rows[row], high[row] - low[row]))
+    file.write("BOUNDS\n")
+    _write_bounds(programme, file, columns)
+    file.write("ENDATA\n")
 
 
 def _line(name: str, other: str, value: float, kind: str = "  ") -> str:
     return f" {kind} {name:<8}  {other:<8}  {value:.17g}\n"
 
 
-def _write_columns(programme: Linear, file: IO[str]) -> None:
+def _write_columns(
+    programme: Linear, file: IO[str], columns: Sequence[str], rows: Sequence[str]
+) -> None:
     matrix = programme.matrix
     inside = False
     for column, integral in enumerate(programme.integral):
         if integral != inside:
             file.write(_MARK.format("INTORG" if integral else "INTEND"))
             inside = bool(integral)
-        file.write(_line(f"X{column}", "OBJ", programme.cost[column]))
+        file.write(_line(columns[column], "OBJ", programme.cost[column]))
         entries = slice(matrix.indptr[column], matrix.indptr[column + 1])
         for row, factor in zip(matrix.indices[entries], matrix.data[entries], strict=True):
-            file.write(_line(f"X{column}", f"C{row}", factor))
+            file.write(_line(columns[column], rows[row], factor))
     if inside:
         file.write(_MARK.format("INTEND"))
 
 
-def _write_bounds(programme: Linear, file: IO[str]) -> None:
+def _write_bounds(programme: Linear, file: IO[str], columns: Sequence[str]) -> None:
     # Every limit is written: readers differ in what they take for granted about whole numbers.
     for column, (low, high) in enumerate(
         zip(programme.col_lower, programme.col_upper, strict=True)
     ):
-        name = f"X{column}"
+        name = columns[column]
         if np.isinf(low) and np.isinf(high):
             file.write(f" FR BND       {name}\n")
             continue

@@ -1,5 +1,7 @@
-"""PuLP problems as arrays, and solutions back into their variables."""
+"""PuLP problems as arrays and the reverse, and solutions back into their variables."""
 
+import math
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -46,6 +48,57 @@ def to_linear(problem: Any) -> Linear:
         np.array([v.cat == pulp.LpInteger for v in variables], bool),
         offset,
     )
+
+
+def to_pulp(
+    programme: Linear, name: str, rows: Sequence[str] | None = None
+) -> tuple[Any, list[Any]]:
+    """Return arrays as a `pulp.LpProblem`, and its variables in the order of the columns.
+
+    `rows` names the constraints. `name_variables` gives the variables readable names.
+    """
+    import pulp
+
+    problem = pulp.LpProblem(name, pulp.LpMinimize)
+    limits = zip(programme.col_lower.tolist(), programme.col_upper.tolist(), strict=True)
+    variables = [
+        problem.add_variable(
+            f"column_{column}",
+            low if math.isfinite(low) else None,
+            high if math.isfinite(high) else None,
+            pulp.LpInteger if programme.integral[column] else pulp.LpContinuous,
+        )
+        for column, (low, high) in enumerate(limits)
+    ]
+
+    def expression(columns: Any, factors: FloatArray) -> Any:
+        terms = zip(columns.tolist(), factors.tolist(), strict=True)
+        return pulp.LpAffineExpression([(variables[column], factor) for column, factor in terms])
+
+    matrix = programme.matrix.tocsr()
+    matrix.eliminate_zeros()
+    # A variable in no row is part of the problem only if the objective lists it.
+    is_unused = np.bincount(matrix.indices, minlength=len(variables)) == 0
+    listed = np.flatnonzero((programme.cost != 0) | is_unused)
+    problem += expression(listed, programme.cost[listed]) + programme.offset
+    limits = zip(programme.row_lower.tolist(), programme.row_upper.tolist(), strict=True)
+    for row, (low, high) in enumerate(limits):
+        span = slice(matrix.indptr[row], matrix.indptr[row + 1])
+        total = expression(matrix.indices[span], matrix.data[span])
+        label = f"row_{row}" if rows is None else rows[row]
+        if low == high:
+            problem += total == low, label
+            continue
+        if math.isfinite(high):
+            problem += total <= high, label
+        if math.isfinite(low):
+            problem += total >= low, f"{label}_lower" if math.isfinite(high) else label
+    return problem, variables
+
+
+def values_of(variables: Sequence[Any]) -> FloatArray:
+    """Return the values that stand in PuLP variables."""
+    return np.array([variable.varValue for variable in variables], dtype=np.float64)
 
 
 def sense_of(problem: Any) -> int:

@@ -39,6 +39,16 @@ def require(backend: str) -> dict[str, str]:
     return {name: _checked(name) for name in BACKENDS[backend]}
 
 
+def require_usable(backend: str) -> None:
+    """Raise `BackendError` unless the libraries of a backend, and its executable, are there."""
+    if backend in BACKENDS:
+        require(backend)
+    if backend == "cbc":
+        from planner.solvers.engines.cbc import executable
+
+        executable()
+
+
 def is_trusted(distribution: str, version: str) -> bool:
     """Return whether the pins of a distribution allow a version."""
     found = _numbers(version)

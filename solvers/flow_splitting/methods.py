@@ -231,6 +231,7 @@ _PLAIN = (
         opening=_OPENING,
         refuses=by_milp.refuses,
         options=_BACKEND,
+        backends=("highs", "cbc"),
     ),
     Method(
         name="local_search",
@@ -267,6 +268,7 @@ _PLAIN = (
         fits=_fits("a graph with one path per flow"),
         wins_on="graph_single_paths",
         options=_BACKEND,
+        backends=("highs", "cbc"),
     ),
     Method(
         name="equal_paths",

@@ -143,6 +143,7 @@ METHODS = (
         opening=_OPENING,
         refuses=sdp.refuses,
         options={"backend": "`clarabel` (default) or `scs`"},
+        backends=("clarabel", "scs"),
     ),
     Method(
         name="uniform",

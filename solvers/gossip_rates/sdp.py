@@ -108,7 +108,7 @@ class Programme:
         ends = view.ends[self.used]
         basis = np.linalg.qr(np.c_[np.ones(view.nodes), np.eye(view.nodes)[:, 1:]])[0][:, 1:]
         self.basis, self.d = basis, (basis[ends[:, 0]] - basis[ends[:, 1]]).T
-        self.rate = cp.Variable(len(self.used))
+        self.rate = cp.Variable(len(self.used), name="scaled_rate")
         self.laplacian = self.d @ cp.diag(self.rate) @ self.d.T
         self.unit, self.rows = 1.0, []
         if view.objective in SYNCHRONOUS:
@@ -132,7 +132,7 @@ class Programme:
         import cvxpy as cp
 
         twice = np.tile(self.used, 2)
-        self.calls = cp.Variable(len(twice), nonneg=True)
+        self.calls = cp.Variable(len(twice), nonneg=True, name="scaled_calls")
         half = len(self.used)
         self.bounds.append(self.rate == self.calls[:half] + self.calls[half:])
         rows = clock_rows(self.view, twice)
@@ -149,7 +149,7 @@ class Programme:
         kept = [*self.limits, *self.bounds]
         if view.objective == "total_resistance":
             return cp.Problem(cp.Minimize(cp.tr_inv(self.laplacian)), kept)
-        level, least = cp.Variable(), cp.Variable()
+        level, least = cp.Variable(name="connectivity"), cp.Variable(name="conductance")
         self.eigen = [self.laplacian - level * eye >> 0]
         if view.objective == "fastest_mixing":
             return cp.Problem(cp.Maximize(level), [*kept, *self.eigen])
@@ -167,7 +167,7 @@ class Programme:
     def _synchronous(self) -> Any:
         import cvxpy as cp
 
-        view, eye, radius = self.view, np.eye(self.view.nodes - 1), cp.Variable()
+        view, eye, radius = self.view, np.eye(self.view.nodes - 1), cp.Variable(name="radius")
         self.eigen = [self.laplacian - (1 - radius) * eye >> 0]
         self.eigen.append((1 + radius) * eye - self.laplacian >> 0)
         kept = list(self.eigen)

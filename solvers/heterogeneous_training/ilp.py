@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import pulp
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Run
@@ -55,8 +55,8 @@ def _path(problem: Any, chain: Chain) -> tuple[Variables, Variables]:
     return picks, joins
 
 
-def _objective(problem: Any, chain: Chain, picks: Variables, joins: Variables) -> None:
-    """Add the period and the tail, in units of the longest stage."""
+def _objective(problem: Any, chain: Chain, picks: Variables, joins: Variables) -> float:
+    """Add the period and the tail, in units of the longest stage; return that unit in seconds."""
     unit, chunks = max(x.work.max() for x in chain.stages) or 1.0, chain.setting.interleave
 
     def chosen(figures: list[FloatArray], variables: Variables) -> list[Any]:
@@ -81,20 +81,32 @@ def _objective(problem: Any, chain: Chain, picks: Variables, joins: Variables) -
         + (chain.tables.batches - 1 / chunks) * period
         + tail
     )
+    return float(unit)
+
+
+class Programme:
+    """The programme of one chain; its objective is in units of `unit` seconds."""
+
+    def __init__(self, chain: Chain) -> None:
+        self.problem = pulp.LpProblem("stages", pulp.LpMinimize)
+        self.picks, self.joins = _path(self.problem, chain)
+        self.unit = _objective(self.problem, chain, self.picks, self.joins)
+
+    def trail(self) -> IntArray:
+        """Return the solution that stands in the variables, as a trail of one plan."""
+        taken = [np.argmax([x.value() for x in row]) for row in self.picks + self.joins]
+        return np.array([*taken, 0]).reshape(2, -1, 1)
 
 
 class _ByProgramme(Search):
     version: str | None = None
 
     def improve(self, chain: Chain) -> None:
-        problem = pulp.LpProblem("stages", pulp.LpMinimize)
-        picks, joins = _path(problem, chain)
-        _objective(problem, chain, picks, joins)
-        outcome = solve_pulp(problem, run=self.run.part())
+        programme = Programme(chain)
+        outcome = solve_pulp(programme.problem, run=self.run.part())
         self.version = outcome.version
         if outcome.has_solution:
-            taken = [np.argmax([x.value() for x in row]) for row in picks + joins]
-            trail = np.array([*taken, 0]).reshape(2, -1, 1)
+            trail = programme.trail()
             self.offer(
                 float(chain.paths.times(chain.ending(trail), lambda: None)[0]), chain.plan(trail, 0)
             )

@@ -18,7 +18,8 @@ def _needs_clusters(instance: HeterogeneousTraining) -> str | None:
     return None if instance.clusters else "it needs `clusters`"
 
 
-def _not_for_ilp(instance: HeterogeneousTraining) -> str | None:
+def not_for_ilp(instance: HeterogeneousTraining) -> str | None:
+    """Return why the integer programs do not support an instance, or `None`."""
     if instance.clusters and (instance.sailor_network or instance.view.gpus > 256):
         return "it handles up to 256 GPUs and no `sailor_network`; use `chain`"
     return _needs_clusters(instance)
@@ -71,7 +72,7 @@ METHODS = (
         summary="Stage assignment as an integer program in PuLP, minimising the 1F1B period.",
         entry=f"{_ROOM}.ilp:solve",
         isolated=True,
-        refuses=_not_for_ilp,
+        refuses=not_for_ilp,
     ),
     *(
         Method(

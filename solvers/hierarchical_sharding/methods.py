@@ -49,6 +49,7 @@ METHODS = (
         fits=lambda instance: "the policy allows per-layer shardings",
         wins_on="w5_mixed",
         options={"backend": "MILP solver: highs (default) or cbc."},
+        backends=("highs", "cbc"),
     ),
     Method(
         name="uniform",

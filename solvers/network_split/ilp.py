@@ -19,7 +19,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
     """Return the best split, proved by enumeration, or else bounded by a flow."""
     splits = [best_prefix(instance)]
     unit = answer(instance, *splits).objective or 1.0
-    programme = _programme(instance, unit)
+    programme = build_programme(instance, unit)
     proof: EnumerationCertificate | FlowCertificate
     if (least := optimum(instance)) is not None:
         proof = EnumerationCertificate(value=least)
@@ -44,7 +44,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
     )
 
 
-def _programme(instance: NetworkSplit, unit: float) -> Linear:
+def build_programme(instance: NetworkSplit, unit: float) -> Linear:
     """Return the programme over: on the device (n), output sent (n), the period in `unit`s."""
     view, n = instance.view, len(instance.view.names)
     nodes, period = sparse.identity(n, format="csr"), -np.ones((1, 1))

@@ -41,7 +41,7 @@ def refuses(instance: OperatorSharding) -> str | None:
     )
 
 
-class _Programme:
+class Programme:
     """Times are in `unit` seconds and memory in shares of the limit, so that both are near 1."""
 
     def __init__(self, costs: Costs, limit: float | None, unit: float) -> None:
@@ -51,6 +51,8 @@ class _Programme:
         self.problem, self.sum = pulp.LpProblem("sharding"), pulp.LpAffineExpression
         self.count = self.rows = 0
         self.message_rows: list[int] = []
+        self.moves: list[dict[Any, Any]] = []
+        """Per term, z by (row, column) of its table."""
         self.x = [[self._column() for _ in each.domain] for each in costs.variables]
         seconds: list[tuple[Any, float]] = []
         resident: list[tuple[Any, float]] = []
@@ -87,6 +89,7 @@ class _Programme:
     def _moves(self, term: Term) -> list[tuple[Any, float]]:
         pairs = [tuple(pair) for pair in np.argwhere(np.isfinite(term.table)).tolist()]
         z = {pair: self._column() for pair in pairs}
+        self.moves.append(z)
         for reader in term.readers:
             y = z if len(term.readers) == 1 else {pair: self._column() for pair in pairs}
             self._marginals(y, term.source, 0, term.table.shape[0])
@@ -96,20 +99,24 @@ class _Programme:
         return [(z[pair], term.table.item(pair)) for pair in pairs]
 
     def rounded(self) -> Point:
+        """Return the value with the largest x of each variable."""
         return self.costs.point([int(np.argmax([each.varValue for each in x])) for x in self.x])
 
     def proof(self, duals: FloatArray, capacity: float) -> MessageCertificate:
+        """Return the bound that the duals of the relaxation prove."""
         messages = duals[self.message_rows] * self.unit
         price = max(0.0, -duals[-1] * self.unit / self.limit) if self.limit else 0.0
         value = message_bound(self.costs, messages, price, capacity)
         return MessageCertificate(value=value, price=price, messages=messages)
 
     def make_whole(self) -> None:
+        """Make x binary."""
         for x in self.x:
             for column in x:
                 column.cat, column.upBound = "Integer", 1
 
     def exclude(self, point: Point) -> None:
+        """Forbid one plan."""
         chosen = [(x[value], 1) for x, value in zip(self.x, point.values, strict=True)]
         self._row(self.sum(chosen) <= len(chosen) - 1)
 
@@ -132,7 +139,7 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
         if baselines.refuses(name, instance) is None:
             offer(baselines.layout(name, instance))
     unit = answer.objective or sum(float(each.seconds.max()) for each in costs.variables)
-    programme = _Programme(costs, view.limit, (unit or 1e-3) / 1e3)
+    programme = Programme(costs, view.limit, (unit or 1e-3) / 1e3)
     outcome = solve_pulp(programme.problem, run=run)
     if outcome.has_solution and outcome.duals is not None:
         proof = programme.proof(outcome.duals, view.capacity)

@@ -222,7 +222,7 @@ def test_a_cbc_that_ignores_its_limit_is_killed(
     """Neither its limit nor an interrupt impresses it; there is no solution, only a reason."""
     mark = tmp_path / "pid"
     path = impostor(tmp_path, f"trap '' INT TERM\necho $$ > {mark}\nwhile :; do sleep 0.05; done")
-    monkeypatch.setattr(cbc, "_binary", lambda: path)
+    monkeypatch.setattr(cbc, "executable", lambda: path)
     run = Run(Budget(time_limit=0.5))
     outcome = solve_cbc(cap_cover(2), run=run)
     assert (outcome.status, outcome.stopped_by) == (Status.UNKNOWN, "time")
@@ -245,7 +245,7 @@ def test_a_cbc_that_fails_is_an_error(
     body: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The error shows the end of its log."""
-    monkeypatch.setattr(cbc, "_binary", lambda: impostor(tmp_path, body))
+    monkeypatch.setattr(cbc, "executable", lambda: impostor(tmp_path, body))
     case = programme([1] * 4, [[1] * 4] * 8, [1] * 8, [2] * 8, [(0, 1)] * 4)
     with pytest.raises(BackendError, match=words):
         solve_cbc(case, run=Run())

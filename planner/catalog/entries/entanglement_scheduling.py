@@ -14,5 +14,6 @@ PROBLEM = Problem(
     report="planner.models.entanglement_scheduling.report:report",
     scenarios={"demand_removed": "planner.models.entanglement_scheduling.scenarios:demand_removed"},
     timeline="planner.models.entanglement_scheduling.timeline:timeline",
+    formulations={"cp": "planner.solvers.entanglement_scheduling.formulation:CP"},
     instances="instances/entanglement_scheduling",
 )

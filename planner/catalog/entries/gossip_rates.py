@@ -17,5 +17,6 @@ PROBLEM = Problem(
         "node_losses": "planner.models.gossip_rates.scenarios:node_losses",
     },
     from_table="planner.models.gossip_rates.from_table:from_table",
+    formulations={"sdp": "planner.solvers.gossip_rates.formulation:SDP"},
     instances="instances/gossip_rates",
 )

@@ -16,6 +16,7 @@ PROBLEM = Problem(
     enumerate_optimum=f"{_ROOM}.enumeration:optimum",
     report=f"{_ROOM}.explain:report",
     timeline=f"{_ROOM}.timeline:timeline",
+    formulations={"linear": "planner.solvers.heterogeneous_training.formulation:LINEAR"},
     instances="instances/heterogeneous_training",
     scenarios={name: f"{_ROOM}.scenarios:{name}" for name in ("node_losses", "link_losses")},
 )

@@ -15,5 +15,6 @@ PROBLEM = Problem(
     report="planner.solvers.hierarchical_sharding.report.report:report",
     scenarios={"node_counts": "planner.models.hierarchical_sharding.scenarios:node_counts"},
     from_table="planner.models.hierarchical_sharding.from_table:from_table",
+    formulations={"linear": "planner.solvers.hierarchical_sharding.formulation:LINEAR"},
     instances="instances/hierarchical_sharding",
 )

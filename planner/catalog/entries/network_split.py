@@ -12,5 +12,6 @@ PROBLEM = Problem(
     samples="planner.models.network_split.samples:draw",
     enumerate_optimum="planner.models.network_split.enumeration:optimum",
     from_table="planner.models.network_split.from_table:from_table",
+    formulations={"linear": "planner.solvers.network_split.formulation:LINEAR"},
     instances="instances/network_split",
 )

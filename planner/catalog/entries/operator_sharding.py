@@ -14,6 +14,7 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.operator_sharding.enumeration:optimum",
     report="planner.solvers.operator_sharding.report:report",
     from_table="planner.models.operator_sharding.from_table:from_table",
+    formulations={"linear": "planner.solvers.operator_sharding.formulation:LINEAR"},
     instances="instances/operator_sharding",
     scenarios={"mesh_shapes": "planner.models.operator_sharding.scenarios:mesh_shapes"},
 )

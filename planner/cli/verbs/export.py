@@ -30,7 +30,7 @@ def command(
     """Write a result in the format of another program.
 
     Give only the RESULT to list the formats that apply to it. Without arguments, all formats are
-    listed.
+    listed. For `mps` and `lp`, RESULT may be an instance file.
     """
     if format is None:
         from planner.cli.format_list import list_formats
@@ -46,12 +46,15 @@ def command(
         which = "argument 'RESULT'" if result is None else "option '-o', the file to write"
         raise missing(which, format)
     import planner as pl
+    from planner.api.exchange import takes_instance
 
     files.check_output(output, [result])
     asked = named_values(options)
+    # The errors of an instance file must not be replaced by the advice to solve it first.
+    results = [] if takes_instance(format) else [result]
     if files.is_stdout(output):
         with (
-            noticed(results=[result], with_data=True),
+            noticed(results=results, with_data=True),
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
         ):
             place = Path(folder, "export")
@@ -61,7 +64,7 @@ def command(
             click.echo(written[0].read_bytes(), nl=False)
         return
     try:
-        with noticed(results=[result], with_data=True):
+        with noticed(results=results, with_data=True):
             written = pl.export(result, format, output, data_dir=data, options=asked)
     except OSError as error:
         raise files.unwritable(output, error) from None

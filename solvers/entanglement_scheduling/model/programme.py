@@ -73,6 +73,7 @@ def build(
     strict: bool = False,
     busy: Busy | None = None,
     conflicts: Sequence[Sequence[int]] = (),
+    break_symmetry: bool = True,
 ) -> Built:
     """Return the model of all schedules.
 
@@ -84,6 +85,8 @@ def build(
         What is held within the hyperperiod by jobs that are not in the model.
     conflicts
         Demands of which at most one can be admitted.
+    break_symmetry
+        Whether to leave out schedules that differ only in interchangeable demands.
     """
     cp_model = load_cp_model()
 
@@ -113,7 +116,7 @@ def build(
         pools = [pool for pool in pools if pool.capacity > 1]
     for pool in pools:
         _add_pool(built, pool, (busy or {}).get(pool.pool, ()))
-    if not busy:
+    if break_symmetry and not busy:
         _add_order(built)
     worth = sum(
         way.value * literal

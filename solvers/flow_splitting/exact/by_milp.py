@@ -15,6 +15,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.exact import assignment
 from planner.solvers.flow_splitting.exact.assignment import Finding, Question, solve_whole
@@ -50,7 +51,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 def _search(question: Question, run: Run) -> Finding:
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    programme = Programme(question)
+    programme = Programme(question.lots, question.fabric, question.floor)
     outcome = solve_pulp(
         programme.problem,
         run=run,
@@ -68,14 +69,14 @@ def _search(question: Question, run: Run) -> Finding:
 
 
 class Programme:
-    """The integer programme of one step; times are relative to `reference`."""
+    """The integer programme of one step; times are relative to `reference`, a lower bound."""
 
-    def __init__(self, question: Question) -> None:
+    def __init__(self, lots: Lots, fabric: Fabric, reference: float) -> None:
         from pulp import LpMinimize, LpProblem
 
-        self.lots, self.fabric = question.lots, question.fabric
-        self.ways: Choices = choices(question.lots, question.fabric)
-        self.reference = question.floor
+        self.lots, self.fabric = lots, fabric
+        self.ways: Choices = choices(lots, fabric)
+        self.reference = reference
         self.problem = LpProblem("whole_flows", LpMinimize)
         self.time = self.problem.add_variable("time", lowBound=1.0)
         self.problem += self.time

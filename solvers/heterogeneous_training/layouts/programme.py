@@ -4,6 +4,8 @@ The objective is the round trip, plus m - 1 periods, plus the synchronisation th
 pipeline. It is close to the time of 1F1B and no bound on it, so each plan is timed exactly.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 import pulp
 
@@ -15,8 +17,22 @@ from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 _SOLVER_STEPS = 30_000
 
 
-def formulate(line: Line) -> tuple[pulp.LpProblem, list[dict[int, pulp.LpVariable]]]:
-    """Return the programme, and for each stage a binary per number of layers that fits."""
+class Programme(NamedTuple):
+    """The programme of one line of stages."""
+
+    problem: pulp.LpProblem
+    picks: list[dict[int, pulp.LpVariable]]
+    """For each stage, a binary per number of layers that fits."""
+    unit: float
+    """Seconds in one unit of the objective."""
+
+    def layers(self) -> list[int]:
+        """Return the layers of each stage in the solution that stands in the variables."""
+        return [max((pick.value(), n) for n, pick in own.items())[1] for own in self.picks]
+
+
+def formulate(line: Line) -> Programme:
+    """Return the programme that divides the layers among the stages."""
     kinds = np.bincount(line.view.prices.kinds)
     load, closing = line.by_layers(kinds / kinds.sum())
     unit = load[np.isfinite(load)].max(initial=0) or 1.0
@@ -45,7 +61,7 @@ def formulate(line: Line) -> tuple[pulp.LpProblem, list[dict[int, pulp.LpVariabl
         # A stage ends early by the backward passes before it: two thirds of their first chunks.
         problem += tail >= closings[stage] - 2 / 3 / line.chunks * pulp.lpSum(loads[:stage])
     problem += pulp.lpSum(loads) / line.chunks + (line.batches - 1 / line.chunks) * period + tail
-    return problem, picks
+    return Programme(problem, picks, float(unit))
 
 
 class ByProgramme(LayoutSearch):
@@ -56,13 +72,13 @@ class ByProgramme(LayoutSearch):
     def finish(self, sketch: Sketch, margin: float = 0.0) -> None:
         """Offer the programme's plan, or the sketch if the mean layer has misled it."""
         line = sketch.line
-        problem, picks = formulate(line)
+        programme = formulate(line)
         self.spend(_SOLVER_STEPS)
-        if all(picks):
-            outcome = solve_pulp(problem, run=self.run.part())
+        if all(programme.picks):
+            outcome = solve_pulp(programme.problem, run=self.run.part())
             self.version = outcome.version
             if outcome.has_solution:
-                layers = [max((pick.value(), n) for n, pick in own.items())[1] for own in picks]
+                layers = programme.layers()
                 if (solved := best_of(line, np.array([layers]))).fits:
                     sketch = solved
         self.keep(float(line.times(line.price(sketch.layers[None]), self.tick)[0]), sketch)

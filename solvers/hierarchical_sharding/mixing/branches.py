@@ -39,6 +39,11 @@ class Branch:
     """Whether the prices are those of the relaxation."""
 
 
+def unpriced(schedule: int, case: Case) -> Branch:
+    """Return a branch that has neither prices nor a bound yet."""
+    return Branch(schedule, case, _free(case), -math.inf)
+
+
 class Branches:
     """All branches of an instance; together they cover every mixed plan."""
 
@@ -51,7 +56,7 @@ class Branches:
         self.pool = self.reduced if view.communicators is None else list(options)
         """Options that may be part of a best plan; where groups count, all of them."""
         self.all = [
-            Branch(schedule, case, _free(case), -math.inf)
+            unpriced(schedule, case)
             for schedule, case in itertools.product(range(len(view.schedules)), cases(view))
         ]
         self.offer(_free(self.all[0].case))

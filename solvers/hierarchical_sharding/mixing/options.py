@@ -67,6 +67,16 @@ class Options:
         plan = self.plans.take(slice(option, option + 1))
         return regime.sharding(_tables(regime, self.layer), plan, bool(self.keep[option]))
 
+    def shardings(self) -> list[Sharding]:
+        """Return every option as it stands in a plan."""
+        tables = [_tables(regime, self.layer) for regime in self.regimes]
+        return [
+            self.regimes[regime].sharding(tables[regime], self.plans.take(slice(at, at + 1)), keep)
+            for at, (regime, keep) in enumerate(
+                zip(self.regime.tolist(), self.keep.tolist(), strict=True)
+            )
+        ]
+
     def take(self, rows: IntArray) -> "Options":
         """Return some of the options."""
         columns = {name: getattr(self, name)[rows] for name in COLUMNS}
@@ -79,24 +89,26 @@ class Options:
         return [gather + scatter for gather in gathers for scatter in scatters]
 
 
-def class_options(view: View, layer: Layers) -> Options:
+def class_options(view: View, layer: Layers, *, prune: bool = True) -> Options:
     """Return the shardings of a class that the policy allows where layers may differ.
 
-    Unless groups count, shardings that another of their kind equals or beats in every term are
-    left out block by block: prices of zero or more never prefer them.
+    With `prune`, and unless groups count, shardings that another of their kind equals or beats in
+    every term are left out block by block: prices of zero or more never prefer them.
     """
+    prune = prune and view.communicators is None
     found = regimes(view, mixing(view))
     tables = [_tables(regime, layer) for regime in found]
     lattice = Lattice(vectors_of(layer.fanout), secondary=view.secondary)
-    parts = [
+    allowed = (
         _allowed(view, layer, found, (block, keep, place, tables[place]))
         for block in lattice.blocks()
         for keep in sorted({False, *view.keeps})
         for place in range(len(found))
-    ]
+    )
+    parts = [unbeaten(each) if prune else each for each in allowed]
     if not parts:
         return _none(layer)
-    return _join(parts) if view.communicators is not None else unbeaten(_join(parts))
+    return unbeaten(_join(parts)) if prune else _join(parts)
 
 
 def unbeaten(options: Options, same: float = 0.0) -> Options:
@@ -137,7 +149,7 @@ def _allowed(
         tables.memory(plans, keep),
     )
     gathers = (plans.parameters > 0) & (not keep)
-    options = Options(
+    return Options(
         layer=layer,
         regimes=found,
         plans=plans,
@@ -146,7 +158,6 @@ def _allowed(
         kind=gathers.astype(np.int64) + 2 * (plans.gradients > 0),
         regime=np.full(len(plans), place),
     )
-    return options if view.communicators is not None else unbeaten(options)
 
 
 def _join(parts: Sequence[Options]) -> Options:

@@ -20,7 +20,7 @@ from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding.mixing.branches import Branch, Branches, columns_of
 from planner.solvers.hierarchical_sharding.mixing.options import Options
-from planner.solvers.hierarchical_sharding.mixing.prices import budget, is_hidden
+from planner.solvers.hierarchical_sharding.mixing.prices import Case, budget, is_hidden
 
 FINE = 1e4
 """Rows count in this many parts of their limit, so that a backend's tolerance is below ties."""
@@ -117,6 +117,31 @@ class Programme:
                     row = self.x[place][option] <= each.layers * used[group]
                     self.problem += row
         self.problem += lpSum(used.values()) <= limit, "communicators"
+
+    def choose_buffers(self, options: Sequence[Options]) -> None:
+        """Make the buffer sizes variables, in a branch that reserves no memory for them.
+
+        The programme then covers all cases of buffer sizes. `options` are those of the columns.
+        """
+        from pulp import lpSum
+
+        view = self.view
+        if view.memory is None:
+            return
+        schedule = view.schedules[self.branch.schedule]
+        left = budget(view, schedule, self.branch.case)
+        memory = self.problem.get_constraint_by_name("memory")
+        for name, kind in (("gather", 1), ("scatter", 2)):
+            buffer = self.problem.add_variable(f"{name}_buffer", 0)
+            memory.addInPlace(buffer)
+            for place, each in enumerate(options):
+                unit = each.layer.unit
+                case = Case(unit, 0.0) if name == "gather" else Case(0.0, unit)
+                size = left - budget(view, schedule, case)
+                users = lpSum(self.x[place][at] for at in np.flatnonzero(each.kind & kind))
+                is_needed = self.problem.add_variable(f"needs_{name}_{place}", cat="Binary")
+                self.problem += users <= each.layer.count * is_needed, f"{name}_users_{place}"
+                self.problem += buffer >= FINE * size / left * is_needed, f"{name}_size_{place}"
 
     def prefer_memory(self, time: float) -> None:
         """Look for the least memory among plans that take no longer than `time` seconds."""

@@ -1,0 +1,72 @@
+"""`formulate`: the solver model of an instance, to add constraints or to use another solver."""
+
+import inspect
+from typing import Any
+
+from planner.api.solve import solve
+from planner.api.sources import InstanceSource, PlanSource, instance_of, plan_of
+from planner.formats.formulations import builder_of
+from planner.loading.changes.overrides import Overrides
+from planner.models.base.errors import CapabilityError, refuse
+from planner.solvers.formulation import Formulation
+
+
+def formulate(
+    instance: InstanceSource,
+    kind: str | None = None,
+    *,
+    around: PlanSource | None = None,
+    overrides: Overrides = (),
+    **options: Any,
+) -> Formulation:
+    """Return the PuLP, CVXPY or CP-SAT model that the problem's own method uses.
+
+    The model has no symmetry breaking and no bound from a known plan, so that an added constraint
+    removes only the plans that violate it. Each call builds a new model.
+
+    Parameters
+    ----------
+    instance
+        An instance, the path of its file, or its data.
+    kind
+        Which model, where a problem has several; by default the first that supports the instance.
+    around
+        For a model that leaves outer choices fixed, such as the parallelism degrees: a plan or
+        result to take them from. By default the instance is solved first.
+    overrides
+        Changes to the instance: values by path, or `path=value` texts; see `load`.
+    options
+        Options of the model, such as the `horizon` of a project.
+
+    Returns
+    -------
+    Formulation
+        The model, its variables by name, and `plan`, which turns a solution into a plan.
+
+    Raises
+    ------
+    InputError
+        For an invalid instance, or an unknown kind or option.
+    CapabilityError
+        If the problem has no model for this instance, or the model would be too large.
+
+    """
+    loaded = instance_of(instance, overrides)
+    builder = builder_of(loaded, kind)
+    parameters = inspect.signature(builder.build).parameters.values()
+    known = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
+    for name in options:
+        if name not in known:
+            fix = f"Its options: {', '.join(f'`{each}`' for each in known) or 'none'}."
+            raise refuse("option-unknown", f"this formulation has no option `{name}`", fix, name)
+    if not builder.needs_plan(loaded):
+        if around is not None:
+            raise CapabilityError("this formulation takes nothing from a plan; omit `around`")
+        return builder.build(loaded, **options)
+    plan = solve(loaded).plan if around is None else plan_of(around, loaded)
+    if plan is None:
+        raise CapabilityError(
+            f"the formulation of `{loaded.problem}` is built around a plan, and none was found; "
+            "`planner explain` says why"
+        )
+    return builder.build(loaded, plan, **options)

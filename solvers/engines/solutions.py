@@ -1,0 +1,118 @@
+"""Reads the solution of a model that a user solved: from its variables, a solver or a mapping."""
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.errors import InputError, refuse
+
+FAULTS = {
+    "solution-invalid": (
+        "`Formulation.plan` was given no solution, or values that are not a solution of the model.",
+        "`plan()` after the solver reported that the model is infeasible",
+        "Solve the model first, and check the solver's status.",
+    ),
+}
+
+ONE = "one"
+"""A fixed variable of some exported files; its value stands for 1 in all other variables."""
+TOLERANCE = 1e-4
+"""Relative violation that is taken for rounding: solution files may have only six digits."""
+_SOLVE_FIRST = "Solve the model first, and check that the solver's status reports a solution."
+_WRONG_VALUES = "Check the solver's status, and that the values belong to this model."
+
+
+def pulp_values(problem: Any, solution: Any) -> FloatArray:
+    """Return the values of `problem.variables()`; those of a mapping are put into them."""
+    variables = problem.variables()
+    if solution is not None:
+        given = _by_name(solution, [variable.name for variable in variables])
+        if ONE in solution:
+            given /= _by_name(solution, [ONE])[0] or 1.0
+        for variable, value in zip(variables, given.tolist(), strict=True):
+            variable.varValue = value
+    if any(variable.varValue is None for variable in variables):
+        raise _invalid("the variables of the model have no values", _SOLVE_FIRST)
+    # Solvers leave values in the variables of an infeasible model too.
+    for variable in variables:
+        value = variable.varValue
+        is_fractional = variable.isInteger() and abs(value - round(value)) > TOLERANCE
+        low = -math.inf if variable.lowBound is None else variable.lowBound
+        high = math.inf if variable.upBound is None else variable.upBound
+        if is_fractional or max(low - value, value - high) > TOLERANCE * max(1.0, abs(value)):
+            raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
+    for row in problem.constraints():
+        terms = [abs(factor * variable.varValue) for variable, factor in row.items()]
+        if not row.valid(TOLERANCE * max([1.0, *terms])):
+            raise _invalid(f"the values violate `{row.name or str(row)[:200]}`", _WRONG_VALUES)
+    return np.array([variable.varValue for variable in variables], dtype=np.float64)
+
+
+def cvxpy_values(problem: Any, solution: Any) -> FloatArray:
+    """Return the values of `problem.variables()`, flattened; those of a mapping are put in."""
+    variables = problem.variables()
+    if solution is not None:
+        _check_names(solution, [variable.name() for variable in variables])
+        for variable in variables:
+            try:
+                value = np.asarray(solution.get(variable.name(), 0.0), dtype=np.float64)
+                variable.value = variable.project(np.broadcast_to(value, variable.shape))
+            except (TypeError, ValueError):
+                message = f"`{variable.name()}` needs numbers of shape {variable.shape}"
+                raise _invalid(message, _WRONG_VALUES) from None
+    if any(variable.value is None for variable in variables):
+        raise _invalid("the variables of the model have no values", _SOLVE_FIRST)
+    return np.concatenate([np.ravel(variable.value) for variable in variables])
+
+
+def cpsat_values(model: Any, solution: Any) -> FloatArray:
+    """Return the values of a CP-SAT model's variables, by their index."""
+    variables = model.proto.variables
+    if isinstance(solution, Mapping):
+        values = np.rint(_by_name(solution, [variable.name for variable in variables]))
+        for variable, value in zip(variables, values.tolist(), strict=True):
+            domain = list(variable.domain)
+            if variable.name and not domain[0] <= value <= domain[-1]:
+                raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
+        return values
+    try:
+        values = np.array(list(solution.response_proto.solution), dtype=np.float64)
+    except (AttributeError, RuntimeError):
+        fix = "Call `solver.solve(model)`, then `plan(solver)`."
+        raise _invalid("a CP-SAT model needs the `CpSolver` that solved it", fix) from None
+    if not len(values) and len(variables):
+        raise _invalid("the solver found no solution", _SOLVE_FIRST)
+    if len(values) != len(variables):
+        message = f"the solver has {len(values)} values, the model {len(variables)} variables"
+        raise _invalid(message, "Solve the model as it is now.")
+    return values
+
+
+def _by_name(solution: Any, names: list[str]) -> FloatArray:
+    """Return a value per name. Solution files omit zeros, and may list the user's own variables."""
+    _check_names(solution, names)
+    values = np.zeros(len(names))
+    for place, name in enumerate(names):
+        try:
+            values[place] = float(solution.get(name, 0.0))
+        except (TypeError, ValueError):
+            values[place] = math.nan
+        if not math.isfinite(values[place]):
+            raise _invalid(f"the value of `{name}` is {solution[name]!r}", "Give a finite number.")
+    return values
+
+
+def _check_names(solution: Any, names: list[str]) -> None:
+    if not isinstance(solution, Mapping):
+        fix = "Call `plan()` after solving, or give a dict from variable names to values."
+        raise _invalid(f"a `{type(solution).__name__}` is not a solution of this model", fix)
+    if names and not any(name in solution for name in names):
+        fix = f"Use the model's names, such as `{max(names)}`."
+        raise _invalid("none of the given names is a variable of the model", fix)
+
+
+def _invalid(message: str, fix: str) -> InputError:
+    return refuse("solution-invalid", message, fix, path="solution")

@@ -1,0 +1,225 @@
+"""The linear and integer programs of flow splitting for `planner.formulate`.
+
+The methods group equal flows, and reduce the LP by its symmetries. Here every flow has its own
+variables, so that a constraint can single it out.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.timing import nic_time
+from planner.models.flow_splitting.traffic import Flows
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
+from planner.solvers.engines.linear import make_linear
+from planner.solvers.engines.names import name_variables
+from planner.solvers.engines.pulp_arrays import to_pulp, values_of
+from planner.solvers.flow_splitting.answer import is_infeasible, simple_proofs
+from planner.solvers.flow_splitting.exact.by_milp import Programme
+from planner.solvers.flow_splitting.exact.lots import Lots
+from planner.solvers.flow_splitting.explicit import StepParts, explicit_plan, listed, no_parts
+from planner.solvers.flow_splitting.graphs.path_program import Decomposer, PathProgramme
+from planner.solvers.flow_splitting.linear.spread_lp import SpreadProblem, spread_program
+from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
+
+_DUST = 1e-9
+"""Shares of a flow below this are rounding errors of the solver."""
+
+
+@dataclass(frozen=True, slots=True)
+class _StepModel:
+    """The program of one step on a fabric."""
+
+    problem: Any
+    time: Any
+    """The duration of the step, in multiples of its lower bound."""
+    shares: dict[tuple[int, ...], Any]
+    """By (place among the flows that leave their leaf, spine)."""
+    parts: Callable[[], StepParts]
+
+
+def _refuses(instance: FlowSplitting) -> str | None:
+    view = instance.view
+    if view.splitting == "equal":
+        return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
+    if view.fabric is not None and view.fabric.is_tiered:
+        return "it has no core switches or planes; describe the fabric as a graph"
+    if view.network is not None and len(view.steps) > 1:
+        return "on a graph it covers a single step"
+    ways = 0 if view.network is None else len(view.network.rate)
+    if view.fabric is not None:
+        has_lanes = view.splitting == "whole" and view.fabric.lanes > 1
+        ways = view.fabric.spines * (1 + 2 * view.fabric.lanes * has_lanes)
+    flows = sum(len(step.traffic) for step in view.steps)
+    if (refusal := too_large(flows * ways, "merge flows into `demands`")) is not None:
+        return refusal
+    return "a flow has no path; `planner explain` names it" if is_infeasible(instance) else None
+
+
+def _build(instance: FlowSplitting) -> Formulation:
+    view = instance.view
+    # Lower bounds stay valid when constraints are added, and keep the coefficients near one.
+    floors = [
+        max(proof.value, nic_time(view, step) or 0.0)
+        for step, proof in zip(view.steps, simple_proofs(view), strict=True)
+    ]
+    if view.fabric is not None:
+        return _on_fabric(instance, view.fabric, floors)
+    assert view.network is not None
+    return _on_graph(instance, view.network, floors[0])
+
+
+def _on_fabric(instance: FlowSplitting, fabric: Fabric, floors: list[float]) -> Formulation:
+    """Return the programs of all steps as one; its objective is the sum of their times."""
+    from pulp import LpProblem, lpSum
+
+    view, spines = instance.view, Labels(instance).spines
+    problem, model_of = LpProblem("flows"), _whole if view.splitting == "whole" else _free
+    models, shares = [], {}
+    for number, (step, floor) in enumerate(zip(view.steps, floors, strict=True)):
+        flows = listed(step)
+        models.append(model := model_of(fabric, flows, floor or 1.0))
+        prefix = f"step{number}_" if len(view.steps) > 1 else ""
+        for variable in model.problem.variables():
+            variable.name = prefix + variable.name
+        for row in model.problem.constraints():
+            problem += row, prefix + row.name
+        names = [prefix + name for name in _flow_names(flows)]
+        shares |= {(names[flow], spines[spine]): x for (flow, spine), x in model.shares.items()}
+    name_variables({"scaled_time": dict(enumerate(model.time for model in models))})
+    times = [floor * model.time for floor, model in zip(floors, models, strict=True)]
+    scale = sum(step.repeat * floor for step, floor in zip(view.steps, floors, strict=True)) or 1.0
+    problem += (
+        lpSum(step.repeat * time for step, time in zip(view.steps, times, strict=True)) / scale
+    )
+    return _formulation(
+        instance,
+        model=problem,
+        variables={**name_variables({"share": shares}), "step_time": dict(enumerate(times))},
+        objective="completion_time",
+        scale=scale,
+        decode=lambda _: explicit_plan(fabric, [model.parts() for model in models]),
+    )
+
+
+def _whole(fabric: Fabric, flows: Flows, floor: float) -> _StepModel:
+    programme = Programme(_one_per_flow(flows), fabric, floor)
+    parts = programme.parts if len(flows.crosses) else no_parts
+    return _StepModel(programme.problem, programme.time, programme.counts, parts)
+
+
+def _free(fabric: Fabric, flows: Flows, floor: float) -> _StepModel:
+    spread = SpreadProblem(*flows.crossing, fabric.up_total, fabric.down_total)
+    program = spread_program(spread, floor, floor=floor)
+    flow, spine = spread.choices
+    # The last column is the time: the only one with a cost, and at least one.
+    is_time = np.append(np.zeros(len(flow)), 1.0)
+    unlimited = np.full(len(is_time), np.inf)
+    arrays = make_linear(is_time, program.matrix, program.lower, program.upper, is_time, unlimited)
+    links = zip(*np.unravel_index(program.links, (2, fabric.leaves, fabric.spines)), strict=True)
+    rows = [f"assignment_{place}" for place in range(len(flows.crosses))]
+    rows += [f"capacity_{('up', 'down')[side]}_{leaf}_{via}" for side, leaf, via in links]
+    problem, (*shares, time) = to_pulp(arrays, "flows", rows)
+
+    def parts() -> StepParts:
+        share = values_of(shares)
+        used = np.flatnonzero(share > _DUST)
+        total = np.bincount(flow[used], share[used])
+        own = flows.crosses[flow[used]]
+        size = flows.size[own] * share[used] / total[flow[used]]
+        # Parallel links carry the traffic of their spine in proportion to their rates.
+        up = fabric.up[flows.source[own], spine[used]]
+        down = fabric.down[flows.target[own], spine[used]]
+        rates = up[:, :, None] * down[:, None, :]
+        part, up_lane, down_lane = np.nonzero(rates)
+        fraction = rates[part, up_lane, down_lane] / rates.sum(axis=(1, 2))[part]
+        return StepParts(own[part], spine[used][part], size[part] * fraction, up_lane, down_lane)
+
+    keys = zip(flow.tolist(), spine.tolist(), strict=True)
+    return _StepModel(problem, time, dict(zip(keys, shares, strict=True)), parts)
+
+
+def _on_graph(instance: FlowSplitting, network: ArcNetwork, floor: float) -> Formulation:
+    """Return the program of `exact_paths`; with continuous shares it is multi-commodity flow."""
+    flows, is_whole = listed(instance.view.steps[0]), instance.view.splitting == "whole"
+    programme = PathProgramme(network, _one_per_flow(flows), floor or 1.0)
+    programme.utilisation.name = "scaled_utilisation"
+    if not is_whole:
+        for variable in programme.counts.values():
+            variable.cat = "Continuous"
+    names, arcs = _flow_names(flows), _arc_names(instance, network)
+    shares = {(names[flow], *arcs[arc]): x for (flow, arc), x in programme.counts.items()}
+
+    def decode(_: object) -> ExplicitPathsPlan:
+        table = np.zeros((len(names), len(arcs)))
+        for key, variable in programme.counts.items():
+            table[key] = round(variable.varValue) if is_whole else variable.varValue
+        owners, sizes, paths = [], [], []
+        for flow, share in zip(flows.crosses.tolist(), table, strict=True):
+            walk = Decomposer(network, int(flows.source[flow]), share)
+            found = [path for path in walk.take(int(flows.target[flow]), 1.0) if path.size > _DUST]
+            total = sum(path.size for path in found)
+            owners += [flow] * len(found)
+            sizes += [flows.size[flow] * path.size / total for path in found]
+            paths += [path.arcs for path in found]
+        return ExplicitPathsPlan(
+            flow=np.array(owners, dtype=np.int64),
+            size=np.array(sizes, dtype=np.float64),
+            path_start=np.cumsum([0, *map(len, paths)]),
+            arcs=np.array([arc for path in paths for arc in path], dtype=np.int64),
+        )
+
+    if not floor:
+        programme.problem.setObjective(0 * programme.utilisation)
+    return _formulation(
+        instance,
+        model=programme.problem,
+        variables={
+            **name_variables({"share": shares}),
+            "max_utilisation": floor * programme.utilisation,
+        },
+        objective="max_utilisation",
+        scale=floor or 1.0,
+        decode=decode,
+    )
+
+
+def _formulation(instance: FlowSplitting, **fields: Any) -> Formulation:
+    view = instance.view
+    scope = "every routing; the number of subflows is not minimised"
+    if view.splitting == "whole":
+        scope = "every routing of unsplittable flows"
+    elif view.limits is not None:
+        scope = "every routing, including those with more subflows than `limits` allows"
+    accuracy: Accuracy = "exact" if view.limits is None else "relaxation"
+    return Formulation(library="pulp", unit=view.unit, accuracy=accuracy, scope=scope, **fields)
+
+
+def _one_per_flow(flows: Flows) -> Lots:
+    """Return a lot for each flow that leaves its leaf or node."""
+    return Lots(*flows.crossing, np.ones(len(flows.crosses), dtype=np.int64), flows.crosses)
+
+
+def _flow_names(flows: Flows) -> list[str]:
+    """Return the names of the flows that leave their leaf or node."""
+    return [flows.names[flow] if flows.names else f"flow{flow}" for flow in flows.crosses.tolist()]
+
+
+def _arc_names(instance: FlowSplitting, network: ArcNetwork) -> list[tuple[Any, ...]]:
+    """Return both ends of each arc; further arcs between the same nodes add 2, 3, ..."""
+    nodes, seen = Labels(instance).ends, Counter[tuple[str, str]]()
+    found: list[tuple[Any, ...]] = []
+    for tail, head in zip(network.tail.tolist(), network.head.tolist(), strict=True):
+        ends = nodes[tail], nodes[head]
+        seen[ends] += 1
+        found.append(ends if seen[ends] == 1 else (*ends, seen[ends]))
+    return found
+
+
+LINEAR = Builder(build=_build, refuses=_refuses)

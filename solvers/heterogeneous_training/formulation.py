@@ -1,0 +1,134 @@
+"""The integer programs of `ilp` for `planner.formulate`, for the degrees of a given plan."""
+
+import contextlib
+from collections import defaultdict
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.artefacts import Plan
+from planner.models.base.errors import CapabilityError
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.floors import floors
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import places_of
+from planner.models.heterogeneous_training.layouts.line import Lines
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import Setting, View
+from planner.solvers.engines.names import name_variables
+from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation
+from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
+from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
+from planner.solvers.heterogeneous_training.methods import not_for_ilp
+
+_ESTIMATE = "the objective is a closed form of 1F1B, which `evaluate` simulates"
+_CEILING = 1e6
+"""Times the lower bound: a time above that of every plan, as chains need a finite one."""
+
+
+def _build(instance: HeterogeneousTraining, around: Plan) -> Formulation:
+    if not isinstance(around, PipelinePlan) or evaluate(instance, around).objective.value is None:
+        raise CapabilityError("`around` must be a pipeline plan that this instance can evaluate")
+    view = instance.view
+    return _of_line(view, around) if view.has_layouts else _of_chain(view, around)
+
+
+def _of_line(view: View, around: PipelinePlan) -> Formulation:
+    """Return the program that divides the layers among the stages of a plan."""
+    from pulp import lpSum
+
+    from planner.solvers.heterogeneous_training.layouts.programme import formulate
+
+    extras = [stage.extra_warmup for stage in around.stages]
+    line = Lines(view).line(Degrees.of(around), places_of(view, around), extras)
+    if line is None:
+        raise CapabilityError("the stages of `around` are outside the search space")
+    programme = formulate(line)
+    stages = list(enumerate(programme.picks))
+    has_layers = {(stage, count): pick for stage, own in stages for count, pick in own.items()}
+    layers = {stage: lpSum(count * pick for count, pick in own.items()) for stage, own in stages}
+    is_uniform = not view.prices.kinds.any()
+    return Formulation(
+        library="pulp",
+        model=programme.problem,
+        variables={"layers": layers, **name_variables({"has_layers": has_layers})},
+        objective="iteration_time",
+        unit="s",
+        scale=programme.unit,
+        accuracy="approximation",
+        scope=f"the layers of each stage, for the degrees and GPUs of one plan; {_ESTIMATE}"
+        + ("" if is_uniform else "; time and memory are those of the mean layer"),
+        decode=lambda _: line.plan(np.array(programme.layers())),
+    )
+
+
+def _of_chain(view: View, around: PipelinePlan) -> Formulation:
+    """Return the program that chooses the GPUs and layers of each stage."""
+    from pulp import lpSum
+
+    from planner.solvers.heterogeneous_training.ilp import Programme
+
+    chain = _chain(view, around)
+    programme = Programme(chain)
+    picks: dict[tuple[Any, ...], Any] = {}
+    layers: dict[int, list[Any]] = defaultdict(list)
+    hosted: dict[tuple[int, str], list[Any]] = defaultdict(list)
+    for stage, (own, binaries) in enumerate(zip(chain.stages, programme.picks, strict=True)):
+        for at, binary in enumerate(binaries):
+            _, parts = chain.tables.graph.states[own.state[at]].place
+            clusters = [view.clusters[part.cluster].name for part in parts]
+            first, end = int(own.start[at]), int(own.end[at])
+            picks[stage, ".".join(clusters), first, end, at] = binary
+            layers[stage].append((end - first) * binary)
+            for name in clusters:
+                hosted[stage, name].append(binary)
+    name_variables({"stage": picks})
+    return Formulation(
+        library="pulp",
+        model=programme.problem,
+        variables={
+            "layers": {stage: lpSum(terms) for stage, terms in layers.items()},
+            "on_cluster": {
+                (stage, cluster.name): lpSum(hosted[stage, cluster.name])
+                for stage in layers
+                for cluster in view.clusters
+            },
+        },
+        objective="iteration_time",
+        unit="s",
+        scale=programme.unit,
+        accuracy="approximation",
+        scope=f"the GPUs and layers of each stage, for {chain.setting}; {_ESTIMATE}",
+        decode=lambda _: chain.plan(programme.trail(), 0),
+    )
+
+
+def _chain(view: View, around: PipelinePlan) -> Chain:
+    """Return all candidate stages for the degrees of a plan, however slow they are."""
+    for floor, setting in floors(view):
+        if not _has_setting(around, setting):
+            continue
+        with contextlib.suppress(TooLargeError):
+            chain = Chains(view).below(setting, _CEILING * floor)
+            if not chain.is_open:
+                continue
+            if chain.size + sum(len(each.busy) for each in chain.crossings) <= MOST_VARIABLES:
+                return chain
+        raise CapabilityError(
+            f"the model for {setting} would have more than {MOST_VARIABLES:,} variables; give a "
+            "plan with fewer stages as `around`, or use fewer clusters"
+        )
+    raise CapabilityError("the degrees of the plan are outside the search space")
+
+
+def _has_setting(plan: PipelinePlan, setting: Setting) -> bool:
+    return (
+        (plan.data, plan.micro_batch, plan.interleave, plan.sharded_optimizer, len(plan.stages))
+        == (setting.data, setting.micro_batch, setting.interleave, setting.sharded, setting.stages)
+        and all(stage.tensor in setting.tensors for stage in plan.stages)
+        and all(stage.recompute in setting.recomputes for stage in plan.stages)
+    )
+
+
+LINEAR = Builder(build=_build, refuses=not_for_ilp, needs_plan=lambda instance: True)

@@ -1,0 +1,112 @@
+"""The integer program of `mixed` for `planner.formulate`: one schedule, with all its shardings."""
+
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import (
+    MixedPlan,
+    Precisions,
+    Sharding,
+    ShardingPlan,
+    Share,
+)
+from planner.solvers.engines.names import name_variables
+from planner.solvers.formulation import Builder, Formulation, too_large
+from planner.solvers.hierarchical_sharding.mixing.branches import total_time, unpriced
+from planner.solvers.hierarchical_sharding.mixing.options import (
+    class_options,
+    groups_of,
+    option_count,
+)
+from planner.solvers.hierarchical_sharding.mixing.prices import Case, budget
+from planner.solvers.hierarchical_sharding.mixing.programme import Programme, columns
+from planner.solvers.hierarchical_sharding.search.regimes import mixing, regimes
+
+_NO_BUFFERS = Case(0.0, 0.0)
+
+
+def _refuses(instance: HierarchicalSharding) -> str | None:
+    view = instance.view
+    if not view.mixed:
+        return "uniform plans are enumerated, without a model; set `policy.mixed: true`"
+    if not mixing(view):
+        return "the frameworks of the policy shard all layers alike; allow another one"
+    if view.memory is not None and all(budget(view, x, _NO_BUFFERS) <= 0 for x in view.schedules):
+        return "activations and reserve alone exceed `limits.memory`"
+    count = option_count(view) * len(regimes(view, mixing(view)))
+    return too_large(count, "merge levels or layer classes, or forbid secondary copies")
+
+
+def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -> Formulation:
+    view = instance.view
+    schedule = 0 if around is None else around.schedule
+    if schedule >= len(view.schedules) or (
+        view.memory is not None and budget(view, view.schedules[schedule], _NO_BUFFERS) <= 0
+    ):
+        raise CapabilityError(f"schedule {schedule} does not exist, or leaves no memory for state")
+    # A sharding that another one beats may be the best that an added constraint allows.
+    every = [class_options(view, layer, prune=False) for layer in view.layers]
+    # Regimes of several frameworks may share a sharding.
+    places = [{each: at for at, each in enumerate(options.shardings())} for options in every]
+    rows = [np.array(list(place.values()), dtype=np.int64) for place in places]
+    classes = [
+        columns(
+            options, own, [groups_of(options, row) for row in own if view.communicators is not None]
+        )
+        for options, own in zip(every, rows, strict=True)
+    ]
+    branch = unpriced(schedule, _NO_BUFFERS)
+    typical = sum(each.layers * each.terms.mean(axis=0) for each in classes if len(each.terms))
+    unit = total_time(view, branch, typical + np.zeros(4)) or 1.0
+    programme = Programme(view, branch, classes, unit, whole=True)
+    programme.choose_buffers([options.take(own) for options, own in zip(every, rows, strict=True)])
+    layers = {
+        (layer.name, sharding): variable
+        for layer, place, variables in zip(view.layers, places, programme.x, strict=True)
+        for sharding, variable in zip(place, variables, strict=True)
+    }
+
+    def decode(_: object) -> MixedPlan:
+        shares = [
+            Share(layer=name, count=count, sharding=sharding)
+            for (name, sharding), variable in layers.items()
+            if (count := round(variable.varValue))
+        ]
+        return MixedPlan(shares=tuple(shares), schedule=schedule)
+
+    limits = []
+    if len(view.schedules) > 1:
+        limits.append(f" with the schedule `{view.schedules[schedule].name}`")
+    if "any" not in view.frameworks and len(mixing(view)) < len(view.frameworks):
+        limits.append(f" under {', '.join(mixing(view))}")
+    return Formulation(
+        library="pulp",
+        model=programme.problem,
+        variables=name_variables({"layers": layers}, _text),
+        objective=view.objective_name,
+        unit="s",
+        scale=unit,
+        accuracy="restriction" if limits else "exact",
+        scope=f"every per-layer sharding{''.join(limits)}",
+        decode=decode,
+    )
+
+
+def _text(key: Any) -> str:
+    """Return a sharding as `p8x1_s8x1_g8x1_o8x4`: parameters, secondary, gradients, optimizer."""
+    if not isinstance(key, Sharding):
+        return str(key)
+    states = {"p": key.parameters, "s": key.secondary, "g": key.gradients, "o": key.optimizer}
+    words = [letter + "x".join(map(str, shards)) for letter, shards in states.items()]
+    words += ["keep"] * key.keep
+    if key.bits != Precisions():
+        words.append("b" + ".".join(map(str, key.bits.model_dump().values())))
+    return "_".join(words)
+
+
+LINEAR = Builder(
+    build=_build, refuses=_refuses, needs_plan=lambda instance: len(instance.view.schedules) > 1
+)

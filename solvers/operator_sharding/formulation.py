@@ -1,0 +1,46 @@
+"""The integer program of `milp` for `planner.formulate`."""
+
+from typing import Any
+
+from planner.models.operator_sharding import layouts
+from planner.models.operator_sharding.graph import Node
+from planner.models.operator_sharding.instance import OperatorSharding
+from planner.solvers.engines.names import name_variables
+from planner.solvers.formulation import Builder, Formulation
+from planner.solvers.operator_sharding.milp import Programme, refuses
+
+
+def _build(instance: OperatorSharding) -> Formulation:
+    costs = instance.costs
+    slowest = sum(float(each.seconds.max()) for each in costs.variables)
+    programme = Programme(costs, instance.view.limit, (slowest or 1e-3) / 1e3)
+    programme.make_whole()
+    families: dict[str, dict[tuple[str, str], Any]] = {
+        "signature": {},
+        "placement": {},
+        "state": {},
+    }
+    for each, binaries in zip(costs.variables, programme.x, strict=True):
+        of_parameter = "state" if each.is_state else "placement"
+        family = families["signature" if isinstance(each.owner, Node) else of_parameter]
+        for layout, binary in zip(each.domain, binaries, strict=True):
+            family[each.owner.name, layouts.text(layout)] = binary
+    resharding = {
+        (term.tensor.name, term.name, *pair): variable
+        for term, moves in zip(costs.terms, programme.moves, strict=True)
+        for pair, variable in moves.items()
+    }
+    name_variables({"reshard": resharding})
+    return Formulation(
+        library="pulp",
+        model=programme.problem,
+        variables=name_variables(families),
+        objective="step_time",
+        unit="s",
+        scale=programme.unit,
+        scope="every plan that respects the pins and the memory limit",
+        decode=lambda _: costs.plan(programme.rounded().values),
+    )
+
+
+LINEAR = Builder(build=_build, refuses=refuses)
