@@ -117,9 +117,10 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     magnitude = factor * result.value if result is not None and result.value else largest_cost
     one = 1.0
     if problem.isMIP() and 0 < magnitude < _SMALL_FOR_MILP:
+        advice = f"scale=1e{_zeros(magnitude / factor)}"
         comments.append(
             "The objective is small, and solvers stop at an absolute gap (HiGHS: 1e-6), "
-            f"perhaps before the optimum. Export with the option scale=1e{_zeros(magnitude / factor)}."
+            f"perhaps before the optimum. Export with the option {advice}."
         )
         log.warning(comments[-1])
     elif not problem.isMIP() and 0 < largest_cost < _SMALL_FOR_LP:

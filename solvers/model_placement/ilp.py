@@ -40,7 +40,7 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
 
     def offer(values: FloatArray | None, *_: object) -> None:
         nonlocal answer, best
-        if values is not None and (found := rank(view, plan := _plan(view, values))) < best:
+        if values is not None and (found := rank(view, plan := plan_of(view, values))) < best:
             answer, best = replace(answer, plan=plan, objective=found[0]), found
             run.report("ilp", answer=answer, bound=bound)
 
@@ -50,7 +50,7 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
         offer(outcome.values)
         return outcome
 
-    programme = _programme(view)
+    programme = build_programme(view)
     if not is_closed(best[0], bound, run.budget.gap):
         outcome = search(programme)
         answer = replace(answer, solver="highs", stopped_by=outcome.stopped_by)
@@ -76,7 +76,7 @@ def _with_previous(view: View, answer: Answer, run: Run) -> Answer:
     return replace(answer, plan=plan, objective=found[0]) if is_better else answer
 
 
-def _programme(view: View) -> Linear:
+def build_programme(view: View) -> Linear:
     """Return the columns x (resident), y (on demand), their shares h and c (M x N each), u (N)."""
     models, nodes = len(view.models), len(view.nodes)
     pairs, each, ones = models * nodes, sparse.eye_array(nodes), np.ones(models)
@@ -108,11 +108,12 @@ def _programme(view: View) -> Linear:
     return make_linear(cost, matrix, lower, upper, 1.0 * pinned, 1.0 * allowed, whole)
 
 
-def _plan(view: View, values: FloatArray) -> Placement:
-    """Return the copies that serve requests or are asked for as replicas."""
+def plan_of(view: View, values: FloatArray, *, keep_idle: bool = False) -> Placement:
+    """Return the copies that serve requests or are asked for; with `keep_idle`, all residents."""
     x, _, hot, cold = values[: -len(view.nodes)].reshape(4, len(view.models), -1)
     resident = (x > 0.5).astype(int)
     share = np.where(hot + cold > 1e-8, hot + cold, 0)
     share /= share.sum(axis=1, keepdims=True)
-    at = np.nonzero(share + resident * view.replicas[:, None])
+    is_wanted = (view.replicas[:, None] > 0) | keep_idle
+    at = np.nonzero(share + resident * is_wanted)
     return Placement(model=at[0], node=at[1], resident=resident[at], share=share[at])

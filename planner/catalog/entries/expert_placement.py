@@ -16,6 +16,10 @@ PROBLEM = Problem(
     samples="planner.models.expert_placement.samples:draw",
     enumerate_optimum="planner.models.expert_placement.enumeration:optimum",
     from_table="planner.models.expert_placement.from_table:from_table",
+    formulations={
+        "linear": "planner.solvers.expert_placement.formulation:LINEAR",
+        "cp": "planner.solvers.expert_placement.formulation:CP",
+    },
     instances="instances/expert_placement",
     scenarios={name: f"planner.models.expert_placement.scenarios:{name}" for name in _SCENARIOS},
 )

@@ -13,5 +13,6 @@ PROBLEM = Problem(
     samples="planner.models.model_placement.samples:draw",
     enumerate_optimum="planner.models.model_placement.certificate:optimum",
     from_table="planner.models.model_placement.from_table:from_table",
+    formulations={"linear": "planner.solvers.model_placement.formulation:LINEAR"},
     instances="instances/model_placement",
 )

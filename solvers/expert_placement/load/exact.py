@@ -52,7 +52,8 @@ def solve(view: View, run: Run) -> Answer:
     for done, layers in enumerate(blocks):
         if whole.stopping():
             break
-        programme, known = _Programme(view, layers, proofs.least), proofs.least[layers].sum()
+        programme = Programme(view, layers, proofs.least, is_whole=has_whole_loads(view, layers))
+        known = proofs.least[layers].sum()
         share = min(0.9, 2 / (len(blocks) - done + 1)) * (whole.remaining() or 0.0)
         outcomes.append(outcome := programme.solve(Part(whole, share)))
         if outcome.status is Status.INFEASIBLE and first.plan is None:
@@ -60,7 +61,7 @@ def solve(view: View, run: Run) -> Answer:
         word += max((outcome.bound or 0.0) / programme.scale - known, 0.0)
         found = math.inf if outcome.objective is None else outcome.objective / programme.scale
         if found < values[layers].sum() * (1 - 1e-9):
-            placed[layers] = programme.placement(outcome)
+            placed[layers] = programme.placement(outcome.values)
             is_placed[layers] = True
             proofs.extend(placed, layers)
     if not is_placed.all():
@@ -119,23 +120,34 @@ class _Proofs:
         return PeakCertificate(bound=load_bound(self.view, self.least), exhausted=exhausted)
 
 
-class _Programme:
-    """The programme of some layers; its objective is theirs times `scale`."""
+def _whole_scale(view: View) -> int:
+    """Return the factor that makes every replica's share of an integer load an integer."""
+    scale = math.lcm(*range(1, most_replicas(view) + 1))
+    return scale * view.gpus if view.planning_rule else scale
 
-    def __init__(self, view: View, layers: list[int], least: FloatArray) -> None:
-        self.view, self.variables = view, 0
-        limits, weights = view.fields.limits, view.profile.weights[layers]
+
+def has_whole_loads(view: View, layers: list[int]) -> bool:
+    """Return whether the programme of some layers can be written in integers, for CP-SAT."""
+    numbers = np.append(view.profile.weights[layers], view.price)
+    return (
+        view.fields.split != "uneven"
+        and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
+        and _whole_scale(view) < 1e13 / max(float(numbers.sum()), 1.0)
+    )
+
+
+class Programme:
+    """The programme of some layers; its objective is theirs times `scale`.
+
+    It is for CP-SAT if `is_whole`, and otherwise in PuLP.
+    """
+
+    def __init__(self, view: View, layers: list[int], least: FloatArray, *, is_whole: bool) -> None:
+        self.view, self.variables, self.is_whole = view, 0, is_whole
+        limits = view.fields.limits
         self.repeats = 1 if limits.distinct_gpus else view.slots
         self.most = most_replicas(view)
-        self.scale: float = math.lcm(*range(1, self.most + 1))
-        if view.planning_rule:
-            self.scale *= view.gpus
-        numbers = np.append(weights, view.price)
-        self.is_whole = (
-            view.fields.split != "uneven"
-            and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
-            and max(float(numbers.sum()), 1.0) * self.scale < 1e13
-        )
+        self.scale: float = _whole_scale(view)
         if self.is_whole:
             from planner.solvers.engines.cp_model import load_cp_model
 
@@ -155,6 +167,7 @@ class _Programme:
             ]
             self.model.add(moves >= sum(needs))
             self.objective += self._scaled(view.price) * moves
+        (self.model.minimize if is_whole else self.model.setObjective)(self.objective)
 
     def _scaled(self, value: float) -> float:
         return round(value * self.scale) if self.is_whole else float(value * self.scale)
@@ -228,19 +241,17 @@ class _Programme:
         return loads
 
     def solve(self, run: Run) -> Outcome:
+        """Return what CP-SAT or HiGHS finds."""
         if self.is_whole:
             from planner.solvers.engines.cpsat import solve_cpsat
 
-            self.model.minimize(self.objective)
             return solve_cpsat(self.model, run=run)
         from planner.solvers.engines.pulp_engine import solve_pulp
 
-        self.model.setObjective(self.objective)
         return solve_pulp(self.model, run=run)
 
-    def placement(self, outcome: Outcome) -> IntArray:
+    def placement(self, values: FloatArray | None) -> IntArray:
         """Return the solution as [layers, G, c]."""
-        values = outcome.values
         assert values is not None
 
         def slots(row: list[Any]) -> IntArray:

@@ -5,9 +5,11 @@ the value 0 (x = 1 / P everywhere), so that the solver proves little.
 """
 
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 import pulp
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.plan import into_slots
@@ -43,29 +45,42 @@ def solve(view: View, run: Run) -> Answer:
     return replace(answer, stopped_by=stopped, backends=outcome.backends)
 
 
+def add_assignment(problem: pulp.LpProblem, layers: int, sizes: list[int]) -> NDArray[Any]:
+    """Add binaries [layer, expert, part]: an expert is in one part, and parts have their sizes."""
+    x = np.empty((layers, sum(sizes), len(sizes)), dtype=object)
+    for j, i, p in np.ndindex(x.shape):
+        x[j, i, p] = problem.add_variable(f"x_{j}_{i}_{p}", cat="Binary")
+    for layer in x:
+        for of_expert in layer:
+            problem += pulp.lpSum(of_expert) == 1
+        for of_part, size in zip(layer.T, sizes, strict=True):
+            problem += pulp.lpSum(of_part) == size
+    return x
+
+
+def add_crossings(
+    problem: pulp.LpProblem, counts: FloatArray, x: NDArray[Any], name: str
+) -> dict[tuple[int, int, int], pulp.LpVariable]:
+    """Add a binary by (layer, expert, next layer's expert): whether the two parts differ."""
+    found = {}
+    for j, i, k in np.argwhere(counts).tolist():
+        crosses = found[j, i, k] = problem.add_variable(f"{name}_{j}_{i}_{k}", cat="Binary")
+        for here, there in zip(x[j, i], x[j + 1, k], strict=True):
+            problem += crosses >= here - there
+            problem += crosses >= there - here
+    return found
+
+
 def _partition(counts: FloatArray, start: IntArray, run: Run) -> tuple[IntArray, Outcome]:
     """Return the part [L, n] of each expert; parts are as large as in `start` [n]."""
-    sizes, problem = np.bincount(start).tolist(), pulp.LpProblem("exflow")
-    layers, experts, parts = range(len(counts) + 1), range(len(start)), range(len(sizes))
-    cells = [(j, i, p) for j in layers for i in experts for p in parts]
-    x = {(j, i, p): problem.add_variable(f"x_{j}_{i}_{p}", cat="Binary") for j, i, p in cells}
-    hint = {x[j, i, p].name: float(start[i] == p) for j, i, p in cells}
-    for j in layers:
-        for i in experts:
-            problem += pulp.lpSum(x[j, i, p] for p in parts) == 1
-        for p in parts:
-            problem += pulp.lpSum(x[j, i, p] for i in experts) == sizes[p]
-    crossings = []
-    for j, i, k in np.argwhere(counts).tolist():
-        crosses = problem.add_variable(f"r_{j}_{i}_{k}", cat="Binary")
-        hint[crosses.name] = float(start[i] != start[k])
-        crossings.append(float(counts[j, i, k]) * crosses)
-        for p in parts:
-            problem += crosses >= x[j, i, p] - x[j + 1, k, p]
-            problem += crosses >= x[j + 1, k, p] - x[j, i, p]
-    problem += pulp.lpSum(crossings)
+    problem = pulp.LpProblem("exflow")
+    x = add_assignment(problem, len(counts) + 1, np.bincount(start).tolist())
+    crossings = add_crossings(problem, counts, x, "r")
+    problem += pulp.lpSum(float(counts[pair]) * crosses for pair, crosses in crossings.items())
+    hint = {binary.name: float(start[i] == p) for (_, i, p), binary in np.ndenumerate(x)}
+    hint |= {crosses.name: float(start[i] != start[k]) for (_, i, k), crosses in crossings.items()}
     outcome = solve_pulp(problem, run=run, hint=hint)
     if not outcome.has_solution:
-        return np.tile(start, (len(layers), 1)), outcome
-    values = np.array([x[cell].value() for cell in cells]).reshape(len(layers), len(start), -1)
+        return np.tile(start, (len(x), 1)), outcome
+    values = np.array([binary.value() for binary in x.flat]).reshape(x.shape)
     return values.argmax(axis=2), outcome

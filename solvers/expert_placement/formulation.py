@@ -1,0 +1,161 @@
+"""The programs of `packing` (load) and `exflow` (affinity) for `planner.formulate`."""
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.metrics import METRICS
+from planner.models.expert_placement.plan import Placement, into_slots
+from planner.models.expert_placement.proofs import replica_sets
+from planner.models.expert_placement.proofs.peaks import least_peaks
+from planner.models.expert_placement.view import View
+from planner.solvers.contract import Run
+from planner.solvers.engines.names import name_variables
+from planner.solvers.expert_placement.load.exact import Programme, has_whole_loads
+from planner.solvers.formulation import Builder, Formulation, Library, too_large
+
+_FEWER = "use fewer layers or GPUs"
+
+
+def _refuses_linear(instance: ExpertPlacement) -> str | None:
+    if instance.objective == "affinity":
+        return _refuses_affinity(instance.view)
+    if not instance.balances:
+        return "it supports the objectives load, activated_experts and affinity"
+    return _refuses_load(instance.view)
+
+
+def _refuses_cp(instance: ExpertPlacement) -> str | None:
+    view = instance.view
+    if not instance.balances:
+        return "it supports the objectives load and activated_experts"
+    if not has_whole_loads(view, list(range(view.layers))):
+        return "CP-SAT needs integer loads and prices, equal GPUs, and no `split: uneven`"
+    return _refuses_load(view)
+
+
+def _refuses_load(view: View) -> str | None:
+    if view.planning_rule and not replica_sets.are_few(view):
+        return f"`split: {view.fields.split}` leaves too many ways to place an expert"
+    per_gpu = 1 + (1 if view.fields.split == "uneven" else replica_sets.most_replicas(view))
+    return too_large(view.layers * view.experts * view.gpus * per_gpu, _FEWER)
+
+
+def _refuses_affinity(view: View) -> str | None:
+    if view.has_copies or view.width != view.experts:
+        return "for affinity it supports neither replicas nor empty slots"
+    if view.groups or view.counts_moves:
+        return "for affinity it supports neither `limits.groups_on_nodes` nor `limits.moves`"
+    if _level_costs(view) is None:
+        return "for affinity it needs one cost within nodes and a higher one between them"
+    # Each pair of experts has two rows per GPU, which take as long to build as variables.
+    return too_large(view.gpus * (view.layers * view.experts + _pairs(view)), _FEWER)
+
+
+def _pairs(view: View) -> int:
+    return int(np.count_nonzero(view.profile.transitions))
+
+
+def _level_costs(view: View) -> tuple[float, float] | None:
+    """Return the cost of changing the GPU and the extra cost of changing the node, or `None`."""
+    other_gpu, other_node = ~np.eye(view.gpus, dtype=bool), view.node[:, None] != view.node
+    far = float(view.distance.max())
+    near = float(view.distance[other_gpu].min(initial=far))
+    is_two_level = np.allclose(view.distance, near * other_gpu + (far - near) * other_node)
+    return (near, far - near) if is_two_level else None
+
+
+def _linear(instance: ExpertPlacement) -> Formulation:
+    view = instance.view
+    return _of_load(view, "pulp") if instance.balances else _of_affinity(view)
+
+
+def _of_load(view: View, library: Library) -> Formulation:
+    # The least peaks are lower bounds, which stay valid when constraints are added.
+    layers = list(range(view.layers))
+    programme = Programme(view, layers, least_peaks(view), is_whole=library == "cpsat")
+    copies = {
+        (layer, expert, gpu): count
+        for layer, by_gpu in enumerate(programme.counts)
+        for gpu, counts in zip(view.working.tolist(), by_gpu, strict=True)
+        for expert, count in enumerate(counts)
+    }
+    return _formulation(
+        view, library, programme.model, copies, 1 / programme.scale, programme.placement
+    )
+
+
+def _of_affinity(view: View) -> Formulation:
+    """Return ExFlow's program for GPUs, with its crossings counted once more between nodes."""
+    import pulp
+
+    from planner.solvers.expert_placement.traffic.exflow import add_assignment, add_crossings
+
+    costs, transitions = _level_costs(view), view.profile.transitions
+    assert costs is not None
+    gpu_cost, node_cost = costs
+    problem = pulp.LpProblem("affinity")
+    on_gpu = add_assignment(problem, view.layers, [view.slots] * view.gpus)
+    on_node = np.empty((view.layers, view.experts, view.nodes), dtype=object)
+    for layer, expert, node in np.ndindex(on_node.shape):
+        on_node[layer, expert, node] = pulp.lpSum(on_gpu[layer, expert, view.node == node])
+    levels = {"gpu": (gpu_cost, on_gpu), "node": (node_cost, on_node)}
+    problem += pulp.lpSum(
+        cost * float(transitions[pair]) * crosses
+        for name, (cost, member) in levels.items()
+        if cost
+        for pair, crosses in add_crossings(problem, transitions, member, f"changes_{name}").items()
+    )
+    if view.allowed is not None:
+        for layer, gpu, expert in np.argwhere(~view.allowed).tolist():
+            on_gpu[layer, expert, gpu].upBound = 0
+    if view.fields.limits.peak_to_average is not None:
+        for layer, gpu in np.ndindex(view.layers, view.gpus):
+            load = pulp.lpDot(view.profile.loads[layer].tolist(), list(on_gpu[layer, :, gpu]))
+            problem += load <= float(view.load_cap[layer] * view.speed[gpu])
+    copies = {
+        (layer, expert, int(view.working[gpu])): binary
+        for (layer, expert, gpu), binary in np.ndenumerate(on_gpu)
+    }
+
+    def placement(_: FloatArray) -> IntArray:
+        values = np.array([binary.varValue for binary in on_gpu.flat]).reshape(on_gpu.shape)
+        return into_slots(view, values.argmax(axis=2))
+
+    return _formulation(view, "pulp", problem, copies, 1.0, placement)
+
+
+def _formulation(
+    view: View,
+    library: Library,
+    model: Any,
+    copies: dict[tuple[int, int, int], Any],
+    scale: float,
+    placement: Callable[[FloatArray], IntArray],
+) -> Formulation:
+    def decode(values: FloatArray) -> Placement:
+        placed, shares = placement(values), None
+        if view.fields.balances and view.fields.split == "uneven":
+            from planner.solvers.expert_placement.load.shares import best_shares
+
+            shares = best_shares(view, placed, Run())
+        return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
+
+    objective = view.fields.objective
+    return Formulation(
+        library=library,
+        model=model,
+        variables=name_variables({"copies": copies}),
+        objective=objective,
+        unit=str(METRICS[objective].unit),
+        scale=scale,
+        scope="every placement within the limits",
+        decode=decode,
+    )
+
+
+LINEAR = Builder(build=_linear, refuses=_refuses_linear)
+CP = Builder(build=lambda instance: _of_load(instance.view, "cpsat"), refuses=_refuses_cp)
