@@ -28,6 +28,7 @@ nav:
       - docs/models.md
       - docs/studies.md
       - docs/python.md
+      - docs/formulations.md
       - docs/pictures.md
       - docs/service.md
       - docs/rules-of-thumb.md

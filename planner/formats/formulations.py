@@ -79,6 +79,7 @@ def target(name: str) -> Target:
     """Return what has read the export of this name."""
     return Target(
         program="MILP solvers",
+        loaded_in=("highspy 1.16.1",),
         test=f"test_linear_models.py::test_highs_and_cbc_solve_the_{name}_file",
         note="HiGHS and CBC solve it to the planner's optimum; no commercial solver was tried.",
     )

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.artefacts import Plan
-from planner.models.base.errors import CapabilityError
+from planner.models.base.errors import CapabilityError, SpentError
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.floors import floors
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -19,7 +19,6 @@ from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
-from planner.solvers.heterogeneous_training.chains.tables import TooLargeError
 from planner.solvers.heterogeneous_training.methods import not_for_ilp
 
 _ESTIMATE = "the objective is a closed form of 1F1B, which `evaluate` simulates"
@@ -109,7 +108,7 @@ def _chain(view: View, around: PipelinePlan) -> Chain:
     for floor, setting in floors(view):
         if not _has_setting(around, setting):
             continue
-        with contextlib.suppress(TooLargeError):
+        with contextlib.suppress(SpentError):
             chain = Chains(view).below(setting, _CEILING * floor)
             if not chain.is_open:
                 continue

@@ -22,7 +22,8 @@ def _unless_plain(instance: Rcpsp) -> str | None:
     return "it does not support modes, budgets or breaks; use `cpsat`"
 
 
-def _too_long(instance: Rcpsp) -> str | None:
+def too_long(instance: Rcpsp) -> str | None:
+    """Return why the horizon is too long for CP-SAT, or `None`."""
     if instance.project.has_breaks and instance.project.horizon > _BREAK_HORIZON:
         return f"with breaks it handles at most {_BREAK_HORIZON:,} periods; use longer periods"
     project = instance.project
@@ -82,7 +83,7 @@ METHODS = (
         isolated=True,
         opening=f"{_ROOM}.methods:open_cpsat",
         always_opens=True,
-        refuses=_too_long,
+        refuses=too_long,
         fits=lambda instance: "it handles every size, and time lags, modes and breaks",
         wins_on="sixty_four",
         options={

@@ -28,14 +28,24 @@ def is_small(view: View, ceiling: int) -> bool:
     return max(ceiling, int(windows.sum())) // view.period <= _LITERALS
 
 
-def shortest(view: View, floor: int, ceiling: int) -> Built:
-    """Return the model of the shortest schedule; `floor` is at least the critical path."""
-    period, view = view.period, view.coarse()
-    floor, ceiling, end = -(-floor // period), ceiling // period, view.activities
-    # The end of the project is one more activity.
+def windows(view: View, floor: int, ceiling: int) -> tuple[IntArray, IntArray, IntArray]:
+    """Return the earliest and latest starts (n + 1,), and the first variable (n + 2,) of each.
+
+    The end of the project is one more activity.
+    """
     early = np.append(heads(view).length, floor)
     late = np.append(ceiling - tails(view).length, ceiling)
-    first = np.cumsum([1, *(late - early)])
+    return early, late, np.cumsum([1, *(late - early)])
+
+
+def shortest(view: View, floor: int, ceiling: int, *, coarsen: bool = True) -> Built:
+    """Return the model of the shortest schedule; `floor` is at least the critical path.
+
+    With `coarsen`, starts are multiples of the common divisor of all durations and lags.
+    """
+    period, view = (view.period, view.coarse()) if coarsen else (1, view)
+    floor, ceiling, end = -(-floor // period), ceiling // period, view.activities
+    early, late, first = windows(view, floor, ceiling)
 
     def started(activity: Any, time: Any) -> IntArray:
         inside = np.where(time < early[activity], _FALSE, first[activity] + time - early[activity])

@@ -14,5 +14,9 @@ PROBLEM = Problem(
     scenarios={"delays": "planner.models.rcpsp.scenarios:delays"},
     timeline="planner.models.rcpsp.table:timeline",
     from_table="planner.models.rcpsp.from_table:from_table",
+    formulations={
+        "cp": "planner.solvers.rcpsp.formulation:CP",
+        "time_indexed": "planner.solvers.rcpsp.formulation:TIME_INDEXED",
+    },
     instances="instances/rcpsp",
 )

@@ -45,7 +45,7 @@ class Programme:
         self._project, self._cp, self._stop = project, load_cp_model(), stop
         self.model = model = self._cp.CpModel()
         self._is_hinted, view = hint is not None, project.relaxed
-        self._chosen: dict[int, Any] = {}
+        self.chosen: dict[int, Any] = {}
         known = hint or project.plan(0 * project.first, project.first)
         self._hint = np.c_[project.chosen(known), known.start, project.realised(known).duration]
         dates = project.dates
@@ -56,21 +56,22 @@ class Programme:
         late = latest_starts(view, np.minimum(deadline, horizon))
         windows = np.c_[early, late].tolist()
         spans = [self._activity(at, *window) for at, window in enumerate(windows)]
-        self._starts, ends = [each[0] for each in spans], [each[2] for each in spans]
+        self.starts, ends = [each[0] for each in spans], [each[2] for each in spans]
+        self.ends = ends
         hinted_ends = self._hint[:, 1:].sum(axis=1)
         shortest = 0 if project.minimises_tardiness else floor
-        makespan = self._variable([[shortest, horizon]], hinted_ends.max())
+        self.makespan = makespan = self._variable([[shortest, horizon]], hinted_ends.max())
         for each in np.flatnonzero(deadline < horizon).tolist():
             model.add(ends[each] <= int(deadline[each]))
         for source, target, lag, from_end in project.arcs.tolist():
-            model.add(self._starts[target] >= (ends if from_end else self._starts)[source] + lag)
+            model.add(self.starts[target] >= (ends if from_end else self.starts)[source] + lag)
         for last in np.setdiff1d(project.owner, project.arcs[project.arcs[:, 3] == 1, 0]):
             model.add(makespan >= ends[last])
         intervals = [model.new_interval_var(*each, "") for each in spans]
         for resource in range(view.resources):
             self._resource(resource, intervals, makespan)
         if project.minimises_tardiness:
-            tardiness = self._tardiness(ends, hinted_ends)
+            tardiness = self._tardiness(ends, hinted_ends, horizon)
             model.add_linear_constraint(tardiness, floor, ceiling)
             model.minimize(tardiness)
         else:
@@ -78,14 +79,17 @@ class Programme:
 
     def plan(self, values: FloatArray) -> RcpspPlan:
         """Return the plan from the values of the variables."""
-        start = np.rint(values[[each.index for each in self._starts]]).astype(np.int64)
-        modes = [mode for mode, chosen in self._chosen.items() if values[chosen.index]]
+        start = np.rint(values[[each.index for each in self.starts]]).astype(np.int64)
+        modes = [mode for mode, chosen in self.chosen.items() if values[chosen.index]]
         return self._project.plan(start, np.array(modes, np.int64))
 
-    def _tardiness(self, ends: list[Any], hinted_ends: IntArray) -> Any:
+    def _tardiness(self, ends: list[Any], hinted_ends: IntArray, horizon: int) -> Any:
         """Return the weighted tardiness as an expression."""
         dates = self._project.dates
-        most, hinted = dates.tardiness(self._project.horizon), dates.tardiness(hinted_ends)
+        most, hinted = (
+            dates.tardiness(max(horizon, self._project.horizon)),
+            dates.tardiness(hinted_ends),
+        )
         weighted = np.flatnonzero(dates.weight).tolist()
         periods = [self._variable([[0, int(most[each])]], hinted[each]) for each in weighted]
         for each, late in zip(weighted, periods, strict=True):
@@ -117,7 +121,7 @@ class Programme:
         old_mode, old_start, old_length = self._hint[activity].tolist()
         start, lengths = self._variable([[early, late]], old_start), []
         for mode in modes:
-            chosen = self._chosen[mode] = self._variable([[0, 1]], mode == old_mode)
+            chosen = self.chosen[mode] = self._variable([[0, 1]], mode == old_mode)
             if self._project.shifts[mode] is None:
                 lengths.append((int(self._project.duration[mode]), chosen))
                 continue
@@ -128,7 +132,7 @@ class Programme:
                 model.add_linear_expression_in_domain(start, starts).only_enforce_if(literals[-1])
                 lengths.append((length, literals[-1]))
             model.add_exactly_one([~chosen, *literals])
-        model.add_exactly_one(self._chosen[mode] for mode in modes)
+        model.add_exactly_one(self.chosen[mode] for mode in modes)
         size = self._selected(lengths, old_length)
         if isinstance(size, int):
             return start, size, start + size
@@ -137,8 +141,8 @@ class Programme:
 
     def _resource(self, resource: int, intervals: list[Any], makespan: Any) -> None:
         project, capacity = self._project, int(self._project.capacity[resource])
-        load = project.load[list(self._chosen), resource].tolist()
-        total = self._cp.LinearExpr.weighted_sum(list(self._chosen.values()), load)
+        load = project.load[list(self.chosen), resource].tolist()
+        total = self._cp.LinearExpr.weighted_sum(list(self.chosen.values()), load)
         if not project.renewable[resource]:
             self.model.add(total <= capacity)
             return
@@ -147,7 +151,7 @@ class Programme:
         users = np.flatnonzero(project.most(held)).tolist()
         demands = [
             self._selected(
-                [(held[mode], self._chosen[mode]) for mode in project.modes(user)],
+                [(held[mode], self.chosen[mode]) for mode in project.modes(user)],
                 held[self._hint[user, 0]],
             )
             for user in users

@@ -61,7 +61,7 @@ _SINGLE = {
 
 def opening(instance: Rcpsp, run: Run) -> Answer | None:
     """Report a schedule of quick modes; return what needs no solver."""
-    if (none := _impossible(instance.project)) is not None:
+    if (none := excluded(instance.project)) is not None:
         return none
     project, search = instance.project, _Search(instance.project, run)
     is_small = len(project.first) <= _SMALL
@@ -77,7 +77,7 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
 def solve(instance: Rcpsp, run: Run) -> Answer:
     """Return the best schedule and the strongest proof of its objective."""
     project = instance.project
-    if (none := _impossible(project)) is not None:
+    if (none := excluded(project)) is not None:
         return none
     search, left = _Search(project, run), run.remaining()
     is_large = len(project.first) > _LARGE
@@ -113,7 +113,8 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     return search.answer()
 
 
-def _impossible(project: Project) -> Answer | None:
+def excluded(project: Project) -> Answer | None:
+    """Return the answer where lags, time windows or one activity exclude every plan."""
     for activity in np.flatnonzero(~project.most(project.usable)).tolist():
         resource = int(np.argmax(project.held[project.first[activity]] > project.capacity))
         certificate = DemandCertificate(activity=activity, resource=resource)
