@@ -5,17 +5,20 @@ variables, so that a constraint can single it out.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
+from planner.models.base.artefacts import Plan
 from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.graph_plans import as_amounts, join_steps
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.traffic import AllPairs, Flows
+from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.engines.linear import make_linear
 from planner.solvers.engines.names import name_variables
@@ -23,10 +26,10 @@ from planner.solvers.engines.pulp_arrays import to_pulp, values_of
 from planner.solvers.flow_splitting.answer import is_infeasible, simple_proofs
 from planner.solvers.flow_splitting.exact.by_milp import Programme
 from planner.solvers.flow_splitting.exact.lots import Lots
-from planner.solvers.flow_splitting.explicit import StepParts, explicit_plan, listed, no_parts
+from planner.solvers.flow_splitting.explicit import StepParts, explicit_plan, no_parts
 from planner.solvers.flow_splitting.graphs.path_program import Decomposer, PathProgramme
 from planner.solvers.flow_splitting.linear.spread_lp import SpreadProblem, spread_program
-from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
+from planner.solvers.formulation import Builder, Formulation, too_large
 
 _DUST = 1e-9
 """Shares of a flow below this are rounding errors of the solver."""
@@ -34,14 +37,15 @@ _DUST = 1e-9
 
 @dataclass(frozen=True, slots=True)
 class _StepModel:
-    """The program of one step on a fabric."""
+    """The program of one step."""
 
     problem: Any
     time: Any
     """The duration of the step, in multiples of its lower bound."""
-    shares: dict[tuple[int, ...], Any]
-    """By (place among the flows that leave their leaf, spine)."""
-    parts: Callable[[], StepParts]
+    shares: Mapping[Any, Any]
+    """By (place among the flows that leave their leaf or node, spine or arc)."""
+    routing: Callable[[], StepParts | ExplicitPathsPlan]
+    """Returns the solution that stands in the variables."""
 
 
 def _refuses(instance: FlowSplitting) -> str | None:
@@ -50,8 +54,6 @@ def _refuses(instance: FlowSplitting) -> str | None:
         return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
     if view.fabric is not None and view.fabric.is_tiered:
         return "it has no core switches or planes; describe the fabric as a graph"
-    if view.network is not None and len(view.steps) > 1:
-        return "on a graph it covers a single step"
     ways = 0 if view.network is None else len(view.network.rate)
     if view.fabric is not None:
         has_lanes = view.splitting == "whole" and view.fabric.lanes > 1
@@ -63,49 +65,72 @@ def _refuses(instance: FlowSplitting) -> str | None:
 
 
 def _build(instance: FlowSplitting) -> Formulation:
-    view = instance.view
+    """Return the programs of all steps as one; its objective is the sum of their times."""
+    from pulp import LpAffineExpression, LpProblem
+
+    view, ways = instance.view, _way_names(instance)
     # Lower bounds stay valid when constraints are added, and keep the coefficients near one.
     floors = [
         max(proof.value, nic_time(view, step) or 0.0)
         for step, proof in zip(view.steps, simple_proofs(view), strict=True)
     ]
-    if view.fabric is not None:
-        return _on_fabric(instance, view.fabric, floors)
-    assert view.network is not None
-    return _on_graph(instance, view.network, floors[0])
-
-
-def _on_fabric(instance: FlowSplitting, fabric: Fabric, floors: list[float]) -> Formulation:
-    """Return the programs of all steps as one; its objective is the sum of their times."""
-    from pulp import LpProblem, lpSum
-
-    view, spines = instance.view, Labels(instance).spines
-    problem, model_of = LpProblem("flows"), _whole if view.splitting == "whole" else _free
+    problem = LpProblem("flows")
     models, shares = [], {}
     for number, (step, floor) in enumerate(zip(view.steps, floors, strict=True)):
-        flows = listed(step)
-        models.append(model := model_of(fabric, flows, floor or 1.0))
+        models.append(model := _step_model(view, step.flows, floor or 1.0))
         prefix = f"step{number}_" if len(view.steps) > 1 else ""
         for variable in model.problem.variables():
             variable.name = prefix + variable.name
         for row in model.problem.constraints():
             problem += row, prefix + row.name
-        names = [prefix + name for name in _flow_names(flows)]
-        shares |= {(names[flow], spines[spine]): x for (flow, spine), x in model.shares.items()}
-    name_variables({"scaled_time": dict(enumerate(model.time for model in models))})
+        names = [prefix + name for name in _flow_names(step.flows)]
+        shares |= {(names[flow], *ways[way]): x for (flow, way), x in model.shares.items()}
+    weights = [step.repeat * floor for step, floor in zip(view.steps, floors, strict=True)]
+    scale = sum(weights) or 1.0
+    problem += LpAffineExpression(
+        [(model.time, weight / scale) for model, weight in zip(models, weights, strict=True)]
+    )
+    variables = name_variables({"share": shares})
     times = [floor * model.time for floor, model in zip(floors, models, strict=True)]
-    scale = sum(step.repeat * floor for step, floor in zip(view.steps, floors, strict=True)) or 1.0
-    problem += (
-        lpSum(step.repeat * time for step, time in zip(view.steps, times, strict=True)) / scale
-    )
-    return _formulation(
-        instance,
+    if view.objective == "completion_time":
+        name_variables({"scaled_time": dict(enumerate(model.time for model in models))})
+        variables["step_time"] = dict(enumerate(times))
+    else:
+        name_variables({"scaled_utilisation": models[0].time})
+        variables["max_utilisation"] = times[0]
+    scope = "every routing; the number of subflows is not minimised"
+    if view.splitting == "whole":
+        scope = "every routing of unsplittable flows"
+    elif view.limits is not None:
+        scope = "every routing, including those with more subflows than `limits` allows"
+    return Formulation(
+        library="pulp",
         model=problem,
-        variables={**name_variables({"share": shares}), "step_time": dict(enumerate(times))},
-        objective="completion_time",
+        variables=variables,
+        objective=view.objective,
+        unit=view.unit,
         scale=scale,
-        decode=lambda _: explicit_plan(fabric, [model.parts() for model in models]),
+        accuracy="exact" if view.limits is None else "relaxation",
+        scope=scope,
+        decode=lambda _: _plan(view, [model.routing() for model in models]),
     )
+
+
+def _step_model(view: View, flows: Flows, floor: float) -> _StepModel:
+    is_whole = view.splitting == "whole"
+    if view.fabric is not None:
+        return (_whole if is_whole else _free)(view.fabric, flows, floor)
+    assert view.network is not None
+    return _on_graph(view.network, flows, floor, is_whole=is_whole)
+
+
+def _plan(view: View, routings: list[Any]) -> Plan:
+    if view.fabric is not None:
+        return explicit_plan(view.fabric, routings)
+    if isinstance(view.steps[0].traffic, AllPairs):
+        # On a graph, such a step is the only one, and its plans list no flows.
+        return as_amounts(view.steps[0].flows, routings[0])
+    return join_steps(routings)
 
 
 def _whole(fabric: Fabric, flows: Flows, floor: float) -> _StepModel:
@@ -145,19 +170,15 @@ def _free(fabric: Fabric, flows: Flows, floor: float) -> _StepModel:
     return _StepModel(problem, time, dict(zip(keys, shares, strict=True)), parts)
 
 
-def _on_graph(instance: FlowSplitting, network: ArcNetwork, floor: float) -> Formulation:
+def _on_graph(network: ArcNetwork, flows: Flows, floor: float, *, is_whole: bool) -> _StepModel:
     """Return the program of `exact_paths`; with continuous shares it is multi-commodity flow."""
-    flows, is_whole = listed(instance.view.steps[0]), instance.view.splitting == "whole"
-    programme = PathProgramme(network, _one_per_flow(flows), floor or 1.0)
-    programme.utilisation.name = "scaled_utilisation"
+    programme = PathProgramme(network, _one_per_flow(flows), floor)
     if not is_whole:
         for variable in programme.counts.values():
             variable.cat = "Continuous"
-    names, arcs = _flow_names(flows), _arc_names(instance, network)
-    shares = {(names[flow], *arcs[arc]): x for (flow, arc), x in programme.counts.items()}
 
-    def decode(_: object) -> ExplicitPathsPlan:
-        table = np.zeros((len(names), len(arcs)))
+    def routing() -> ExplicitPathsPlan:
+        table = np.zeros((len(flows.crosses), len(network.rate)))
         for key, variable in programme.counts.items():
             table[key] = round(variable.varValue) if is_whole else variable.varValue
         owners, sizes, paths = [], [], []
@@ -175,30 +196,7 @@ def _on_graph(instance: FlowSplitting, network: ArcNetwork, floor: float) -> For
             arcs=np.array([arc for path in paths for arc in path], dtype=np.int64),
         )
 
-    if not floor:
-        programme.problem.setObjective(0 * programme.utilisation)
-    return _formulation(
-        instance,
-        model=programme.problem,
-        variables={
-            **name_variables({"share": shares}),
-            "max_utilisation": floor * programme.utilisation,
-        },
-        objective="max_utilisation",
-        scale=floor or 1.0,
-        decode=decode,
-    )
-
-
-def _formulation(instance: FlowSplitting, **fields: Any) -> Formulation:
-    view = instance.view
-    scope = "every routing; the number of subflows is not minimised"
-    if view.splitting == "whole":
-        scope = "every routing of unsplittable flows"
-    elif view.limits is not None:
-        scope = "every routing, including those with more subflows than `limits` allows"
-    accuracy: Accuracy = "exact" if view.limits is None else "relaxation"
-    return Formulation(library="pulp", unit=view.unit, accuracy=accuracy, scope=scope, **fields)
+    return _StepModel(programme.problem, programme.utilisation, programme.counts, routing)
 
 
 def _one_per_flow(flows: Flows) -> Lots:
@@ -211,9 +209,12 @@ def _flow_names(flows: Flows) -> list[str]:
     return [flows.names[flow] if flows.names else f"flow{flow}" for flow in flows.crosses.tolist()]
 
 
-def _arc_names(instance: FlowSplitting, network: ArcNetwork) -> list[tuple[Any, ...]]:
-    """Return both ends of each arc; further arcs between the same nodes add 2, 3, ..."""
-    nodes, seen = Labels(instance).ends, Counter[tuple[str, str]]()
+def _way_names(instance: FlowSplitting) -> list[tuple[Any, ...]]:
+    """Return each spine, or the ends of each arc; further arcs between them add 2, 3, ..."""
+    labels, network = Labels(instance), instance.view.network
+    if network is None:
+        return [(labels.spines[spine],) for spine in range(len(labels.spines))]
+    nodes, seen = labels.ends, Counter[tuple[str, str]]()
     found: list[tuple[Any, ...]] = []
     for tail, head in zip(network.tail.tolist(), network.head.tolist(), strict=True):
         ends = nodes[tail], nodes[head]
