@@ -70,7 +70,7 @@ def run(name: str, quick: bool, repeats: int) -> str:
         text = report(module.cases(quick=quick), repeats)
     settings = [
         f"{x}={os.environ[x]} "
-        for x in ("OPENBLAS_NUM_THREADS", "LIMIT", "WORKERS")
+        for x in ("OPENBLAS_NUM_THREADS", "LIMIT", "WORKERS", "PROBLEMS")
         if x in os.environ
     ]
     settings += [f"{x}=PATH " for x in ("PROJECTS", "TASK_SETS", "DAGS") if x in os.environ]
