@@ -77,6 +77,7 @@ def pyjobshop(data: dict[str, Any], workers: int | None = None, limit: float = L
     ways = {each["name"]: each.get("modes", [each]) for each in data["activities"]}
     # It knows no recurring breaks; the drawn projects end long before this.
     horizon = sum(max(way["duration"] for way in each) for each in ways.values())
+    machines = set()
     for each in data["resources"]:
         off = np.zeros(horizon, int)
         for pause in each.get("breaks", []):
@@ -84,17 +85,28 @@ def pyjobshop(data: dict[str, Any], workers: int | None = None, limit: float = L
                 off[begin : begin + pause["to"] - pause["from"]] = 1
         edges = np.flatnonzero(np.diff(off, prepend=0, append=0)).reshape(-1, 2).tolist()
         add = model.add_renewable if each.get("renewable", True) else model.add_consumable
-        resources[each["name"]] = add(each["capacity"], list(map(tuple, edges)))
+        if each["capacity"] == 1 and each.get("renewable", True):
+            machines.add(each["name"])
+            resources[each["name"]] = model.add_machine(list(map(tuple, edges)))
+        else:
+            resources[each["name"]] = add(each["capacity"], list(map(tuple, edges)))
     has_breaks = any("breaks" in each for each in data["resources"])
     for name, modes in ways.items():
         tasks[name] = model.add_task(latest_end=horizon, allow_breaks=has_breaks)
         for way in modes:
             demand = way.get("demand", {})
             used = [resources[each] for each in demand]
-            model.add_mode(tasks[name], used, way["duration"], list(demand.values()))
+            units = [0 if each in machines else demand[each] for each in demand]
+            model.add_mode(tasks[name], used, way["duration"], units)
     for each in data["activities"]:
         for later in each.get("successors", []):
             model.add_end_before_start(tasks[each["name"]], tasks[later])
+    for lag in data.get("time_lags", []):
+        source, target = tasks[lag["from"]], tasks[lag["to"]]
+        if "min" in lag:
+            model.add_start_before_start(source, target, lag["min"])
+        if "max" in lag:
+            model.add_start_before_start(target, source, -lag["max"])
     found = model.solve(solver="ortools", time_limit=limit, display=False, num_workers=workers)
     has_plan = found.status.value in {"Optimal", "Feasible"}
     return Figure(float(found.objective), word=found.lower_bound) if has_plan else Figure(None)

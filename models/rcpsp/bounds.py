@@ -12,7 +12,7 @@ from planner.models.rcpsp.certificate import (
     Proof,
     WindowProof,
 )
-from planner.models.rcpsp.cliques import clique_value, grown
+from planner.models.rcpsp.cliques import clique_value, grown, one_machine
 from planner.models.rcpsp.lags import critical_path, heads, tails
 from planner.models.rcpsp.view import View
 
@@ -84,6 +84,9 @@ def _best(view: View, ceiling: int | None) -> tuple[int, Proof]:
         value = energy_value(view, resource)
         if value > found[0]:
             found = (value, EnergyProof(resource=resource))
+    value, members = one_machine(view)
+    if value > found[0]:
+        found = (value, CliqueProof(members=members))
     if view.activities > DENSE or (ceiling is not None and found[0] >= ceiling):
         return found
     for members in grown(view)[:1]:

@@ -24,7 +24,7 @@ from planner.models.rcpsp.certificate import (
     TreeProof,
     WindowProof,
 )
-from planner.models.rcpsp.cliques import clique_value
+from planner.models.rcpsp.cliques import clique_value, share_a_machine
 from planner.models.rcpsp.explain import (
     cycle_reasons,
     demand_reason,
@@ -170,7 +170,9 @@ def _is_shaped(view: View, proof: Added) -> bool:
     if isinstance(proof, PathProof):
         return _are_activities(view, proof.path)
     if isinstance(proof, CliqueProof):
-        return _are_activities(view, proof.members) and view.activities <= bounds.DENSE
+        return _are_activities(view, proof.members) and (
+            view.activities <= bounds.DENSE or share_a_machine(view, proof.members)
+        )
     if isinstance(proof, RefutationProof):
         return is_shaped(view, proof.horizon, proof.steps)
     is_resource = 0 <= proof.resource < view.resources

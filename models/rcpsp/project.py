@@ -1,6 +1,7 @@
 """A project with its modes, budgets and breaks as arrays, and the plain projects it leads to."""
 
 import bisect
+import copy
 import functools
 import math
 from dataclasses import replace
@@ -176,6 +177,13 @@ class Project:
             for target, lag, from_end in leaving[activity]:
                 early[target] = max(early[target], (end if from_end else start) + lag)
         return early
+
+    def without_breaks(self) -> "Project":
+        """Return a copy whose `end` and `next_start` ignore breaks."""
+        other = copy.copy(self)
+        other.shifts = [None] * len(self.shifts)
+        other.last_start = [math.inf] * len(self.shifts)
+        return other
 
     def value(self, end: IntArray) -> int:
         """Return the objective of a plan with these ends (n,)."""

@@ -20,9 +20,12 @@ from planner.solvers.rcpsp.generation import has_cycle, network, serial
 from planner.solvers.rcpsp.genetic import Evolution
 from planner.solvers.rcpsp.incumbent import SOLVER, Incumbent
 from planner.solvers.rcpsp.shaving import PROBES, Stop, proof_of, refuted
+from planner.solvers.rcpsp.tabu import Tabu, is_shop
 
 _OPENING = 400
 """Activities up to which the first step breeds schedules."""
+_OPENING_VISITS = 500_000
+"""Moves times activities in the first tabu search: about a quarter of a second."""
 _FIRST_PROBES = 60
 _WITHIN_REACH, _FEW = 1.1, 45
 """Shaving seldom closes a larger ratio of makespan and bound, unless activities are this few."""
@@ -37,6 +40,8 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if (none := impossible(view)) is not None:
         return none
     best = _first(instance, run, generates=True)
+    if is_shop(view):
+        return _open_shop(best, probes)
     if best.start is not None:
         run.previous = SchedulePlan(start=view.without_origin(best.start))
     if view.activities > (LARGEST if best.start is None else _OPENING):
@@ -58,6 +63,22 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     return _answer(best) if best.is_closed else None
 
 
+def _open_shop(best: Incumbent, probes: int) -> Answer | None:
+    """Begin a job shop with a tabu search; breeding and shaving are slow over its many periods."""
+    view, run = best.view, best.run
+    assert best.start is not None  # A shop has no cycle, so that one was generated.
+    if not best.is_closed:
+        tabu = Tabu(view, best.start, run.rng("opening"))
+        moves = min(10 * view.activities, _OPENING_VISITS // view.activities)
+        for start in tabu.improvements(moves, lambda: best.is_closed or bool(run.stopping())):
+            best.offer("schedules", start)
+    if view.activities <= _FEW:
+        best.shave(lambda: run.stopping() is not None, is_deep=False)
+        _certify(best, probes)
+    run.previous = SchedulePlan(start=view.without_origin(best.start))
+    return _answer(best) if best.is_closed else None
+
+
 def solve(instance: Rcpsp, run: Run) -> Answer:
     """Return the best schedule and the strongest proof of its makespan."""
     from planner.solvers.rcpsp.portfolio import Portfolio
@@ -68,7 +89,8 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     best = _first(instance, run, generates=run.previous is None)
     if not fits(view, best.ceiling // view.period):
         best.take_proof(best_bound(view, best.ceiling))
-    best.shave(lambda: run.stopping() is not None, is_deep=False)
+    if not is_shop(view):
+        best.shave(lambda: run.stopping() is not None, is_deep=False)
     Portfolio(best).search()
     if best.start is None and best.is_closed:
         word = Answer(infeasible=True, solver=SOLVER, backends=best.backends)

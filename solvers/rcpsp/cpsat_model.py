@@ -29,11 +29,12 @@ class Built:
     """Gives the starts (n,), in periods of the instance, from the values of the variables."""
 
 
-def shortest(view: View, floor: int, ceiling: int, *, orders: bool = False) -> Built:
+def shortest(view: View, floor: int, ceiling: int, *, orders: bool = False, hint: IntArray | None = None) -> Built:
     """Return the model of the shortest schedule, between `floor` and `ceiling`.
 
     `ceiling` is at least the critical path, so that every start has a domain. With `orders`
-    there is a variable for each two activities that cannot run together.
+    there is a variable for each two activities that cannot run together. The search begins with
+    the starts `hint` (n,), which are multiples of the period.
     """
     period, view = view.period, view.coarse()
     cp_model = load_cp_model()
@@ -54,6 +55,10 @@ def shortest(view: View, floor: int, ceiling: int, *, orders: bool = False) -> B
     model.minimize(makespan)
     urgent = [starts[each] for each in np.argsort(late, kind="stable")]
     model.add_decision_strategy(urgent, cp_model.CHOOSE_LOWEST_MIN, cp_model.SELECT_MIN_VALUE)
+    if hint is not None:
+        for start, time in zip(starts, (hint // period).tolist(), strict=True):
+            model.add_hint(start, time)
+        model.add_hint(makespan, int((hint // period + view.duration).max()))
     if orders:
         _add_orders(model, view, starts)
     return Built(model, period, lambda values: values[: len(starts)].astype(np.int64) * period)

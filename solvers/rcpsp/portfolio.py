@@ -20,6 +20,7 @@ from planner.solvers.rcpsp.cpsat_model import Built
 from planner.solvers.rcpsp.generation import has_cycle, mirrored, network, serial
 from planner.solvers.rcpsp.genetic import Evolution
 from planner.solvers.rcpsp.incumbent import SOLVER, Incumbent
+from planner.solvers.rcpsp.tabu import Tabu, is_shop
 from planner.solvers.warm import cores
 
 _LEARNING = {
@@ -55,6 +56,10 @@ _EASY = 2000
 """Conflicts within which most projects are closed, before a second core is used."""
 _SHAVED = (0.08, 20.0)
 """Share of the time that remains, and the most seconds, in which the certificate is raised."""
+_ROUND = 50
+"""Tabu moves per activity after which a search that gained nothing starts from another schedule."""
+_SHAKE = 1.5
+"""Standard deviation, in mean durations, of the noise on the best starts that gives it."""
 
 
 class _Step(Part):
@@ -75,6 +80,7 @@ class Portfolio:
         self._best, self._view, self._run = best, best.view, best.run
         self._workers = best.run.budget.workers or cores()
         self._breeds = best.view.activities <= sgs.LARGEST and not has_cycle(best.view)
+        self._is_shop = is_shop(best.view)
         self._free = 20.0
         self._ended = threading.Event()
 
@@ -112,7 +118,12 @@ class Portfolio:
         best, view = self._best, self._view
         while not self._is_over():
             floor, below = best.wanted()
-            if time_indexed.is_small(view, below):
+            if self._is_shop and (start := best.start) is not None:
+                # Guided by the best schedule, the solver finds shorter ones near it on the way.
+                ceiling = sgs.makespan(view, start)
+                built = cpsat_model.shortest(view, floor, ceiling, hint=start)
+                self._solve(built, ceiling, math.inf, {}, restarts=True)
+            elif time_indexed.is_small(view, below):
                 built = time_indexed.shortest(view, floor, below)
                 self._solve(built, below, math.inf, {"cp_model_presolve": False}, restarts=True)
             else:
@@ -154,6 +165,27 @@ class Portfolio:
         for start in evolution.schedules(known, size, generations, spent):
             self._best.offer("schedules", start)
 
+    def resequence(self, turn: int, seconds: float) -> None:
+        """Search the sequences of a shop for some rounds, more from turn to turn."""
+        best, view, rng = self._best, self._view, self._run.rng(f"tabu {turn}")
+        step = _Step(self._run, None if math.isinf(seconds) else seconds, self._is_over)
+        best.is_repeatable &= math.isinf(seconds)
+        if best.start is None:
+            return
+        tabu, known = Tabu(view, best.start, rng), best.ceiling
+        for _ in range(3 ** (turn + 1)):
+            before = tabu.makespan
+            for start in tabu.improvements(_ROUND * view.activities, lambda: bool(step.stopping())):
+                best.offer("schedules", start)
+            if step.stopping() is not None:
+                return
+            if best.ceiling < min(known, tabu.makespan):
+                tabu.restart(best.start)
+            elif tabu.makespan == before:
+                noise = rng.normal(0, _SHAKE * view.duration.mean(), view.activities)
+                tabu.restart(serial(network(view), best.start + noise))
+            known = best.ceiling
+
     def rearrange(self, stream: str, seconds: float) -> None:
         """Solve neighbourhoods, of a size at which every other one is searched to its end."""
         best, view, start = self._best, self._view, self._best.start
@@ -174,6 +206,10 @@ class Portfolio:
 
     def _alone(self) -> None:
         """Search on one core; without a time limit no clock decides, so that runs are alike."""
+        if self._is_shop:
+            self.resequence(0 if self._run.remaining() is None else 8, self._seconds(0.4, math.inf))
+            self.prove()
+            return
         self.evolve(1, self._seconds(0.4, math.inf))
         if self._run.remaining() is not None:
             self._best.is_repeatable = False
@@ -183,6 +219,9 @@ class Portfolio:
 
     def _prove_or_help(self) -> None:
         """Prove; but while the windows are too long for that to be likely, also rearrange."""
+        if self._is_shop:
+            self.prove()
+            return
         seconds, is_large = 0.5, self._view.activities > _MEDIUM
         if is_large:
             # Large projects often meet their bound, and its short windows lead the search there.
@@ -220,6 +259,12 @@ class Portfolio:
         best, turn = self._best, 0
         while not self._is_over():
             seconds, before = 2.0 * 3 ** min(turn, 8), best.ceiling
+            if self._is_shop:
+                self.resequence(turn + 1, self._seconds(0.9, 5 * seconds))
+                self._shave()
+                self.rearrange(f"turn {turn}", self._seconds(1.0, 0.5 * seconds))
+                turn += 1
+                continue
             is_small = self._view.activities <= _SMALL
             self.evolve(turn, self._seconds(0.75 if turn else 0.3, seconds))
             share = 0.1 if is_small else 0.3 if self._breeds else 1.0

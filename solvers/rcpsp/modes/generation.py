@@ -28,7 +28,7 @@ def improving(
 
     The first samples place urgent activities first. Later ones change a few modes and the order of
     the plan at hand, and replace it unless they are much worse (threshold accepting). Each is
-    pushed to the end and back (Valls, Ballestin, Quintanilla 2005), unless it is tied to its dates.
+    pushed to the end and back (Valls, Ballestin, Quintanilla 2005), unless dates or cycles forbid it.
     Slow modes that break a maximum lag or a deadline become more expensive.
     """
     # A mode that fits only before the recurring breaks begin may find no start: avoid it if we can.
@@ -40,7 +40,7 @@ def improving(
     slowness = (project.duration - project.relaxed.duration[project.owner]) / (spread or 1)
     forward = Serial(project)
     justifying = [Serial(project, backwards=True), forward] if forward.is_reversible else []
-    tolerance = 0.05 * spread * (project.dates.weight.max() if project.minimises_tardiness else 1)
+    tolerance = 0.2 * spread * (project.dates.weight.max() if project.minimises_tardiness else 1)
     best = score = np.inf
     kept: RcpspPlan | None = None
     sample, retries = 0, min(_RETRIES, count)
@@ -51,7 +51,7 @@ def improving(
         modes = np.lexsort((wish, project.owner))[project.first]
         if old is not None:
             modes = project.chosen(old)
-            drawn = np.argsort(extra - 0.1 * rng.gumbel(size=len(cost)))[: rng.integers(5)]
+            drawn = np.argsort(extra - 0.2 * rng.gumbel(size=len(cost)))[: rng.integers(5)]
             drawn = drawn[allowed[drawn]]
             modes[project.owner[drawn]] = drawn
             wish[drawn] -= 1

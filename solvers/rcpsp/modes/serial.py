@@ -38,16 +38,16 @@ class Placed:
 class Serial:
     """Places the activities of a project one by one; its lags have no positive cycle.
 
-    `backwards` reverses the arcs; it is for projects that `is_reversible`.
+    `backwards` reverses the arcs and ignores breaks, so that it only gives an order for the next
+    forward pass. It is for projects that `is_reversible`.
     """
 
     def __init__(self, project: Project, *, backwards: bool = False) -> None:
-        self._project = project
+        self._project = project.without_breaks() if backwards else project
         arcs = project.arcs[:, [1, 0, 2, 3]] if backwards else project.arcs
         closes_cycle = _closes_cycle(project)
         self.is_reversible = not (
             closes_cycle.any()
-            or project.has_breaks
             or project.dates.has_windows
             or project.minimises_tardiness
         )
