@@ -98,6 +98,13 @@ def pyjobshop(data: dict[str, Any], workers: int | None = None, limit: float = L
             used = [resources[each] for each in demand]
             units = [0 if each in machines else demand[each] for each in demand]
             model.add_mode(tasks[name], used, way["duration"], units)
+    _add_relations(model, tasks, data)
+    found = model.solve(solver="ortools", time_limit=limit, display=False, num_workers=workers)
+    has_plan = found.status.value in {"Optimal", "Feasible"}
+    return Figure(float(found.objective), word=found.lower_bound) if has_plan else Figure(None)
+
+
+def _add_relations(model: Any, tasks: dict[str, Any], data: dict[str, Any]) -> None:
     for each in data["activities"]:
         for later in each.get("successors", []):
             model.add_end_before_start(tasks[each["name"]], tasks[later])
@@ -107,6 +114,3 @@ def pyjobshop(data: dict[str, Any], workers: int | None = None, limit: float = L
             model.add_start_before_start(source, target, lag["min"])
         if "max" in lag:
             model.add_start_before_start(target, source, -lag["max"])
-    found = model.solve(solver="ortools", time_limit=limit, display=False, num_workers=workers)
-    has_plan = found.status.value in {"Optimal", "Feasible"}
-    return Figure(float(found.objective), word=found.lower_bound) if has_plan else Figure(None)

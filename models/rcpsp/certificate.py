@@ -91,13 +91,9 @@ class TreeProof(Record):
     starts by t."""
 
 
-class TardinessProof(Record):
-    """A Lagrangian bound on the weighted tardiness, optionally raised by a tree.
+class Lagrangian(Record):
+    """Multipliers of a time-indexed relaxation, in units of 1/4096."""
 
-    Multipliers are in units of 1/4096.
-    """
-
-    proof: Literal["tardiness"] = "tardiness"
     periods: Integers
     """Multiplier of each renewable resource in period 0, then of each in period 1, and so on."""
     horizon: int
@@ -108,6 +104,18 @@ class TardinessProof(Record):
     """Multiplier of each successor relation, then of each `min` and `max` of the time lags."""
     kept: Integers
     """Arcs that are not relaxed. Those that close a cycle, in either direction, are ignored."""
+
+
+class OverrunProof(Lagrangian):
+    """A positive Lagrangian bound on the periods by which activities end after `horizon`."""
+
+    proof: Literal["overrun"] = "overrun"
+
+
+class TardinessProof(Lagrangian):
+    """A Lagrangian bound on the weighted tardiness, optionally raised by a tree."""
+
+    proof: Literal["tardiness"] = "tardiness"
     branches: IntegerTable | None = None
     """(k, 3), as in the proof `tree`: no leaf has a plan below the certificate's value."""
 
@@ -121,6 +129,7 @@ Proof = Annotated[
     | ExhaustiveProof
     | PricesProof
     | TreeProof
+    | OverrunProof
     | TardinessProof,
     Field(discriminator="proof"),
 ]
@@ -179,6 +188,16 @@ class ExcludedCertificate(Certificate):
     proof: Annotated[PricesProof | TreeProof, Field(discriminator="proof")]
 
 
+class PartCertificate(Certificate):
+    """A subset of activities whose modes, breaks and lags exclude every plan by themselves."""
+
+    kind: Literal["part"] = "part"
+    members: Integers
+    """In rising order."""
+    proof: TreeProof
+    """For the project of these activities alone, numbered from 0."""
+
+
 RcpspCertificate = (
     BoundsCertificate
     | CycleCertificate
@@ -187,6 +206,7 @@ RcpspCertificate = (
     | ExhaustedCertificate
     | ConflictCertificate
     | ExcludedCertificate
+    | PartCertificate
 )
 CERTIFICATES = (
     BoundsCertificate,
@@ -196,4 +216,5 @@ CERTIFICATES = (
     ExhaustedCertificate,
     ConflictCertificate,
     ExcludedCertificate,
+    PartCertificate,
 )

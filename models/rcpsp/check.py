@@ -15,6 +15,8 @@ from planner.models.rcpsp.certificate import (
     EnergyProof,
     ExcludedCertificate,
     ExhaustiveProof,
+    OverrunProof,
+    PartCertificate,
     PathProof,
     PricesProof,
     RcpspCertificate,
@@ -30,6 +32,7 @@ from planner.models.rcpsp.explain import (
     demand_reason,
     excluded_reasons,
     exhausted_reasons,
+    part_reason,
 )
 from planner.models.rcpsp.fields import LONGEST
 from planner.models.rcpsp.instance import Rcpsp
@@ -63,9 +66,22 @@ def check_certificate(instance: Rcpsp, certificate: RcpspCertificate) -> Checked
             return checked
         reasons = excluded_reasons(project, certificate.proof)
         return CheckedBound(bounds={}, infeasible=True, reasons=reasons)
+    if isinstance(certificate, PartCertificate):
+        return _check_part(instance, certificate)
     if isinstance(certificate, RefutedCertificate):
         return _check_refuted(view, certificate.steps)
     return _check_searched(view, certificate)
+
+
+def _check_part(instance: Rcpsp, certificate: PartCertificate) -> CheckedBound:
+    members = certificate.members
+    if not _are_activities(instance.project.relaxed, members) or (np.diff(members) <= 0).any():
+        return refused("certificate-shape", "the members are not activities in rising order")
+    part = instance.part(members.tolist())
+    checked = _check_modes(part, certificate.proof, part.horizon + 1)
+    if checked.violations:
+        return checked
+    return CheckedBound(bounds={}, infeasible=True, reasons=(part_reason(instance.view, members),))
 
 
 def _check_searched(view: View, certificate: RcpspCertificate) -> CheckedBound:
@@ -90,8 +106,8 @@ def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBou
         return refused("certificate-kind", "lags or a demand exclude every plan already")
     if isinstance(proof, TardinessProof) != project.minimises_tardiness:
         return refused("certificate-kind", f"the proof `{proof.proof}` is for another objective")
-    if isinstance(proof, TardinessProof):
-        return _check_tardiness(project, proof, certificate.value)
+    if isinstance(proof, TardinessProof | OverrunProof):
+        return _check_lagrangian(project, proof, certificate.value)
     if isinstance(proof, ExhaustiveProof):
         return _check_exhaustive(view, certificate.value)
     if isinstance(proof, PricesProof | TreeProof):
@@ -110,15 +126,22 @@ def _check_bound(project: Project, certificate: BoundsCertificate) -> CheckedBou
     return CheckedBound(bounds={"makespan": float(value)})
 
 
-def _check_tardiness(project: Project, proof: TardinessProof, claimed: float) -> CheckedBound:
+def _check_lagrangian(
+    project: Project, proof: TardinessProof | OverrunProof, claimed: float
+) -> CheckedBound:
     if not tardiness.is_shaped(project, proof):
         return refused(
             "certificate-shape", "the multipliers are negative, too large or of the wrong number"
         )
-    value = tardiness.proved(project, proof, claimed)
+    if isinstance(proof, TardinessProof):
+        objective, value = "weighted_tardiness", tardiness.proved(project, proof, claimed)
+    elif tardiness.overruns(project, proof):
+        objective, value = "makespan", proof.horizon + 1
+    else:
+        return refused("certificate-kind", "the proof `overrun` does not hold")
     if claimed > value:
         return refused("certificate-value", f"{claimed:g} claimed, {value} proved")
-    return CheckedBound(bounds={"weighted_tardiness": float(value)})
+    return CheckedBound(bounds={objective: float(value)})
 
 
 def _check_modes(project: Project, proof: PricesProof | TreeProof, claimed: float) -> CheckedBound:

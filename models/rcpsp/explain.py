@@ -11,6 +11,7 @@ from planner.models.rcpsp.certificate import (
     BoundsCertificate,
     CliqueProof,
     EnergyProof,
+    OverrunProof,
     PricesProof,
     RcpspCertificate,
     RefutationProof,
@@ -101,6 +102,8 @@ def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | No
         binding = _refutation(view, bound)
     elif isinstance(bound, PricesProof | TreeProof):
         binding = _modes(view, bound)
+    elif isinstance(bound, OverrunProof):
+        binding = _overrun(project, bound)
     hindrances = [*_hindrances(project, plan, path), *_dates(project, plan, path[0])]
     return [chain, *([binding] if binding else []), *hindrances]
 
@@ -125,6 +128,21 @@ def _dates(project: Project, plan: RcpspPlan, first: int) -> Iterator[Reason]:
             where=names[each],
             message=f"It is due at {dates.due[each]} and ends at {end[each]}, which costs {cost}.",
         )
+
+
+def _overrun(project: Project, proof: OverrunProof) -> Reason | None:
+    is_priced = np.zeros(len(project.capacity), bool)
+    by_period = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
+    is_priced[project.renewable] = by_period.any(axis=0)
+    is_priced[~project.renewable] = proof.budgets > 0
+    if not is_priced.any():
+        return None
+    return Reason(
+        code="binding-resource",
+        constraint="resources",
+        where=", ".join(project.relaxed.resource_names[k] for k in np.flatnonzero(is_priced)),
+        message=f"With any modes, ending by {proof.horizon} would exceed these capacities.",
+    )
 
 
 def _modes(view: View, proof: PricesProof | TreeProof) -> Reason | None:
@@ -342,6 +360,22 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
         has_other_causes = named.any() or (project.arcs[:, 2] < 0).any()
         together = _deadline_reasons(project.anchored) + (together if has_other_causes else ())
     return alone or together
+
+
+def part_reason(view: View, members: IntArray) -> Reason:
+    """Return the reason where some activities (k,) have no plan even without the others."""
+    inside = view.among(np.append(members, view.activities - 1) if view.has_origin else members)
+    limits = [field for field in inside.fields if field.endswith((".max", ".latest_end"))]
+    relax = ", ".join(f"`{field}`" for field in limits[:_SHOWN]) or "a time lag"
+    return Reason(
+        code="modes-and-breaks",
+        constraint=limits[0] if limits else "activities",
+        where=_names(view, members.tolist()),
+        message=(
+            "Even without the other activities, no choice of modes and start times suits these. "
+            f"Relax {relax}, raise budgets or capacities, or shorten breaks."
+        ),
+    )
 
 
 def exhausted_reasons(view: View) -> tuple[Reason, ...]:

@@ -61,8 +61,10 @@ class _OrDate(_OrLength):
 
     @staticmethod
     def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
-        if isinstance(value, str) and DAY.fullmatch(value.strip()):
-            return checked_date(value.strip())
+        # pandas and spreadsheets write a day as its midnight.
+        day = re.sub(r"[ T]00:00:00$", "", value.strip()) if isinstance(value, str) else ""
+        if DAY.fullmatch(day):
+            return checked_date(day)
         if isinstance(value, str) and re.match(r"\s*\d+[-/.]\d+[-/.]\d", value):
             fix = "Write a day as `2027-03-01`, or the working time since the start: `12 h`."
             raise fault("calendar-value", f"`{value[:40]}` is not a date without a time", fix)

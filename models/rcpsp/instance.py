@@ -1,7 +1,7 @@
 """The instance of project scheduling: its fields, with what is computed from them."""
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
@@ -29,6 +29,17 @@ class Rcpsp(Fields):
         Time windows add an activity; see `View.has_origin`.
         """
         return self.project.anchored
+
+    def part(self, members: Sequence[int]) -> Project:
+        """Return the project of some activities alone, with the relations between them."""
+        names = {self.activities[each].name for each in members}
+        activities = tuple(
+            each.model_copy(update={"successors": tuple(n for n in each.successors if n in names)})
+            for each in self.activities
+            if each.name in names
+        )
+        lags = tuple(each for each in self.time_lags if {each.source, each.target} <= names)
+        return Project(self.model_copy(update={"activities": activities, "time_lags": lags}))
 
     def summary(self) -> str:
         """Return one line that counts activities, resources and lags."""

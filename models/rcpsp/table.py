@@ -63,7 +63,8 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
         if project.minimises_tardiness:
             deadline = np.minimum(deadline, np.maximum(dates.due, ends))
         details["slack"] = latest_starts(view, deadline)[at] - start
-    details |= {each.name: each.values for each in _date_columns(dates, at, ends[at])}
+    for each in _date_columns(dates, at, ends[at]):
+        details[each.name] = np.array([None if np.isnan(x) else int(x) for x in each.values])
     details |= _texts(instance, modes[at], start, end)
     for k, name in enumerate(view.resource_names):
         # A budget is charged with the first stretch, so that its column adds up.
@@ -87,7 +88,7 @@ def _date_columns(dates: Dates, at: IntArray, end: IntArray) -> list[Column]:
     """Return those dates of activities `at` (k,) that the project uses, and the tardiness."""
 
     def column(name: str, values: IntArray, is_given: NDArray[np.bool_], unit: Unit) -> Column:
-        return Column(name, np.where(is_given[at], values.astype(object), np.array(None)), unit)
+        return Column(name, np.where(is_given[at], values, np.nan), unit)
 
     found = []
     is_released, has_deadline = dates.earliest_start > 0, dates.latest_end < OPEN

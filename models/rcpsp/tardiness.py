@@ -3,6 +3,7 @@
 Capacities per period, budgets and some arcs are moved into the objective. The other arcs form a
 forest, on which dynamic programming finds the cheapest mode and start of every activity. All
 numbers are multiples of 1 / `SCALE` and small enough for floating point to add them exactly.
+For the makespan, every activity is due at the horizon: a positive bound then refutes that horizon.
 """
 
 import math
@@ -12,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp import tree
-from planner.models.rcpsp.certificate import TardinessProof
+from planner.models.rcpsp.certificate import Lagrangian, OverrunProof, TardinessProof
 from planner.models.rcpsp.prices import no_prices
 from planner.models.rcpsp.project import Project
 
@@ -36,7 +37,7 @@ class Multipliers:
     """(arcs,): per period by which the target starts too early."""
 
     @classmethod
-    def of(cls, project: Project, proof: TardinessProof) -> "Multipliers":
+    def of(cls, project: Project, proof: Lagrangian) -> "Multipliers":
         """Return those of a proof that `is_shaped`."""
         periods = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
         return cls(periods / SCALE, proof.budgets / SCALE, proof.arcs / SCALE)
@@ -58,7 +59,7 @@ def longest_horizon(project: Project) -> int:
     return min(project.horizon, CELLS // rows)
 
 
-def is_shaped(project: Project, proof: TardinessProof) -> bool:
+def is_shaped(project: Project, proof: Lagrangian) -> bool:
     """Return whether a proof refers to what exists, within the sizes that are checked exactly."""
     renewable = project.renewable
     parts = (proof.periods, proof.budgets, proof.arcs)
@@ -69,21 +70,33 @@ def is_shaped(project: Project, proof: TardinessProof) -> bool:
         return False
     if (proof.kept >= len(project.arcs)).any():
         return False
-    if proof.branches is not None and not tree.is_shaped(project, project.horizon, proof.branches):
+    branches = proof.branches if isinstance(proof, TardinessProof) else None
+    if branches is not None and not tree.is_shaped(project, project.horizon, branches):
         return False
     units = int((project.demand.sum(axis=0) + project.capacity).max(initial=0))
     priced = sum(sum(part.tolist()) for part in parts) * max(units, 2 * proof.horizon)
     # A start at the horizon ends no later than twice the horizon.
-    dearest = project.dates.weighted_tardiness(2 * project.horizon)
+    dearest = 2 * project.horizon * len(project.first)
+    if project.minimises_tardiness:
+        dearest = project.dates.weighted_tardiness(2 * project.horizon)
     return priced + dearest * (SCALE if priced else 1) <= EXACT
+
+
+def _bound(project: Project, proof: Lagrangian) -> float:
+    relaxation = Relaxation(project, proof.horizon, proof.kept)
+    cost, offset = relaxation.priced(Multipliers.of(project, proof))
+    return relaxation.least(cost) + offset
+
+
+def overruns(project: Project, proof: OverrunProof) -> bool:
+    """Return whether a proof shows that no plan ends by its horizon."""
+    return _bound(project, proof) > 0
 
 
 def proved(project: Project, proof: TardinessProof, claimed: float) -> int:
     """Return the bound that a proof gives; its tree is followed for the value `claimed`."""
-    relaxation = Relaxation(project, proof.horizon, proof.kept)
-    cost, offset = relaxation.priced(Multipliers.of(project, proof))
     # Without any plan, every bound holds.
-    value = max(0, math.ceil(min(relaxation.least(cost) + offset, project.worst + 1)))
+    value = max(0, math.ceil(min(_bound(project, proof), project.worst + 1)))
     if proof.branches is not None and value < claimed <= project.worst + 1:
         goal = math.ceil(claimed)
         if Rules(project, proof, goal - 1).refutes(proof.branches):
@@ -105,8 +118,10 @@ class Relaxation:
         missed[:, -1] = 0
         is_open = (missed == 0) & project.usable[:, None]
         is_open &= (start >= project.early[owner, None]) & (end <= dates.latest_end[owner, None])
-        tardiness = np.maximum(end - dates.due[owner, None], 0).astype(float)
-        self._tardiness = np.where(is_open, dates.weight[owner, None] * tardiness, np.inf)
+        tardiness = np.maximum(end - horizon, 0.0)
+        if project.minimises_tardiness:
+            tardiness = dates.weight[owner, None] * np.maximum(end - dates.due[owner, None], 0.0)
+        self._tardiness = np.where(is_open, tardiness, np.inf)
         self.end = np.minimum(end, horizon)
         self._rows = list(map(slice, project.first, project.first + project.count))
         self.reach = [

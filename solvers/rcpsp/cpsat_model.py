@@ -29,7 +29,9 @@ class Built:
     """Gives the starts (n,), in periods of the instance, from the values of the variables."""
 
 
-def shortest(view: View, floor: int, ceiling: int, *, orders: bool = False, hint: IntArray | None = None) -> Built:
+def shortest(
+    view: View, floor: int, ceiling: int, *, orders: bool = False, hint: IntArray | None = None
+) -> Built:
     """Return the model of the shortest schedule, between `floor` and `ceiling`.
 
     `ceiling` is at least the critical path, so that every start has a domain. With `orders`

@@ -54,6 +54,11 @@ class Tabu:
         self._moves = 0
         self.restart(start)
 
+    @property
+    def start(self) -> IntArray:
+        """The current schedule (n,)."""
+        return np.array(self._head[:-1], np.int64)
+
     def restart(self, start: IntArray) -> None:
         """Go on from the sequences of a schedule (n,)."""
         none = self._none
@@ -65,7 +70,8 @@ class Tabu:
         self._update(0, none - 1)
         self._tabu: dict[tuple[int, int], int] = {}
         """The move until which the first of a pair may not be put before the second."""
-        self._best, self._gained = np.array(self._head[:-1]), self._moves
+        self._best = self.start
+        self._gained = self._moves
         self.makespan = max(self._tail)
         """Of the best schedule since the restart."""
 
@@ -82,7 +88,7 @@ class Tabu:
                 self._make(move)
             length = max(self._tail)
             if length <= self.makespan:
-                self._best = np.array(self._head[:-1])
+                self._best = self.start
             if length < self.makespan:
                 self.makespan, self._gained = length, self._moves
                 yield self._best
@@ -132,7 +138,9 @@ class Tabu:
             first = choice([each for each, time in enumerate(tail) if time == length])
         blocks = [[first]]
         while tail[each := blocks[-1][-1]] > duration[each]:
-            by_lag = [other for other, lag in self._leaving[each] if tail[other] + lag == tail[each]]
+            by_lag = [
+                other for other, lag in self._leaving[each] if tail[other] + lag == tail[each]
+            ]
             is_queued = tail[self._after[each]] + duration[each] == tail[each]
             if is_queued and (not by_lag or self._random.random() < 0.5):
                 blocks[-1].append(self._after[each])

@@ -107,8 +107,8 @@ def test_tardiness_is_weighted_and_shown():
     assert (answer.objective, answer.certificate.value) == (2, 2)
     columns = {each.name: each.values.tolist() for each in table(instance, answer.plan).columns}
     assert columns["activity"] == ["b", "a", "c"]
-    assert (columns["due"], columns["weight"]) == ([3, 4, None], [5, 1, None])
-    assert columns["tardiness"] == [0, 2, None]
+    shown = [columns[name] for name in ("due", "weight", "tardiness")]
+    np.testing.assert_equal(shown, [[3, 4, np.nan], [5, 1, np.nan], [0, 2, np.nan]])
     assert timeline(instance, answer.plan).details["slack"].tolist() == [1, 0, 0]
     by_makespan = evaluate(pl.load(LATE | {"objective": "makespan"}), answer.plan)
     assert (by_makespan.objective.value, by_makespan.metrics["weighted_tardiness"]) == (7, 2)
@@ -169,7 +169,7 @@ def test_dates_count_working_time():
     calendar = {"start": "2027-03-01", "period": "4 h", "holidays": ["2027-03-03"]}  # A Monday.
     data = one_crew(
         {"duration": 1, "earliest_start": "2027-03-06", "latest_end": "2027-03-08", "due": "2 d"},
-        {"duration": 1, "earliest_start": "2027-02-01", "due": "2027-02-25"},
+        {"duration": 1, "earliest_start": "2027-02-01", "due": "2027-02-25 00:00:00"},
         calendar=calendar,
     )
     dates = pl.load(data).project.dates

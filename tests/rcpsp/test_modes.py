@@ -8,6 +8,7 @@ from project_brute_force import has_plan
 from repeats import repeated
 
 import planner as pl
+from benchmarks._projects import building_site
 from planner.formats import export_file, import_file
 from planner.models.rcpsp import check_certificate, evaluate, explain, tree
 from planner.models.rcpsp.bounds import find_impossible
@@ -20,6 +21,7 @@ from planner.models.rcpsp.scenarios import delays
 from planner.solvers.contract import Run
 from planner.solvers.rcpsp.modes.generation import improving
 from planner.solvers.rcpsp.modes.model import Programme
+from planner.solvers.rcpsp.modes.multipliers import overruns
 from planner.solvers.rcpsp.modes.proofs import Trees, resource_prices
 from planner.solvers.rcpsp.modes.search import opening, solve
 
@@ -84,6 +86,15 @@ def test_no_prices_and_no_tree_exclude_the_optimum(seed):
     trees = Trees(project, prices, lambda: False)
     assert trees.refute(best, tree.WORK) is None
     assert tree.Rules(project, best - 1, prices).refutes(trees.refute(best - 1, tree.WORK).branches)
+    for proof in overruns(project, 0, best + 3, 30, lambda: False):
+        certificate = BoundsCertificate(value=proof.horizon + 1, proof=proof)
+        assert check_certificate(instance, certificate).bounds["makespan"] <= best
+        later = proof.model_copy(
+            update={"horizon": best, "periods": np.zeros(best * project.renewable.sum(), int)}
+        )
+        assert check_certificate(
+            instance, BoundsCertificate(value=best + 1, proof=later)
+        ).violations
     for plan in improving(project, rng.random(len(project.owner)), rng, 25, lambda: False):
         assert not evaluate(instance, plan).violations
 
@@ -105,6 +116,35 @@ def test_broken_plans_are_named(plan, code):
 def test_a_small_project_needs_no_solver():
     answer = opening(pl.load(OVERTIME.with_name("easter.yaml")), Run())
     assert (answer.objective, answer.certificate.value, answer.backends) == (25, 25, {})
+
+
+@repeated("activities", [30, 60, 120, 300], quick=2)
+def test_maximum_lags_and_weekends_get_a_plan_without_a_solver(activities):
+    instance, run = pl.load(building_site(activities, 3)), Run()
+    opening(instance, run)
+    assert not evaluate(instance, run.incumbent.plan).violations
+
+
+def test_a_part_without_a_plan_is_named():
+    instance = pl.load(building_site(20, 0))
+    certificate = solve(instance, Run()).certificate
+    (reason,) = check_certificate(instance, certificate).reasons
+    assert (reason.where, reason.constraint) == ("a4, a6, a14, a16", "time_lags[1].max")
+    assert optimum(pl.load(instance.data() | _only(instance, reason.where.split(", ")))) is None
+    for members in ([0, 1, 2, 3], [4, 6, 14, 20], [6, 4, 14, 16]):
+        other = certificate.model_copy(update={"members": np.array(members)})
+        assert check_certificate(instance, other).violations
+
+
+def _only(instance, names):
+    data = instance.data()
+    rows = [
+        each | {"successors": [name for name in each.get("successors", []) if name in names]}
+        for each in data["activities"]
+        if each["name"] in names
+    ]
+    lags = [each for each in data["time_lags"] if each["from"] in names and each["to"] in names]
+    return {"activities": rows, "time_lags": lags}
 
 
 def large(money):

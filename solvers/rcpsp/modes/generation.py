@@ -28,7 +28,7 @@ def improving(
 
     The first samples place urgent activities first. Later ones change a few modes and the order of
     the plan at hand, and replace it unless they are much worse (threshold accepting). Each is
-    pushed to the end and back (Valls, Ballestin, Quintanilla 2005), unless dates or cycles forbid it.
+    pushed to the end and back (Valls, Ballestin, Quintanilla 2005) where dates and lags allow it.
     Slow modes that break a maximum lag or a deadline become more expensive.
     """
     # A mode that fits only before the recurring breaks begin may find no start: avoid it if we can.

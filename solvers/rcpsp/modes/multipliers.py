@@ -1,4 +1,4 @@
-"""Proofs for the weighted tardiness: Lagrange multipliers by subgradient steps, then trees."""
+"""Time-indexed Lagrange multipliers by subgradient steps; for the weighted tardiness also trees."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -7,7 +7,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp import tardiness, tree
-from planner.models.rcpsp.certificate import TardinessProof
+from planner.models.rcpsp.certificate import Lagrangian, OverrunProof, TardinessProof
 from planner.models.rcpsp.prices import no_prices
 from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.tardiness import SCALE, Multipliers, Relaxation
@@ -19,6 +19,8 @@ _MEMORY = 0.7
 """Share of the last direction in the next one; it damps the zigzag of subgradients."""
 _PATIENCE = 15
 """Steps without a better bound after which the step length shrinks."""
+_CLEAR = 0.1
+"""A bound that stays positive when the multipliers are rounded."""
 
 
 def without_resources(project: Project) -> Proved:
@@ -38,6 +40,38 @@ def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], b
     """Return the best bound within some `steps`, which aim at a plan with the ends `end` (n,)."""
     target = project.value(end)
     horizon = min(int(end.max()), tardiness.longest_horizon(project))
+    proof = TardinessProof(**dict(_ascend(project, horizon, target, target - 0.9, steps, stop)))
+    if not tardiness.is_shaped(project, proof):
+        return without_resources(project)
+    return tardiness.proved(project, proof, 0), proof
+
+
+def overruns(
+    project: Project, floor: int, ceiling: int, steps: int, stop: Callable[[], bool]
+) -> Iterator[OverrunProof]:
+    """Yield refutations of ever later horizons from `floor` on and below `ceiling`."""
+    ceiling = min(ceiling, tardiness.longest_horizon(project) + 1)
+    target = 0.6 * project.duration.mean()
+    while floor < ceiling and not stop():
+        # A success ends early and a failure does not, so that small steps are cheaper.
+        horizon = (3 * floor + ceiling) // 4
+        proof = OverrunProof(**dict(_ascend(project, horizon, target, _CLEAR, steps, stop)))
+        if tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof):
+            floor = horizon + 1
+            yield proof
+        else:
+            ceiling = horizon
+
+
+def _ascend(
+    project: Project,
+    horizon: int,
+    target: float,
+    enough: float,
+    steps: int,
+    stop: Callable[[], bool],
+) -> Lagrangian:
+    """Return the best multipliers of some steps towards the bound `target` (Polyak's rule)."""
     kept = _tightest_forest(project)
     relaxation = Relaxation(project, horizon, kept)
     capacity = np.maximum(project.capacity, 1)
@@ -45,7 +79,7 @@ def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], b
     # Each constraint is divided by a typical violation, so that one step length suits all.
     size = np.r_[
         np.tile(capacity[renewable], horizon),
-        capacity[~renewable] / math.sqrt(len(end)),
+        capacity[~renewable] / math.sqrt(len(project.first)),
         np.full(len(project.arcs), 2 * project.duration.mean() + 1),
     ]
     cuts = [horizon * int(renewable.sum()), len(size) - len(project.arcs)]
@@ -61,7 +95,7 @@ def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], b
             best, best_prices, stalled = value, prices, 0
         elif stalled % _PATIENCE == 0:
             length *= 0.6
-        if best > target - 0.9 or length < 1e-3 or stop():
+        if best > enough or length < 1e-3 or stop():
             break
         excess = _excess(project, relaxation, cost, horizon) / size
         direction = _MEMORY * direction + (1 - _MEMORY) * excess
@@ -71,10 +105,7 @@ def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], b
         step = length * (target - value) / float(np.square(direction).sum())
         prices = np.maximum(prices + (1 - _MEMORY) * step * direction / size, 0)
     periods, budgets, arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
-    proof = TardinessProof(periods=periods, horizon=horizon, budgets=budgets, arcs=arcs, kept=kept)
-    if not tardiness.is_shaped(project, proof):
-        return without_resources(project)
-    return tardiness.proved(project, proof, 0), proof
+    return Lagrangian(periods=periods, horizon=horizon, budgets=budgets, arcs=arcs, kept=kept)
 
 
 def by_trees(

@@ -18,6 +18,7 @@ from planner.models.rcpsp.certificate import (
     BoundsCertificate,
     DemandCertificate,
     ExcludedCertificate,
+    PartCertificate,
     PricesProof,
     Proof,
 )
@@ -29,6 +30,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
 from planner.solvers.rcpsp.answers import impossible
+from planner.solvers.rcpsp.cycle_structures import structures
 from planner.solvers.rcpsp.modes import multipliers
 from planner.solvers.rcpsp.modes.generation import improving, left_shifted, path_of_cheapest
 from planner.solvers.rcpsp.modes.model import Programme, breaks_met
@@ -39,8 +41,12 @@ _TREES = 40_000_000
 """Work on trees, in `tree.effort`: about half a second."""
 _WORK_PER_STEP = 100_000
 """Work on trees for each subgradient step that precedes them."""
+_WIDE = 1.05
+"""Ratio of makespan and verified bound from which multipliers for every period are sought."""
 _SMALL = 15
 """Activities up to which a short tree is tried first; it saves loading the solvers."""
+_MEDIUM = 50
+"""Activities up to which one CP-SAT worker often closes a project."""
 _LARGE = 400
 """Activities above which prices of resources come first, and schedules before CP-SAT."""
 _BREAKS = 2_000_000
@@ -94,15 +100,9 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         note = f"The modes overlap too many breaks for {_NAME}; schedules were only sampled."
         answer = replace(search.answer(), notes=(note,))
         return answer if search.is_closed() else replace(answer, stopped_by=run.stopping())
-    search.find_first()
-    if not is_large or search.plan is None:
-        search.improve(0.25, **_SINGLE)
-    if not search.is_closed():
-        search.sample(6 * len(project.first), 0.2)
-        search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
-        workers = run.budget.workers or min(8, max(2, os.cpu_count() or 2))
-        few = {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
-        search.improve(1.0, num_workers=workers, **few)
+    if search.plan is None and (none := _part_without_plan(instance, search.until(0.3))):
+        return none
+    _alternate(search, project, prices, run.budget.workers)
     if search.floor > project.worst:
         proof = Trees(project, prices, search.until(0.4)).refute(project.horizon, _TREES)
         if proof is None:
@@ -110,7 +110,28 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         return Answer(certificate=ExcludedCertificate(proof=proof), infeasible=True)
     if search.is_closed():
         search.certify(prices, 0.4)
+        search.relax(0.1)
     return search.answer()
+
+
+def _alternate(
+    search: "_Search", project: Project, prices: PricesProof, workers: int | None
+) -> None:
+    """Run one CP-SAT worker, sampling, the bounds, then all workers, while a gap remains."""
+    count = len(project.first)
+    search.find_first()
+    if count <= _LARGE or search.plan is None:
+        search.improve(0.25 if count <= _MEDIUM else 0.1, **_SINGLE)
+    if search.is_closed():
+        return
+    # The larger the project, the less CP-SAT gains in the same time, for plan and bound alike.
+    size = min(1.0, count / (2 * _MEDIUM))
+    search.sample(10 * count, max(0.2, 0.4 * size))
+    search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
+    search.relax(0.3 * size)
+    workers = workers or min(8, max(2, os.cpu_count() or 2))
+    few = {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
+    search.improve(1.0, num_workers=workers, **few)
 
 
 def excluded(project: Project) -> Answer | None:
@@ -120,6 +141,20 @@ def excluded(project: Project) -> Answer | None:
         certificate = DemandCertificate(activity=activity, resource=resource)
         return Answer(certificate=certificate, infeasible=True)
     return impossible(project.anchored)
+
+
+def _part_without_plan(instance: Rcpsp, stop: Callable[[], bool]) -> Answer | None:
+    """Return the answer where a small cycle structure has no plan; its horizon is short."""
+    count = len(instance.activities)
+    for structure in sorted(structures(instance.view), key=len):
+        members = structure[structure < count]  # Without the origin of time windows.
+        if len(structure) > 1 and len(members) <= min(_SMALL, count - 1) and not stop():
+            part = instance.part(members.tolist())
+            proof = Trees(part, no_prices(part), stop).refute(part.horizon, _TREES // 4)
+            if proof is not None:
+                certificate = PartCertificate(members=members, proof=proof)
+                return Answer(certificate=certificate, infeasible=True)
+    return None
 
 
 class _Search:
@@ -237,6 +272,15 @@ class _Search:
             self.prove(proof.horizon + 1, proof)
         if self._proved[0] < self._ceiling and not is_over():
             self.prove(*best_bound(self._project.anchored, self._ceiling))
+
+    def relax(self, share: float) -> None:
+        """Raise the bound on the makespan by multipliers for every period."""
+        floor = self._proved[0]
+        if self.plan is None or self._project.minimises_tardiness or self._ceiling < _WIDE * floor:
+            return
+        steps, is_over = _TREES // _WORK_PER_STEP, self.until(share)
+        for proof in multipliers.overruns(self._project, floor, self._ceiling, steps, is_over):
+            self.prove(proof.horizon + 1, proof)
 
     def _certify_tardiness(self, end: IntArray, work: int, is_over: Callable[[], bool]) -> None:
         if self._proved[0] >= self._ceiling:

@@ -47,9 +47,7 @@ class Serial:
         arcs = project.arcs[:, [1, 0, 2, 3]] if backwards else project.arcs
         closes_cycle = _closes_cycle(project)
         self.is_reversible = not (
-            closes_cycle.any()
-            or project.dates.has_windows
-            or project.minimises_tardiness
+            closes_cycle.any() or project.dates.has_windows or project.minimises_tardiness
         )
         """Whether a schedule can be pushed to its end and back without harm."""
         self._entering: list[list[list[int]]] = [[] for _ in project.first]
