@@ -2,7 +2,8 @@
 
 Values are measured on the tokens planned for, with replicas sharing tokens evenly. A lead over EPLB
 that is smaller than the sampling noise does not carry over: on held-out independent top-1 tokens
-the two tie.
+the two tie. Between nodes a token costs 9 times as much as within one. The cases on text use
+OLMoE's published transitions between layers 0, 7 and 15, if `PLANNER_DATA` has them.
 
 Only the NumPy code of vLLM's EPLB is run, from an installed `vllm` or the wheel that `VLLM_WHEEL`
 names. `eplb` is our reimplementation; like the original it may put two replicas on one GPU, which
@@ -23,7 +24,7 @@ import numpy as np
 from scipy import sparse
 
 import planner as pl
-from benchmarks.driver import Case, Figure
+from benchmarks.driver import DATA, Case, Figure
 from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.samples import synthetic_trace
@@ -32,7 +33,7 @@ from planner.solvers.expert_placement.load import balance
 from planner.solvers.expert_placement.traffic.chain import Chain, dealt
 
 LIMIT = 20.0
-"""Seconds for ExFlow's programme."""
+"""Seconds for ExFlow's programme, and for ours on recorded routing."""
 SHORT = 5.0
 """Seconds for it and for ours in a quick run."""
 MODELS = {
@@ -42,6 +43,15 @@ MODELS = {
     "DeepSeek": (58, 256, 32, {}),
 }
 """Layers, experts, GPUs, and the arguments of the generator."""
+NODES = {"Qwen3": 2, "DeepSeek": 4}
+"""Nodes of the cases with two levels."""
+TWO_LEVELS = 60.0
+"""Seconds for these cases."""
+BEST_KNOWN = {
+    "c4": {4: 195163, 8: 250755, 16: 294185, 32: 328175},
+    "github": {4: 106281, 8: 169785, 16: 237287, 32: 291407},
+}
+"""The least affinity costs that our earlier searches found on OLMoE's counts, by text and GPUs."""
 POLICY = "vllm/distributed/eplb/policy/default.py"
 
 
@@ -64,6 +74,13 @@ def cases(*, quick: bool) -> Iterator[Case]:
             chain: Any = pl.load(
                 head | fields | {"runtime_model": "context_coherent"}, folder=Path(folder)
             )
+            if name in NODES and not quick:
+                topology = {"gpus": gpus, "nodes": NODES[name], "inter_node_cost": 9}
+                fields |= {"topology": topology, "runtime_model": "context_coherent"}
+                nested = pl.load(head | fields, folder=Path(folder))
+                ours = {"topoplan": functools.partial(_solve, nested, "auto", TWO_LEVELS)}
+                label = f"{name} affinity, {NODES[name]} nodes"
+                yield Case(label, size, ours | _methods(nested, "contiguous"))
         for nodes in (1, 4) if name == "DeepSeek" else (1,):
             instance = pl.load(
                 head
@@ -89,6 +106,35 @@ def cases(*, quick: bool) -> Iterator[Case]:
             "METIS + repair": functools.partial(_metis, chain),
         }
         yield Case(f"{name} affinity", size, contenders | _methods(chain, "contiguous", "random"))
+    if not quick:
+        yield from _recorded()
+
+
+def _recorded() -> Iterator[Case]:
+    """Yield the cases on OLMoE's published transitions, if `PLANNER_DATA` has them."""
+    path = DATA / "expert_placement" / "real_routing_counts.npz"
+    if not path.is_file():
+        return
+    arrays = np.load(path)
+    for text, costs in BEST_KNOWN.items():
+        counts = [arrays[f"olmoe_{text}_top1_{pair}"].tolist() for pair in ("L0_L7", "L7_L15")]
+        for gpus, cost in costs.items():
+            instance = pl.load(
+                {
+                    "problem": "expert_placement",
+                    "schema_version": 1,
+                    "name": text,
+                    "topology": {"gpus": gpus},
+                    "workload": {"transitions": counts},
+                    "objective": "affinity",
+                    "runtime_model": "context_coherent",
+                }
+            )
+            contenders = {
+                "topoplan": functools.partial(_solve, instance, "auto", LIMIT),
+                "best known": functools.partial(Figure, cost, is_timed=False),
+            }
+            yield Case(f"OLMoE affinity, {text} text", f"3 x 64, {gpus} GPUs", contenders)
 
 
 def _methods(instance: Any, *names: str) -> dict[str, Any]:

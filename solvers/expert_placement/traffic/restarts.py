@@ -17,6 +17,8 @@ from planner.solvers.expert_placement.traffic.chain import Chain, dealt
 from planner.solvers.expert_placement.traffic.links import kicked, link_cost, relieved
 
 SWEEPS = 60
+FEW_SWEEPS = 6
+"""Of the further starts of a small chain: long annealing leads to the same few local optima."""
 KICKS = 4000
 """Of one round of the iterated local search, at most."""
 RECOVERY = 80
@@ -28,7 +30,7 @@ AGREEING = 4
 def searched(view: View, chain: Chain, start: IntArray, factor: float, run: Run) -> IntArray:
     """Return the best of several annealed starts, improved; `start` keeps the caps and pins."""
     rng = run.rng("chain")
-    best = _best_start(view, chain, start, factor, rng, run)
+    best = _best_start(view, chain, start, factor, SWEEPS, rng, run)
     return _kicked(view, chain, min(best, start, key=_cost(view, chain)), factor, rng, run)
 
 
@@ -42,12 +44,13 @@ def further_homes(view: View, chain: Chain, best: IntArray, run: Run) -> Iterato
     cost = _cost(view, chain)
     least = cost(best)
     is_small = RECOVERY * view.layers * view.gpus <= 2 * KICKS
+    sweeps = FEW_SWEEPS if is_small else SWEEPS
     agreeing = 0
     gains = True
     for turn in itertools.count():
         is_fresh = turn % 2 == 0 and (is_small or not gains)
-        home = _best_start(view, chain, best, 0.25, rng, run) if is_fresh else best.copy()
-        home = _kicked(view, chain, home, 0.5 if is_small else 1.0, rng, run)
+        home = _best_start(view, chain, best, 0.5, sweeps, rng, run) if is_fresh else best.copy()
+        home = _kicked(view, chain, home, 0.35 if is_small else 1.0, rng, run)
         found = cost(home)
         is_tie = math.isclose(found, least, rel_tol=1e-12)
         gains = found < least and not is_tie
@@ -66,7 +69,13 @@ def _cost(view: View, chain: Chain) -> Callable[[IntArray], float]:
 
 
 def _best_start(
-    view: View, chain: Chain, start: IntArray, factor: float, rng: np.random.Generator, run: Run
+    view: View,
+    chain: Chain,
+    start: IntArray,
+    factor: float,
+    sweeps: int,
+    rng: np.random.Generator,
+    run: Run,
 ) -> IntArray:
     """Return the best of some annealed homes; layers of `start` replace those above the cap."""
     size = view.layers * view.width
@@ -77,11 +86,11 @@ def _best_start(
         if found and run.stopping():
             break
         if attempt % 2:
-            home = chain.annealed(SWEEPS, rng, run)
+            home = chain.annealed(sweeps, rng, run)
         elif can_stage:
-            home = _staged(view, chain, rng, run)
+            home = _staged(view, chain, sweeps, rng, run)
         else:
-            home = replace(chain, allowed=None).annealed(SWEEPS, rng, run)
+            home = replace(chain, allowed=None).annealed(sweeps, rng, run)
         if chain.allowed is not None:
             home = _pinned(view, chain, home)
         for layer, cap in enumerate(chain.caps or ()):
@@ -90,8 +99,8 @@ def _best_start(
             home[layer] = start[layer] if kept is None else kept
         found.append(chain.descend(home, run))
     if view.fields.objective == "max_link":
-        sweeps = max(round(factor * min(30_000 / size, 10)), 1)
-        found = [relieved(chain, home, sweeps, run) for home in found]
+        passes = max(round(factor * min(30_000 / size, 10)), 1)
+        found = [relieved(chain, home, passes, run) for home in found]
     return min(found, key=_cost(view, chain))
 
 
@@ -121,13 +130,13 @@ def _pinned(view: View, chain: Chain, home: IntArray) -> IntArray:
     return home
 
 
-def _staged(view: View, chain: Chain, rng: np.random.Generator, run: Run) -> IntArray:
+def _staged(view: View, chain: Chain, sweeps: int, rng: np.random.Generator, run: Run) -> IntArray:
     """Return homes from a placement on nodes, and then one on the GPUs of each node."""
     outer, gpus = Chain.uniform(chain.counts, view.nodes), view.gpus // view.nodes
-    node = outer.descend(outer.annealed(SWEEPS, rng, run), run)
+    node = outer.descend(outer.annealed(sweeps, rng, run), run)
     home, layer = np.empty_like(node), np.arange(view.layers)[:, None]
     for each in range(view.nodes):
         own = np.nonzero(node == each)[1].reshape(view.layers, -1)
         counts = chain.counts[layer[:-1, None], own[:-1, :, None], own[1:, None]]
-        home[layer, own] = each * gpus + Chain.uniform(counts, gpus).annealed(SWEEPS, rng, run)
+        home[layer, own] = each * gpus + Chain.uniform(counts, gpus).annealed(sweeps, rng, run)
     return home
