@@ -25,7 +25,7 @@ from planner.solvers.expert_placement.traffic.chain import Chain, dealt, rounded
 from planner.solvers.expert_placement.traffic.fan_out import partitioned
 from planner.solvers.expert_placement.traffic.restarts import further_homes, searched
 
-FIRST_SEARCH = 0.35
+FIRST_SEARCH = 0.7
 """Share of a time limit that the search may take before the bounds."""
 STALE_SWEEPS = 5
 """Sweeps over all layers without a gain after which the search for `fan_out` ends."""
@@ -81,7 +81,7 @@ def _along_chain(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -
     has_choice = view.layers > 1 and view.gpus > 1
     if has_choice:
         home = searched(single, chain, home, effort(run), part)
-    stopped = stopped or part.stopping()
+    stopped = stopped or part.stopping() or part.ended_by
     answer = _bounded(view, answer_with(home), sdp, run)
     answer = replace(answer, stopped_by=stopped or answer.stopped_by)
     if not has_choice:
@@ -144,7 +144,7 @@ def _without_copies(view: View) -> View:
     return replace(single, slots=view.slots) if pin_shortage(single) else single
 
 
-def _share(run: Run, share: float) -> Run:
+def _share(run: Run, share: float) -> Part:
     left = run.remaining()
     return Part(run, None if left is None else share * left)
 
@@ -173,11 +173,11 @@ def _within_cap(view: View, run: Run) -> IntArray | Answer:
 
 def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> Answer:
     proof = FanOutCertificate(bound=fan_out_bound(view))
-    steps = int(effort(run) * np.clip(4000 // view.layers, view.width // 2, 8 * view.width))
+    usual_steps = int(np.clip(4000 // view.layers, view.width // 2, 8 * view.width))
     allowed = slot_mask(view)
     rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
 
-    def sweep() -> Answer:
+    def sweep(steps: int) -> Answer:
         stopped = None
         for layer, rng in enumerate(rngs):
             if run.stopping():
@@ -194,10 +194,10 @@ def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> An
         stale = 0
         while stale < STALE_SWEEPS:
             before = home.copy()
-            yield sweep()
+            yield sweep(usual_steps)
             stale = stale + 1 if (home == before).all() else 0
 
-    answer = sweep()
+    answer = sweep(int(effort(run) * usual_steps))
     run.report("search", answer=answer, bound=proof.bound)
     return _continued(answer, sweeps(), run)
 
