@@ -11,7 +11,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.proofs.peaks import slot_weights
 from planner.models.expert_placement.view import View
-from planner.solvers.contract import Part, Run
+from planner.solvers.contract import Run
 from planner.solvers.expert_placement.labels import Symmetry
 from planner.solvers.expert_placement.traffic.chain import Chain, dealt
 from planner.solvers.expert_placement.traffic.links import kicked, link_cost, relieved
@@ -33,8 +33,7 @@ def searched(view: View, chain: Chain, start: IntArray, factor: float, run: Run)
     best = _best_start(view, chain, start, factor, SWEEPS, rng, run)
     best = min(best, start, key=_cost(view, chain))
     # Kicks gain less than the bounds do, and can go on after them.
-    left = run.remaining()
-    return _kicked(view, chain, best, factor, rng, Part(run, None if left is None else left / 3))
+    return _kicked(view, chain, best, factor, rng, run.part(1 / 3))
 
 
 def further_homes(view: View, chain: Chain, best: IntArray, run: Run) -> Iterator[IntArray]:

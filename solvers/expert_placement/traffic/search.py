@@ -70,10 +70,10 @@ def _along_chain(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -
         placed = relabelled(view, _copied(view, placed) if view.has_copies else placed)
         return replace(answer_of(view, placed), notes=(_SHRUNK,) * shrinks)
 
-    part, stopped = _share(run, FIRST_SEARCH), None
+    part, stopped = run.part(FIRST_SEARCH), None
     counts = view.profile.transitions
     if shrinks:
-        early = _share(part, 0.5)
+        early = part.part(0.5)
         counts = np.array([each if early.stopping() else shrunk(each) for each in counts])
         stopped = early.stopping()
     counts = levels(single)[0].padded(counts)
@@ -95,13 +95,13 @@ def _bounded(view: View, answer: Answer, sdp: bool | None, run: Run) -> Answer:
         "search", answer=replace(answer, certificate=Windows(view, Part(run, 0)).certificate())
     )
     # The eigenvalues are computed here, for the certificate, and in its re-check.
-    part = _share(run, 0.35)
+    part = run.part(0.35)
     windows = Windows(view, part)
     stopped, begun = part.stopping(), run.elapsed()
     proof = windows.certificate()
     run.reserve += run.elapsed() - begun
     run.report("bound", answer=replace(answer, certificate=proof), bound=proof.bound)
-    part = _share(run, 0.6)
+    part = run.part(0.6)
     if sdp is not False and (answer.objective or 0) > proof.bound * (1 + run.budget.gap):
         if windows.tighten(part, at_any_size=bool(sdp)):
             begun = run.elapsed()
@@ -132,7 +132,7 @@ def drafted(view: View, run: Run) -> IntArray:
     """Return [L, G, c] for `affinity` after a few sweeps, heedless of the load cap."""
     counts = levels(_without_copies(view))[0].padded(view.profile.transitions)
     chain = Chain(counts, view.distance, Symmetry([]))
-    placed = into_slots(view, rounded(chain.shares(6, run.rng("draft"), _share(run, 0.25))))
+    placed = into_slots(view, rounded(chain.shares(6, run.rng("draft"), run.part(0.25))))
     return _copied(view, placed) if view.has_copies else placed
 
 
@@ -142,11 +142,6 @@ def _without_copies(view: View) -> View:
     single = replace(view, slots=-(-view.experts // view.gpus), has_copies=False)
     # Pins may need the slots of the replicas on some GPUs.
     return replace(single, slots=view.slots) if pin_shortage(single) else single
-
-
-def _share(run: Run, share: float) -> Part:
-    left = run.remaining()
-    return Part(run, None if left is None else share * left)
 
 
 def _within_cap(view: View, run: Run) -> IntArray | Answer:
@@ -182,7 +177,7 @@ def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> An
         for layer, rng in enumerate(rngs):
             if run.stopping():
                 break
-            part = _share(run, 1 / (view.layers - layer + 1))
+            part = run.part(1 / (view.layers - layer + 1))
             cap = caps[layer] if caps else None
             pins = None if allowed is None else allowed[layer]
             home[layer] = partitioned(view, layer, home[layer], cap, pins, steps, rng, part)
