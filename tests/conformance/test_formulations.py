@@ -17,6 +17,9 @@ kinds = pytest.mark.parametrize(
 TEMPLATE_CHANGES = {
     # Only per-layer shardings have a model.
     "hierarchical_sharding": {"policy.mixed": True},
+    # One layer each: a solver alone needs too long to prove the optimum of all layers together.
+    "expert_placement": {"model.layers": 1, "workload.loads": [[61, 8, 35, 17, 44, 23, 12, 50]]},
+    "operator_sharding": {"model": {"base": "llama-3-8b", "layers": 1}},
 }
 GAP = 1e-4
 """HiGHS's default relative gap."""
