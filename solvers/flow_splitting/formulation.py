@@ -70,8 +70,9 @@ def _build(instance: FlowSplitting) -> Formulation:
 
     view, ways = instance.view, _way_names(instance)
     # Lower bounds stay valid when constraints are added, and keep the coefficients near one.
+    # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
     floors = [
-        max(proof.value, nic_time(view, step) or 0.0)
+        float(f"{max(proof.value, nic_time(view, step) or 0.0):.12g}")
         for step, proof in zip(view.steps, simple_proofs(view), strict=True)
     ]
     problem = LpProblem("flows")
