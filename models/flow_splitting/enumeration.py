@@ -14,10 +14,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.errors import SpentError
 from planner.models.base.rounding import COMBINATORIAL, lower
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.proofs.degree import degree_bound
-from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
+from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.flow_splitting.timing import nic_time
 from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
 from planner.models.flow_splitting.view import View
@@ -209,7 +210,7 @@ class _Links:
         """Return the links of each path; none where there are too many to list."""
         try:
             found = list(itertools.islice(self._find(source, target), MOST_PATHS + 1))
-        except SearchEndedError:
+        except SpentError:
             return []
         return found if len(found) <= MOST_PATHS else []
 

@@ -238,7 +238,7 @@ class Portfolio:
         """Schedule each cycle structure alone, the small ones first, and join them."""
         best, view = self._best, self._view
         parts, within = cycle_structures.structures(view), np.zeros(view.activities, np.int64)
-        step = Part(self._run, self._seconds(0.6, 60.0))
+        step = self._run.part(0.6, 60.0)
         for members in sorted((each for each in parts if len(each) > 1), key=len):
             part = view.among(members)
             built = cpsat_model.shortest(part, 0, longest(part))

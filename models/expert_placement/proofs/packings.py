@@ -8,9 +8,10 @@ from collections.abc import Callable
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.errors import SpentError
 from planner.models.expert_placement.proofs.peaks import experts_of, group_deals, slot_weights
 from planner.models.expert_placement.proofs.pinned import distinct_rows
-from planner.models.expert_placement.proofs.replica_sets import GaveUpError, RuleSearch, are_few
+from planner.models.expert_placement.proofs.replica_sets import RuleSearch, are_few
 from planner.models.expert_placement.view import BoolArray, View
 
 SLOTS = 32
@@ -62,7 +63,7 @@ class _Search:
                 for chosen in choose(able, copies):
                     self.steps += 1
                     if self.steps > STEPS:
-                        raise GaveUpError
+                        raise SpentError
                     after = list(gpus)
                     for at in chosen:
                         room, free, kind = after[at]
@@ -106,7 +107,7 @@ def can_pack(view: View, layer: int, most: float) -> bool | None:
         try:
             fits = functools.cache(search(view, weights, most).fits)
             return any(all(map(fits, map(tuple, deal), by_node)) for deal in deals.tolist())
-        except GaveUpError:
+        except SpentError:
             return None
 
     if view.planning_rule is None:

@@ -7,16 +7,13 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import SpentError
 from planner.models.expert_placement.view import View
 
 MOST_SETS = 10_000
 """Replica sets of all experts of a layer up to which they are listed."""
 STEPS = 20_000
 """Partial placements of a layer after which the search gives up: about a second."""
-
-
-class GaveUpError(Exception):
-    """The steps of a search are used up."""
 
 
 def most_replicas(view: View) -> int:
@@ -69,7 +66,7 @@ def _in_any_order(replicas: IntArray, shares: FloatArray) -> tuple[IntArray, Flo
         found |= new
         pending += new
         if len(found) > MOST_SETS:
-            raise GaveUpError
+            raise SpentError
     table = np.array(sorted(found))
     return table[:, :, 0].astype(np.int64), table[:, :, 1]
 
@@ -79,7 +76,7 @@ class RuleSearch:
 
     The `relaxed` search lets the shares of a replica set fall on any GPUs. That makes GPUs
     interchangeable and the search far shorter, but only its "no" holds under the rule.
-    Raises `GaveUpError`.
+    Raises `SpentError`.
     """
 
     def __init__(
@@ -103,7 +100,7 @@ class RuleSearch:
             self.sets.append((replicas, weight * shares))
 
     def fits(self, experts: tuple[int, ...], gpus: tuple[tuple[float, int], ...]) -> bool:
-        """Return whether the experts can fill GPUs (speed and kind); raises `GaveUpError`."""
+        """Return whether the experts can fill GPUs (speed and kind); raises `SpentError`."""
         order = sorted(experts, key=lambda expert: -self.weights[expert])
         weights = [*self.weights[order], 0.0]
 
@@ -129,7 +126,7 @@ class RuleSearch:
             for way in np.flatnonzero(is_open):
                 self.steps += 1
                 if self.steps > STEPS:
-                    raise GaveUpError
+                    raise SpentError
                 useful_room = rooms[way] * (frees[way] > 0)
                 after = zip(useful_room.tolist(), frees[way].tolist(), strict=True)
                 # The order of the GPUs matters only while an expert can still be replicated.

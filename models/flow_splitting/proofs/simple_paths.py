@@ -2,14 +2,11 @@
 
 from collections.abc import Iterator
 
+from planner.models.base.errors import SpentError
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 MOST_STEPS = 1_000_000
 """Arcs looked at by one search, all its pairs together; about a second."""
-
-
-class SearchEndedError(Exception):
-    """The search has used up its steps."""
 
 
 class SimplePaths:
@@ -30,7 +27,7 @@ class SimplePaths:
         self._steps = 0
 
     def between(self, source: int, target: int) -> Iterator[tuple[int, ...]]:
-        """Yield the arcs of each path; raises `SearchEndedError` when the steps are used up."""
+        """Yield the arcs of each path; raises `SpentError` when the steps are used up."""
         stack: list[tuple[int, tuple[int, ...], frozenset[int]]] = [
             (source, (), frozenset([source]))
         ]
@@ -51,7 +48,7 @@ class SimplePaths:
             tails = self._entering[waiting.pop()]
             self._steps += 1 + len(tails)
             if self._steps > MOST_STEPS:
-                raise SearchEndedError
+                raise SpentError
             fresh = [tail for tail in tails if tail not in visited and tail not in found]
             found.update(fresh)
             waiting += dict.fromkeys(fresh)

@@ -17,7 +17,7 @@ from planner.models.expert_placement.proofs.peaks import (
     load_bound,
 )
 from planner.models.expert_placement.view import View
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.answers import answer_of, effort, method, switch
 from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load.greedy import eplb, pick
@@ -44,8 +44,8 @@ def quick(view: View, run: Run) -> Answer:
 def solve(view: View, run: Run) -> Answer:
     """Return the placement of `quick`, improved by local search."""
     turns, proof = int(TURNS * effort(run)), counted_proof(view)
-    left, steadies = run.remaining(), _steadies(view, run)
-    part = Part(run, None if left is None else left * (0.3 if view.counts_moves else 0.85))
+    steadies = _steadies(view, run)
+    part = run.part(0.3 if view.counts_moves else 0.85)
     placed = best = searched_placement(view, turns, part)
     if steadies and not part.stopping():
         rounds = turns * min(view.gpus, 32) // 32

@@ -20,7 +20,7 @@ from planner.models.expert_placement.proofs.packings import is_least
 from planner.models.expert_placement.proofs.peaks import least_peaks, load_bound
 from planner.models.expert_placement.proofs.replica_sets import most_replicas, replica_sets
 from planner.models.expert_placement.view import View
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.expert_placement.answers import NO_DEAL, method
 from planner.solvers.expert_placement.labels import relabelled
@@ -48,14 +48,14 @@ def solve(view: View, run: Run) -> Answer:
         blocks = [list(range(view.layers))]
     word, outcomes = float(proofs.least.sum()), []
     is_placed = np.full(view.layers, first.plan is not None)
-    whole = Part(run, PATIENCE) if run.remaining() is None else run
+    whole = run.part(seconds=PATIENCE) if run.remaining() is None else run
     for done, layers in enumerate(blocks):
         if whole.stopping():
             break
         programme = Programme(view, layers, proofs.least, is_whole=has_whole_loads(view, layers))
         known = proofs.least[layers].sum()
-        share = min(0.9, 2 / (len(blocks) - done + 1)) * (whole.remaining() or 0.0)
-        outcomes.append(outcome := programme.solve(Part(whole, share)))
+        share = min(0.9, 2 / (len(blocks) - done + 1))
+        outcomes.append(outcome := programme.solve(whole.part(share)))
         if outcome.status is Status.INFEASIBLE and first.plan is None:
             return Answer(infeasible=True, solver=outcome.backend, notes=first.notes)
         word += max((outcome.bound or 0.0) / programme.scale - known, 0.0)

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.view import View
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.expert_placement.answers import answer_of, method
@@ -26,17 +26,17 @@ PATIENCE = 60.0
 def solve(view: View, run: Run) -> Answer:
     """Return the best placement that the solver finds from the contiguous one."""
     left, counts = run.remaining(), view.profile.transitions
-    whole, layer = Part(run, PATIENCE if left is None else left), np.arange(view.layers)[:, None]
+    whole, layer = run.part(seconds=left or PATIENCE), np.arange(view.layers)[:, None]
     home = np.tile(np.arange(view.experts) // view.slots, (view.layers, 1))
     run.report("build", answer=answer_of(view, into_slots(view, home)))
     sizes, node, outcomes = np.bincount(view.node), view.node[home], []
     if view.nodes > 1:
-        node, outcome = _partition(counts, node[0], Part(whole, (whole.remaining() or 0) / 2))
+        node, outcome = _partition(counts, node[0], whole.part(0.5))
         outcomes.append(outcome)
     for each, gpus in enumerate(sizes):
         own = np.nonzero(node == each)[1].reshape(view.layers, -1)
         inner = counts[layer[:-1, None], own[:-1, :, None], own[1:, None]]
-        part = Part(whole, 0.9 * (whole.remaining() or 0) / (view.nodes - each))
+        part = whole.part(0.9 / (view.nodes - each))
         gpu, outcome = _partition(inner, np.arange(gpus).repeat(view.slots), part)
         home[layer, own] = sizes[:each].sum() + gpu
         outcomes.append(outcome)

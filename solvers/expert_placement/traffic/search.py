@@ -14,7 +14,7 @@ from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.proofs.shortage import overload
 from planner.models.expert_placement.proofs.staying import fan_out_bound, levels
 from planner.models.expert_placement.view import View, holdings
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.answers import answer_of, effort, impossible, method, switch
 from planner.solvers.expert_placement.labels import Symmetry, relabelled
 from planner.solvers.expert_placement.load import swaps
@@ -92,7 +92,8 @@ def _along_chain(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -
 def _bounded(view: View, answer: Answer, sdp: bool | None, run: Run) -> Answer:
     """Return the answer with the window bounds; `sdp` is the option."""
     run.report(
-        "search", answer=replace(answer, certificate=Windows(view, Part(run, 0)).certificate())
+        "search",
+        answer=replace(answer, certificate=Windows(view, run.part(seconds=0)).certificate()),
     )
     # The eigenvalues are computed here, for the certificate, and in its re-check.
     part = run.part(0.35)

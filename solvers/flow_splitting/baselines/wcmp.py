@@ -29,7 +29,7 @@ from planner.solvers.flow_splitting.baselines.ecmp import whole_option
 from planner.solvers.flow_splitting.baselines.wcmp_limits import GROUP, TABLE
 from planner.solvers.flow_splitting.delegate import as_auto
 from planner.solvers.flow_splitting.routed.moves import deal, hashed, relieve
-from planner.solvers.flow_splitting.routed.search import CLOSE, PIECES, within
+from planner.solvers.flow_splitting.routed.search import CLOSE, PIECES
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
@@ -50,7 +50,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         if len(source):
             alone = (Step(step.label, 1, routes.flows),)
             free = replace(view, fabric=bundled, steps=alone, limits=None)
-            ideal = as_auto(instance, free, within(run, 0.5 / len(view.steps)))
+            ideal = as_auto(instance, free, run.part(0.5 / len(view.steps)))
             for proof in getattr(ideal.certificate, "steps", ()):
                 proofs[number] = (
                     proof if proof.value > proofs[number].value * CLOSE else proofs[number]

@@ -15,7 +15,7 @@ from planner.models.flow_splitting.enumeration import step_bound
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
-from planner.solvers.contract import Answer, Part, Run, StopReason
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.flow_splitting.answer import answer_for, certificate_for, unreachable_answer
 from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs import cut_search, greedy_paths
@@ -74,12 +74,6 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     return run.better(search.answer(is_final=True), search.claim)
 
 
-def _part(run: Run, share: float) -> Run:
-    """Return a run that has a share of the time that is left."""
-    left = run.remaining()
-    return Part(run, None if left is None else share * left)
-
-
 class _Search:
     """The best cuts and the best bound so far."""
 
@@ -94,7 +88,7 @@ class _Search:
         """Whether the claim is only the solver's word."""
         self.stopped_by: StopReason | None = None
         self.claim = self.proof.value
-        flow = FlowSearch(view, network, _part(run, SHARE), start)
+        flow = FlowSearch(view, network, run.part(SHARE), start)
         flow.improve(reports=False)
         self.backends |= flow.generation.master.backends
         self._learn(flow.proof())
@@ -153,7 +147,7 @@ class _Search:
     def recreate(self) -> None:
         """Take flows out and put them back, for most of the time there is."""
         tries = TRIES if self.run.budget.time_limit is None else math.inf
-        rng, part = self.run.rng("equal paths"), _part(self.run, MOST_OF_IT)
+        rng, part = self.run.rng("equal paths"), self.run.part(MOST_OF_IT)
         for _ in cut_search.recreate(self.routing, self.floor, part, rng, tries):
             self.run.report("ruin and recreate", answer=self.answer())
         self.stopped_by = self.stopped_by or part.stopping()

@@ -8,7 +8,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import (
     answer_for,
     certificate_for,
@@ -76,7 +76,7 @@ def opening(instance: FlowSplitting, run: Run) -> Answer | None:
         return None
     if (fabric := clos_of(view)) is not None:
         clos, cut = fabric
-        plan = route_clos(view, clos, cut.value, Part(run, HASTE)).whole()
+        plan = route_clos(view, clos, cut.value, run.part(seconds=HASTE)).whole()
         known = _report(view, network, plan, cut, run)
         return run.incumbent if known.parts_at is not None else None
     known = first_plan(instance, network, run)
@@ -86,7 +86,7 @@ def opening(instance: FlowSplitting, run: Run) -> Answer | None:
         return None
     routing = Routing(network, listed(view.steps[0]))
     routing.place_longest_first(run)
-    routing.relieve(known.value, Part(run, HASTE))
+    routing.relieve(known.value, run.part(seconds=HASTE))
     known = _report(view, network, routing.plan(), known.steps[0], run)
     return run.incumbent if known.parts_at is not None else None
 

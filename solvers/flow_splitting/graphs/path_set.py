@@ -5,7 +5,8 @@ import itertools
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
+from planner.models.base.errors import SpentError
+from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.column_generation import PathMaster
@@ -61,7 +62,7 @@ class PathSet:
             source, target = (int(end) for end in ends)
             try:
                 found = list(itertools.islice(search.between(source, target), ALL + 1))
-            except SearchEndedError:
+            except SpentError:
                 return
             if len(found) > ALL:
                 return

@@ -44,7 +44,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
     Or within the gap of the run, if that is slower: a wider gap buys fewer changes.
     """
-    view, first = instance.view, within(run, 0.5)
+    view, first = instance.view, run.part(0.5)
     slack = 1 + run.budget.gap * (run.budget.gap > 1e-6) * 0.999
     # A run keeps the fastest plan that it is told of, which is not wanted within a wider gap.
     first.listener = run.relay if slack == 1 else None

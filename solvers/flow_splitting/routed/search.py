@@ -19,7 +19,7 @@ from planner.models.flow_splitting.listing import FabricPlan, list_parts
 from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.traffic import Step
 from planner.models.flow_splitting.view import View
-from planner.solvers.contract import Answer, Part, Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.answer import (
     certificate_for,
     completion_time,
@@ -96,10 +96,9 @@ def _answer(view: View, steps: Sequence["_Search"]) -> Answer:
     )
 
 
-def within(run: Run, share: float, seconds: float | None = None) -> Run:
+def within(run: Run, share: float, seconds: float) -> Run:
     """Return a silent run with a share of the time that is left, or of `seconds` without limit."""
-    left = seconds if run.budget.time_limit is None else run.remaining()
-    return Part(run, None if left is None else share * left)
+    return run.part(share, share * seconds if run.remaining() is None else None)
 
 
 class _Search:
@@ -158,9 +157,7 @@ class _Search:
                 return
             last, parts = pieces.sum(), joined(hashed(routes, deal(routes, pieces), self.rng))
             parts = parts._replace(size=size[parts.flow] / np.bincount(parts.flow)[parts.flow])
-            self._offer(
-                parts := relieve(routes, parts, self.goal, within(self.run, 0.1), apart=True)
-            )
+            self._offer(parts := relieve(routes, parts, self.goal, self.run.part(0.1), apart=True))
             if self.is_open and self.view.splitting == "free" and len(parts.flow) <= RESIZED:
                 self._offer(resize(routes, parts, self.goal, self.run))
 
@@ -201,7 +198,7 @@ class _Search:
         if self.view.splitting == "free":
             self._pour(time)
             if self.time > time * CLOSE or not self.routes.fabric.is_tiered:
-                self._offer(self._freely(time, within(self.run, 0.9)))
+                self._offer(self._freely(time, self.run.part(0.9)))
             if self.goal > time:
                 self._pour(self.goal)
 

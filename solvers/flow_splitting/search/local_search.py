@@ -16,7 +16,7 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import Fabric
-from planner.solvers.contract import Answer, Part, Run, StopReason
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.flow_splitting.answer import (
     cannot_list,
     certificate_for,
@@ -125,15 +125,14 @@ def in_haste(
     fabric: Fabric, flows: Flows, dealt: StepParts, bound: float, run: Run, share: float
 ) -> StepParts:
     """Return a placement no worse than `dealt`, after some tenths of a second times `share`."""
-    left = run.remaining()
-    seconds = share * (HASTE if left is None else min(HASTE, SHARE * left))
+    seconds = share * (run.part(SHARE, HASTE).remaining() or 0.0)
     rng, crosses = run.rng("haste"), flows.crosses
     # In random order flows of one size are placed many at a time.
     order = _longest_first(flows, rng.permutation(crosses))
     busiest = max(int(np.bincount(end[crosses]).max()) for end in (flows.source, flows.target))
     first = _first_placement(fabric, flows, dealt, bound, order if busiest <= BUSY else None)
     placement, target = Placement(fabric, flows, first), bound * (1 + COMBINATORIAL)
-    improve(placement, target, Part(run, seconds), rng, lambda better: None)
+    improve(placement, target, run.part(seconds=seconds), rng, lambda better: None)
     return placement.parts()
 
 

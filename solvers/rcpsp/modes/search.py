@@ -89,7 +89,7 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     is_large = len(project.first) > _LARGE
     if is_large and (none := search.price(resource_prices(project))) is not None:
         return none
-    part = Run(replace(run.budget, time_limit=left and left / 3), stop=run.stop_event)
+    part = run.part(1 / 3)
     prices = best_prices(project, project.horizon, part)
     search.deterministic = part.stopping() is None
     if (none := search.price(prices, knows_paths=True)) is not None:

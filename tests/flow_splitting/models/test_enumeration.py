@@ -8,11 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from planner.models.base.errors import SpentError
 from planner.models.flow_splitting import check_certificate, enumeration
 from planner.models.flow_splitting.certificate import BoundsCertificate, EnumerationProof
 from planner.models.flow_splitting.enumeration import step_bound, step_optimum
 from planner.models.flow_splitting.proofs import simple_paths
-from planner.models.flow_splitting.proofs.simple_paths import SearchEndedError, SimplePaths
+from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
@@ -65,7 +66,7 @@ def test_search_gives_up(monkeypatch):
     search = SimplePaths(network(3, clique(range(3))))
     assert sorted(search.between(0, 1)) == [(0,), (1, 5)]
     more = (path for _ in range(5) for path in search.between(0, 1))
-    with pytest.raises(SearchEndedError):
+    with pytest.raises(SpentError):
         list(more)
 
 
