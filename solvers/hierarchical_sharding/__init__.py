@@ -1,5 +1,5 @@
 """Methods of hierarchical sharding."""
 
-from planner.solvers.hierarchical_sharding.methods import METHODS
+from planner.solvers.hierarchical_sharding.methods import METHODS, recheck_seconds
 
-__all__ = ["METHODS"]
+__all__ = ["METHODS", "recheck_seconds"]

@@ -1,19 +1,23 @@
 """Plans whose groups are all runs of neighbouring devices: few enough on any machine."""
 
 import itertools
+from dataclasses import replace
 
 import numpy as np
 
 from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.divisors import Numbers, Vectors
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding import named
 from planner.solvers.hierarchical_sharding.answers import (
     answer_with,
+    floor_proof,
     infeasible,
     without_uniform,
 )
+from planner.solvers.hierarchical_sharding.mixed import HASTE
 from planner.solvers.hierarchical_sharding.search.exhaustive import BLOCK, Space
 from planner.solvers.hierarchical_sharding.search.front import empty
 
@@ -33,11 +37,32 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     view = instance.view
     if (nothing := infeasible(view)) is not None:
         return nothing
+    found = _fastest(view, run)
+    if found.plan is None:
+        return without_uniform(instance, run)
+    answer = answer_with(instance, run, found.plan)
+    return replace(answer, stopped_by=found.stopped_by)
+
+
+def opening(instance: HierarchicalSharding, run: Run) -> None:
+    """Report the fastest such plan that is soon found; it is not evaluated, which takes longer."""
+    view = instance.view
+    if refuses(instance) is not None or infeasible(view) is not None:
+        return
+    found, proof = _fastest(view, run.part(seconds=HASTE)), floor_proof(view)
+    if found.plan is not None:
+        note = "This is the initial plan, found with little or no search."
+        answer = replace(found, certificate=proof, stopped_by=None, notes=(note,))
+        run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
+
+
+def _fastest(view: View, run: Run) -> Answer:
+    """Return the fastest plan that fits, of the first block of plans at least, without a proof."""
     space = Space(view)
     plans = _chains(space.vectors, secondary=view.secondary)
-    front = empty()
+    front, stopped_by = empty(), None
     for first in range(0, len(plans), BLOCK):
-        if run.stopping() is not None:
+        if first and (stopped_by := run.stopping()) is not None:
             break
         part = _rows(plans, np.arange(first, min(first + BLOCK, len(plans))))
         for place, variant in enumerate(space.variants):
@@ -45,9 +70,10 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
             front = front.merge(memory, time, first, place)
     best = front.within(view.memory)
     if best is None:
-        return without_uniform(instance, run)
+        return Answer()
     variant = space.variants[int(front.variant[best])]
-    return answer_with(instance, run, space.plan_of(_rows(plans, front.plan[[best]]), variant))
+    plan = space.plan_of(_rows(plans, front.plan[[best]]), variant)
+    return Answer(plan=plan, objective=float(front.time[best]), stopped_by=stopped_by)
 
 
 def _rows(plans: Numbers, rows: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Numbers:

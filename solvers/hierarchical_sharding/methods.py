@@ -1,11 +1,18 @@
 """The methods of hierarchical sharding in the order in which `auto` asks whether they fit."""
 
+import math
+
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.solvers.contract import Method
+from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
+from planner.models.hierarchical_sharding.recheck.bounds import chains_again
+from planner.solvers.contract import Answer, Method
 from planner.solvers.hierarchical_sharding import amsp, blocks, exhaustive, mixed, named
 from planner.solvers.hierarchical_sharding.search.optimum import prefers_levels
 
 _ROOM = "planner.solvers.hierarchical_sharding"
+_OPENING = f"{_ROOM}.blocks:opening"
+DEVICE, CHAIN = 3e-6, 2e-7
+"""Seconds to evaluate a plan per device, and to enumerate one chain of shardings again."""
 _NAMED = {
     "ddp": "Plain data parallelism (DDP): everything replicated.",
     "zero1": "ZeRO stage 1: optimizer state sharded over all devices.",
@@ -17,6 +24,20 @@ _NAMED = {
     "frontier_3level": "Weights sharded over the innermost level, gradients over the node, "
     "optimizer over all.",
 }
+
+
+def _devices(instance: HierarchicalSharding) -> int:
+    return max(math.prod(layer.fanout) for layer in instance.view.layers)
+
+
+def _is_quick(instance: HierarchicalSharding) -> bool:
+    return DEVICE * _devices(instance) < 0.1
+
+
+def recheck_seconds(instance: HierarchicalSharding, answer: Answer) -> float:
+    """Return about how long the evaluation takes, and the check of an enumeration."""
+    is_enumerated = isinstance(answer.certificate, EnumerationCertificate)
+    return DEVICE * _devices(instance) + CHAIN * is_enumerated * chains_again(instance.view)
 
 
 def _fits_exhaustive(instance: HierarchicalSharding) -> str | None:
@@ -35,6 +56,8 @@ METHODS = (
         proves="exact",
         summary="Enumerates all uniform plans: the optimum and the exact Pareto front.",
         entry=f"{_ROOM}.exhaustive:solve",
+        is_quick=_is_quick,
+        opening=_OPENING,
         refuses=exhaustive.refuses,
         fits=_fits_exhaustive,
     ),
@@ -58,6 +81,8 @@ METHODS = (
         "allowed.",
         entry=f"{_ROOM}.exhaustive:uniform",
         refuses=exhaustive.refuses_uniform,
+        is_quick=_is_quick,
+        opening=_OPENING,
         fits=_fits_uniform,
         wins_on="five_levels_mixed",
     ),
@@ -74,6 +99,8 @@ METHODS = (
         proves="bounded",
         summary="The best plan whose groups are blocks of consecutive ranks; works on any cluster.",
         entry=f"{_ROOM}.blocks:solve",
+        is_quick=_is_quick,
+        opening=_OPENING,
         refuses=blocks.refuses,
         fits=lambda instance: (
             "there are too many plans to enumerate, and dynamic programming does not apply"
@@ -86,6 +113,7 @@ METHODS = (
             proves="baseline",
             summary=summary,
             entry=f"{_ROOM}.named:{name}",
+            is_quick=_is_quick,
             refuses=named.refuses,
         )
         for name, summary in _NAMED.items()
@@ -95,6 +123,7 @@ METHODS = (
         proves="baseline",
         summary="The plan that AMSP's cost model chooses, evaluated with this cost model.",
         entry=f"{_ROOM}.amsp:solve",
+        is_quick=_is_quick,
         refuses=amsp.refuses,
     ),
 )

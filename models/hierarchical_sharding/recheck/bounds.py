@@ -20,15 +20,21 @@ MOST = 20_000_000
 """Most chains of shardings of all classes, times schedules and keeping of gathers."""
 
 
+def chains_again(view: View) -> int:
+    """Return how many chains of shardings are priced again, with their variants."""
+    fanouts = [layer.fanout for layer in view.layers]
+    # Where groups count, no second copy can be left out.
+    states = 4 if view.secondary and view.communicators is not None else 3
+    chains = sum(chain_count(fanout, states) for fanout in (fanouts if view.mixed else fanouts[:1]))
+    return chains * len({False, *view.keeps}) * (1 if view.mixed else len(view.schedules))
+
+
 def why_not_again(view: View) -> str | None:
     """Return why not every plan can be priced again, or `None`."""
     fanouts = [layer.fanout for layer in view.layers]
     if not view.mixed and len(set(fanouts)) > 1:
         return "layer classes are replicated over different devices, so no uniform plan exists"
-    # Where groups count, no second copy can be left out.
-    states = 4 if view.secondary and view.communicators is not None else 3
-    chains = sum(chain_count(fanout, states) for fanout in (fanouts if view.mixed else fanouts[:1]))
-    chains *= len({False, *view.keeps}) * (1 if view.mixed else len(view.schedules))
+    chains = chains_again(view)
     return (
         f"{chains:,} sharding combinations are too many to enumerate again"
         if chains > MOST
