@@ -64,7 +64,7 @@ class Method:
     fits: Callable[[Any], str | None] = lambda instance: None
     """Returns why `auto` selects this method for a supported instance, or `None` if a later method
     is better. `auto` tries the methods in order."""
-    follows: Callable[[Any], bool] = lambda instance: False
+    follows: Callable[[Any], bool] | None = None
     """Whether `auto` continues with it, from the best plan so far, when an earlier method has left
     a gap and time. Such methods run in order."""
     wins_on: str | None = None

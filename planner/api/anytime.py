@@ -34,7 +34,9 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
     return [
         method
         for method in methods
-        if method.name != first.name
+        # Asking whether a method refuses may take a second, so only candidates are asked.
+        if method.follows is not None
+        and method.name != first.name
         and method.refuses(instance) is None
         and method.follows(instance)
     ]

@@ -48,6 +48,7 @@ METHODS = (
         opening=_OPENING,
         refuses=sizes.refuses_table,
         fits=lambda instance: "too many repetitions for one model",
+        follows=sizes.has_many_demands,
         wins_on="three_regions",
     ),
     Method(

@@ -11,6 +11,8 @@ INTERVALS = 150_000
 """Most intervals of a model with windows that is built."""
 FEW = 40_000
 """Intervals up to which the model with windows is the first choice."""
+CROWD, CROWDED = 25, 10_000
+"""Demands, and their intervals, from which on a local search finds better plans than one model."""
 PAIRS = 1_000_000
 """Most pairs of alternatives that are compared phase by phase."""
 _SEGMENTS = 12
@@ -80,8 +82,20 @@ def is_quick(instance: EntanglementScheduling) -> bool:
     return instance.view.is_rigid and len(instance.view.demands) <= QUICK
 
 
+def has_many_demands(instance: EntanglementScheduling) -> bool:
+    """Return whether a local search may improve on what one model has found."""
+    return len(instance.view.demands) >= CROWD
+
+
+def _is_crowded(instance: EntanglementScheduling) -> bool:
+    is_large = has_many_demands(instance) and intervals(instance) >= CROWDED
+    return is_large and holds_table(instance.view)
+
+
 def fits_strict(instance: EntanglementScheduling) -> str | None:
     """Return why phases are the best choice: nothing else is to choose, or can be held."""
+    if _is_crowded(instance):
+        return None
     if all(want.jitter == 0 for want in instance.view.demands):
         return "jitter is zero, so only the phases have to be chosen"
     if intervals(instance) > FEW and not holds_table(instance.view):
@@ -91,6 +105,5 @@ def fits_strict(instance: EntanglementScheduling) -> str | None:
 
 def fits_windows(instance: EntanglementScheduling) -> str | None:
     """Return why one model is the best choice, where it is."""
-    return (
-        "the instance is small enough for one exact model" if intervals(instance) <= FEW else None
-    )
+    is_small = intervals(instance) <= FEW and not _is_crowded(instance)
+    return "the instance is small enough for one exact model" if is_small else None

@@ -17,9 +17,6 @@ from planner.solvers.gossip_rates.unfolding import unfolding
 _ROOM = "planner.solvers.gossip_rates"
 _OPENING = f"{_ROOM}.first_plan:opening"
 
-QUICK_EDGES = 600
-"""Up to so many edges Newton takes about a second."""
-
 
 def recheck_seconds(instance: GossipRates, answer: Answer) -> float:
     """Return about how long it takes to evaluate a plan and write it."""
@@ -78,7 +75,7 @@ METHODS = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=orbits.refuses,
-        fits=_fits("symmetry leaves few rates to choose", above=QUICK_EDGES),
+        fits=_fits("symmetry leaves few rates to choose", above=newton.QUICK_EDGES),
         wins_on="barbell_150",
     ),
     Method(
@@ -102,7 +99,7 @@ METHODS = (
         refuses=newton.refuses,
         fits=lambda instance: (
             "a network of moderate size"
-            if instance.view.edges <= QUICK_EDGES
+            if instance.view.edges <= newton.QUICK_EDGES
             else f"exact, though slow for {instance.view.edges:,} edges"
         ),
         wins_on="grid_8x8_busy",

@@ -95,6 +95,8 @@ METHODS = (
         proves="bounded",
         summary="Variable elimination with resharding costs relaxed to pairs of consumers.",
         entry=f"{_ROOM}.pricing:solve",
+        is_quick=lambda instance: False,
+        opening=f"{_ROOM}.baselines:opening",
         refuses=_not_relaxed,
         fits=lambda instance: (
             "the graph is too wide for exact elimination and too large for the MILP"

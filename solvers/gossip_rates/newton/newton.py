@@ -23,6 +23,8 @@ from planner.solvers.gossip_rates.newton.programmes import FULL, Model, scaled, 
 from planner.solvers.gossip_rates.unfolding import unfolding
 
 MOST_EDGES = 5_000
+QUICK_EDGES, FIRST_SHARE = 600, 0.5
+"""Edges up to which it takes about a second; above, reweighting has this share of a time limit."""
 SLOW_EDGES, FIRST_GAP = 1_500, 0.05
 """Edges above which it takes minutes, and the gap to which reweighting goes first on those."""
 MOST_AGAIN = 600
@@ -76,15 +78,17 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 def _reweighted(instance: GossipRates, run: Run) -> "Found | None":
     """Return good rates of a large network, for a run that ends before Newton's are better."""
     view = instance.view
-    if view.edges <= SLOW_EDGES or unfolding.refuses(instance) is not None:
+    most = SLOW_EDGES if run.remaining() is None else QUICK_EDGES
+    if view.edges <= most or unfolding.refuses(instance) is not None:
         return None
-    answer = unfolding.solve(instance, run, FIRST_GAP)
+    part = run if view.edges > SLOW_EDGES else run.part(FIRST_SHARE)
+    answer = unfolding.solve(instance, part, FIRST_GAP)
     assert isinstance(answer.plan, RatesPlan), "the instance is feasible"
     rate, proof = answer.plan.rate, answer.certificate
     if (worth := worth_of(view, rate)) is None or not isinstance(proof, Proof):
         return None
     run.report("unfolding", answer=answer, objective=worth, bound=proof.value)
-    return Found(rate, worth, proof, stopped_by=answer.stopped_by)
+    return Found(rate, worth, proof, stopped_by=answer.stopped_by if part is run else None)
 
 
 def _again(view: View, found: "Found", run: Run) -> "Found":
