@@ -5,7 +5,7 @@ carry less than the rest of their kind, are named where they have a part in it.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -14,6 +14,7 @@ from planner.models.base.grouping import sum_by
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.flow_splitting.bounds import arc_metric_bound
 from planner.models.flow_splitting.certificate import (
     ArcMetricProof,
     BudgetProof,
@@ -27,6 +28,7 @@ from planner.models.flow_splitting.proofs.counting import end_groups, group_time
 from planner.models.flow_splitting.proofs.pairs import pair_cuts
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.traffic import Step, leaf_demand
+from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import compile_fabric
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
@@ -70,15 +72,26 @@ def find_cause(
     sides = [_Side(instance, step, side) for side in ("out", "in")]
     longest = max(float(side.time.max(initial=0.0)) for side in sides)
     if longest < least:
-        return (
+        cause = (
             _pair(instance, step, least)
             or _tier(instance, step, proof, least)
             or _cut(instance, proof)
         )
+        if cause is not None and _needs_pins(instance.view, step, proof):
+            return Cause("pin", cause.where, f"{cause.message} Pinned flows cannot avoid them.")
+        return cause
     busy = [(side, end) for side in sides for end in side.busy(longest)]
     if len({end for _, end in busy}) == 1:
         return _end(instance, *busy[0])
     return _pair(instance, step, least) or _ends(instance, [(side.name, end) for side, end in busy])
+
+
+def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
+    """Return whether the lengths of a proof would prove less without the pins."""
+    if view.pins is None or not isinstance(proof, ArcMetricProof):
+        return False
+    unpinned = replace(step, traffic=replace(step.flows, pins=None))
+    return arc_metric_bound(view, unpinned, proof.length) < proof.value * (1 - ROUNDED)
 
 
 class _Side:
@@ -171,7 +184,7 @@ def _tier(
 ) -> Cause | None:
     """Name the links of a fat-tree or of planes that bind: of a certificate, a pod or a host."""
     fabric, labels = instance.view.fabric, Labels(instance)
-    if fabric is None or not fabric.is_tiered:
+    if fabric is None or not instance.view.has_route_lengths:
         return None
     routes, links = Routes(fabric, step.flows), np.zeros(0, dtype=np.int64)
     for first, end, tier in zip(routes.first, routes.ends, routes.tiers, strict=False):

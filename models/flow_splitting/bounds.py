@@ -75,11 +75,11 @@ def metric_bound(
 def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
     """Return the metric bound of arc lengths on a graph, stronger for whole flows: `arc_metric`.
 
-    Raises `ValueError` on two tiers and where every length is zero. The arcs of a fat-tree or of
-    planes are the links of `Routes`.
+    Raises `ValueError` on two tiers and where every length is zero. The arcs of a fat-tree, of
+    planes or of a fabric with pins are the links of `Routes`.
     """
-    if view.fabric is not None and view.fabric.is_tiered:
-        routes, whole = Routes(view.fabric, step.flows), view.splitting == "whole"
+    if view.fabric is not None and view.has_route_lengths:
+        routes, whole = Routes(view.fabric, step.flows, keeps_pins=True), view.splitting == "whole"
         return max(route_metric(routes, length, whole=whole), nic_bound(view, step))
     if view.network is None:
         raise ValueError("a fabric has lengths by leaf and spine, not by arc")

@@ -165,7 +165,7 @@ def _recompute_metric(view: View, step: Step, proof: MetricProof, where: str) ->
 
 
 def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: str) -> float:
-    if view.fabric is not None and not view.fabric.is_tiered:
+    if view.fabric is not None and not view.has_route_lengths:
         raise ProofError("certificate-kind", f"{where}: a fabric has lengths by leaf and spine")
     if view.network is not None and len(proof.length) != len(view.network.rate):
         fault = f"there are {len(proof.length)} lengths for {len(view.network.rate)} arcs"

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import SpentError
@@ -20,7 +21,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import AllPairs, Step, leaf_demand
+from planner.models.flow_splitting.traffic import AllPairs, Pins, Step, leaf_demand
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 
@@ -92,7 +93,9 @@ def step_bound(view: View, step: Step) -> float | None:
 
 def _least_time(view: View, options: Options, nic: float) -> float | None:
     best = max(nic, _greedy_time(options))
-    canonical = _spine_sorter(view.fabric, options) if view.fabric is not None else np.asarray
+    canonical: Callable[[FloatArray], FloatArray] = np.asarray
+    if view.fabric is not None and view.pins is None:
+        canonical = _spine_sorter(view.fabric, options)
     states, work = np.zeros((1, len(options.rate))), 0
     for choices in options.flows:
         if best <= nic:
@@ -165,8 +168,9 @@ def _free_optimum(view: View, step: Step) -> float | None:
     """Return the optimum of a freely split step where a simple plan reaches the degree bound."""
     least = degree_bound(view, step)
     times = []
-    if view.fabric is not None and view.fabric.leaves**2 * view.fabric.spines <= NUMBERS:
-        times.append(_proportional_time(view.fabric, step))
+    fabric = view.fabric
+    if fabric is not None and view.pins is None and fabric.leaves**2 * fabric.spines <= NUMBERS:
+        times.append(_proportional_time(fabric, step))
     options = options_of(view, step, equal_parts=False)
     whole = None if options is None else _least_time(view, options, 0.0)
     times += [] if whole is None else [whole]
@@ -233,11 +237,22 @@ def options_of(view: View, step: Step, *, equal_parts: bool) -> Options | None:
         if pair not in known:
             known[pair] = _choices(links, links.paths(*pair), left, equal_parts=equal_parts)
         shares = known[pair]
-        if shares is None or shares.size > left:
+        if shares is not None and flows.pins is not None and flow in flows.pins.key:
+            shares = shares[~shares[:, _barred(view, flows.pins, flow, links)].any(axis=1)]
+        if shares is None or not 0 < shares.size <= left:
             return None
         left -= shares.size
         choices.append(shares * flows.size[flow])
     return Options(rate=links.rate, flows=tuple(choices))
+
+
+def _barred(view: View, pins: Pins, flow: int, links: _Links) -> NDArray[np.bool_]:
+    """Return which links a pinned flow must not use."""
+    every = np.arange(len(links.rate))
+    if view.fabric is None:
+        return ~np.isin(every, list(pins.arcs(flow)))
+    per_spine = len(every) // view.fabric.spines
+    return np.asarray(every // per_spine != pins.spine[flow])
 
 
 def _choices(

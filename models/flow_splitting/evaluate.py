@@ -21,6 +21,7 @@ from planner.models.flow_splitting.evaluation.loads import Busiest, busiest_link
 from planner.models.flow_splitting.evaluation.outcome import Outcome, Setting
 from planner.models.flow_splitting.evaluation.parts import UNKNOWN, Parts, add, whole_flows
 from planner.models.flow_splitting.evaluation.paths import evaluate_arcs, evaluate_paths
+from planner.models.flow_splitting.evaluation.pins import pin_violations
 from planner.models.flow_splitting.evaluation.rules import rule_loads, why_not
 from planner.models.flow_splitting.graph_plans import plan_of_step
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -78,6 +79,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         steps = (replace(each, busiest=replace(each.busiest, every=None)) for each in steps)
     outcomes = list(steps)
     violations = (*faults, *(fault for outcome in outcomes for fault in outcome.violations))
+    violations = violations or pin_violations(setting, plan)
     if setting.view.objective == "max_utilisation":
         found = _on_graph(instance, setting, outcomes[0], violations)
     else:

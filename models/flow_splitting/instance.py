@@ -9,8 +9,10 @@ from pydantic import Field
 from planner.models.base.errors import Issue
 from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
+from planner.models.base.record import Name
 from planner.models.flow_splitting.faults import find_faults
 from planner.models.flow_splitting.faults.limits import check_limits
+from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
 from planner.models.flow_splitting.input.workload import Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
@@ -33,13 +35,22 @@ class FlowSplitting(Instance):
     """The traffic."""
     limits: Limits = Limits()
     """Budgets of subflows (queue pairs)."""
+    pin: Annotated[Mapping[Name, Via], Field(max_length=50_000)] = {}
+    """Keeps a flow on a spine (`backup: spine1`), or on a graph on the path through the given nodes
+    (`backup: [lon, par, fra]`). A flow without a name is `flow0`, `flow1`, ... by position. Names
+    may contain `*`.
+    """
 
     @functools.cached_property
     def view(self) -> View:
         """Everything as arrays."""
-        return compile_view(
+        if self.pin and (self.workload.collective or self.workload.training):
+            message = "the flows of a `collective` or of `training` have no names to pin"
+            raise pin_error(message, "List the messages in `workload.flows`, or remove `pin`.")
+        view = compile_view(
             self.topology, self.workload, normalised=self.is_normalised, limits=self.limits
         )
+        return with_pins(view, self.topology, self.pin) if self.pin else view
 
     def summary(self) -> str:
         """Return for example `16 leaves, 16 spines, 256 hosts; 256 flows in 1 step`."""
@@ -87,5 +98,12 @@ class FlowSplitting(Instance):
         """Yield faults that concern the topology and the workload together."""
         faults = list(find_faults(self.topology, self.workload, normalised=self.is_normalised))
         yield from faults
-        if not faults and self.limits != Limits():
-            yield from check_limits(self.limits, self.view)
+        if faults or not (self.pin or self.limits != Limits()):
+            return
+        try:
+            view = self.view
+        except PinError as error:
+            yield error.issue
+            return
+        if self.limits != Limits():
+            yield from check_limits(self.limits, view)

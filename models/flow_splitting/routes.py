@@ -39,10 +39,14 @@ class Routes:
 
     A route numbers (lane up, spine, core, lane down) in C order; what a path does not reach is 0.
     Links are numbered through `tiers`, after `NO_LINK` (no limit) and `NO_WAY` (rate 0).
+    With `keeps_pins`, a route of a pinned flow over another spine is no path.
     """
 
-    def __init__(self, fabric: Fabric, flows: Flows = _NO_FLOWS) -> None:
+    def __init__(
+        self, fabric: Fabric, flows: Flows = _NO_FLOWS, *, keeps_pins: bool = False
+    ) -> None:
         self.fabric, self.flows = fabric, flows
+        self._pinned = flows.pins.spine if keeps_pins and flows.pins is not None else None
         cores = 1 if fabric.core is None else fabric.core.shape[2]
         self.shape = (fabric.lanes, fabric.spines, cores, 1 if fabric.keeps_lane else fabric.lanes)
         self.count = math.prod(self.shape)
@@ -81,6 +85,8 @@ class Routes:
         ends += [end[flow] for end in self.ends[2:]]
         places = [spine * fabric.lanes + up, spine * fabric.lanes + down]
         is_none = ~rises & (spine > 0)
+        if self._pinned is not None:
+            is_none |= (self._pinned[flow] >= 0) & (self._pinned[flow] != spine)
         if fabric.core is not None:
             planes = fabric.core.shape[3]
             places += [(spine * self.shape[2] + core) * planes + up % planes] * 2
@@ -131,6 +137,8 @@ class Routes:
                 for leaf, nic in zip((source, target), self.flows.nics, strict=True)
             )
         key = (source * (target.max() + 1) + target)[self.routed]
+        if self._pinned is not None:
+            key = key * (self.fabric.spines + 1) + self._pinned[self.routed] + 1
         of_flow = np.full(len(self.flows), -1)
         _, first, of_flow[self.routed] = np.unique(key, return_index=True, return_inverse=True)
         return self.routed[first], of_flow

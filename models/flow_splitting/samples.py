@@ -24,6 +24,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     splitting = str(rng.choice(["free", "free", "equal", "whole"]))
     if on_graph and rng.random() < 0.5:
         topology, workload = _with_hosts(rng, topology)
+    pin = _pin(rng, topology, workload) if not (on_graph and splitting == "equal") else {}
     return {
         "problem": "flow_splitting",
         "schema_version": 1,
@@ -31,7 +32,25 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "units": "normalised",
         "topology": topology,
         "workload": {"splitting": splitting, **workload},
+        **({"pin": pin} if pin else {}),
     }
+
+
+def _pin(
+    rng: np.random.Generator, topology: dict[str, Any], workload: dict[str, Any]
+) -> dict[str, Any]:
+    """Sometimes pin the first flow: to the last spine, which never fails, or along the ring."""
+    if "flows" not in workload or "hosts" in topology:
+        return {}
+    first = workload["flows"][0]
+    if first["from"].startswith("host") or rng.random() < 0.6:
+        return {}
+    if topology["kind"] == "graph":
+        source, target = (int(first[end].removeprefix("node")) for end in ("from", "to"))
+        ring = range(source, target + topology["nodes"] * (target < source) + 1)
+        return {"flow0": [f"node{node % topology['nodes']}" for node in ring]}
+    spines = topology.get("spines") or sum(group["count"] for group in topology["spine_groups"])
+    return {"flow0": f"spine{spines - 1}"}
 
 
 def _fabric(rng: np.random.Generator) -> dict[str, Any]:

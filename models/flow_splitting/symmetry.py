@@ -37,7 +37,8 @@ class Numbering:
 def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key that equal fabrics with their traffic share.
 
-    `None` for graphs, fat-trees, planes, rails, forwarding tables, budgets, jobs and fluid times.
+    `None` for graphs, fat-trees, planes, rails, forwarding tables, budgets, pins, jobs and fluid
+    times.
     """
     view, fabric = instance.view, instance.view.fabric
     steps = [step.traffic for step in view.steps]
@@ -46,7 +47,7 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     workload, rails = instance.workload, getattr(instance.topology, "rails", None)
     if fabric.is_tiered or rails or view.limits or workload.jobs or workload.fluid:
         return None
-    if instance.topology.forwarding is not None:
+    if instance.topology.forwarding is not None or instance.pin:
         return None
     links = np.concatenate([fabric.up, fabric.down], axis=2)
     rate = float(links.max()) or 1.0

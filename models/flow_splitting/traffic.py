@@ -1,12 +1,36 @@
 """The workload as arrays: distinct steps, each with its flows."""
 
 import functools
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
+
+Hops = Mapping[tuple[str, str], list[int]]
+"""A path through a graph: the working parallel arcs between each two nodes, in order."""
+
+
+@dataclass(frozen=True, eq=False)
+class Pins:
+    """Flows that have to use a given spine or path."""
+
+    key: Mapping[int, str]
+    """The entry of `pin`, by pinned flow."""
+    spine: IntArray
+    """Spine[flow] on a fabric; -1 for any."""
+    hops: Mapping[int, Hops]
+    """The path on a graph, by pinned flow."""
+
+    def arcs(self, flow: int) -> set[int]:
+        """Return the arcs that a pinned flow may use."""
+        return {arc for parallel in self.hops[flow].values() for arc in parallel}
+
+    def shortest(self, flow: int, length: FloatArray) -> list[int]:
+        """Return the arcs of a pinned flow's path that are shortest by length[arc]."""
+        return [min(arcs, key=length.__getitem__) for arcs in self.hops[flow].values() if arcs]
 
 
 @dataclass(frozen=True, eq=False)
@@ -29,6 +53,7 @@ class Flows:
     """Job the flow belongs to, where there are jobs."""
     relay: IntArray | None = None
     """On rails: the host of the sending server that the flow is handed to first."""
+    pins: Pins | None = None
 
     @functools.cached_property
     def nics(self) -> tuple[IntArray, IntArray]:

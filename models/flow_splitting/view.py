@@ -20,7 +20,7 @@ from planner.models.flow_splitting.input.workload import (
     Limits,
     Workload,
 )
-from planner.models.flow_splitting.traffic import AllPairs, Flows, Step
+from planner.models.flow_splitting.traffic import AllPairs, Flows, Pins, Step
 from planner.models.topologies.fabrics.arrays import (
     ArcNetwork,
     Fabric,
@@ -65,6 +65,17 @@ class View:
         """Name of the first objective."""
         is_timed = self.network is None or (self.hosts is not None and not self.is_steady)
         return "completion_time" if is_timed else "max_utilisation"
+
+    @property
+    def pins(self) -> Pins | None:
+        """The pinned flows; a workload with pins has one step."""
+        traffic = self.steps[0].traffic if self.steps else None
+        return traffic.pins if isinstance(traffic, Flows) else None
+
+    @property
+    def has_route_lengths(self) -> bool:
+        """Whether metric proofs give a length to each link of `Routes`."""
+        return self.fabric is not None and (self.fabric.is_tiered or self.pins is not None)
 
     @property
     def nic_rates(self) -> FloatArray | None:

@@ -120,7 +120,13 @@ def _build(instance: FlowSplitting) -> Formulation:
 def _step_model(view: View, flows: Flows, floor: float) -> _StepModel:
     is_whole = view.splitting == "whole"
     if view.fabric is not None:
-        return (_whole if is_whole else _free)(view.fabric, flows, floor)
+        model = (_whole if is_whole else _free)(view.fabric, flows, floor)
+        if flows.pins is not None:
+            pinned = flows.pins.spine[flows.crosses]
+            for (flow, spine), share in model.shares.items():
+                if pinned[flow] not in (-1, spine):
+                    share.upBound = 0
+        return model
     assert view.network is not None
     return _on_graph(view.network, flows, floor, is_whole=is_whole)
 
@@ -173,7 +179,7 @@ def _free(fabric: Fabric, flows: Flows, floor: float) -> _StepModel:
 
 def _on_graph(network: ArcNetwork, flows: Flows, floor: float, *, is_whole: bool) -> _StepModel:
     """Return the program of `exact_paths`; with continuous shares it is multi-commodity flow."""
-    programme = PathProgramme(network, _one_per_flow(flows), floor)
+    programme = PathProgramme(network, _one_per_flow(flows), floor, flows.pins)
     if not is_whole:
         for variable in programme.counts.values():
             variable.cat = "Continuous"

@@ -46,6 +46,12 @@ QUICK = 1_000_000
 ONE_BY_ONE = 10_000
 """Flows up to which that is so even where each waits for the one before."""
 
+TABU_FIRST = 2_000
+"""Unsplittable flows times slots up to which tabu search comes before CP-SAT."""
+
+_KEEP_PINS = ("multi_commodity", "exact_paths")
+"""The methods for graphs that plan around pins."""
+
 PART, FOLLOWED = 3.5e-7, 7e-5
 """Seconds per part of a listed plan: to evaluate and write it, and to find its fluid time."""
 
@@ -93,11 +99,35 @@ def _is_equal(instance: FlowSplitting) -> bool:
 
 
 def _is_routed(view: View) -> bool:
-    return view.fabric is not None and (view.fabric.is_tiered or view.limits is not None)
+    return view.has_route_lengths or (view.fabric is not None and view.limits is not None)
+
+
+def _refuses_routing(instance: FlowSplitting) -> str | None:
+    view = instance.view
+    if _is_routed(view):
+        return None
+    if view.fabric is not None and view.splitting == "whole":
+        return cannot_list(instance)
+    return "it is for fat-trees, planes, and fabrics with `limits`, `pin` or unsplittable flows"
+
+
+def _fits_routing(instance: FlowSplitting) -> str | None:
+    view = instance.view
+    if view.pins is not None:
+        return _fits("some flows are pinned to spines")(instance)
+    if _is_routed(view):
+        return _fits("paths choose core switches or planes, or subflows have a budget")(instance)
+    why = "few unsplittable flows, for which tabu search often reaches the bound"
+    return _fits(why, lambda _: _entries(view) <= TABU_FIRST)(instance)
 
 
 def _on_two_tiers(method: Method) -> Method:
-    """Return the method, refusing fat-trees, planes and budgets; a baseline may break budgets."""
+    """Return the method, refusing fat-trees, planes, budgets and pins.
+
+    A baseline may break budgets and pins.
+    """
+    if method.name == "routing":
+        return method
 
     def refuses(instance: FlowSplitting) -> str | None:
         view = instance.view
@@ -105,6 +135,8 @@ def _on_two_tiers(method: Method) -> Method:
             return "it does not choose core switches or planes; use `routing`"
         if view.limits is not None and method.proves != "baseline":
             return "it does not support subflow budgets; use `routing`"
+        if view.pins is not None and method.proves != "baseline" and method.name not in _KEEP_PINS:
+            return f"it does not support `pin`; use `{_general(view)}`"
         return method.refuses(instance)
 
     return replace(method, refuses=refuses)
@@ -183,6 +215,7 @@ _PLAIN = (
         opening=_OPENING,
         refuses=equal_search.refuses,
         fits=_fits("flows are split equally, into as few subflows as possible", _is_equal),
+        follows=_is_equal,
         wins_on="equal_parts_unequal_links",
     ),
     Method(
@@ -210,6 +243,21 @@ _PLAIN = (
         wins_on="all_to_all_two_failures",
     ),
     Method(
+        name="routing",
+        proves="bounded",
+        summary=(
+            "Fat-trees, planes, subflow budgets, pins and unsplittable flows: nested colouring, "
+            "tabu search, flow LP."
+        ),
+        entry=f"{_ROOM}.routed.search:solve",
+        uses_seed=True,
+        isolated=True,
+        opening=f"{_ROOM}.routed.search:opening",
+        refuses=_refuses_routing,
+        fits=_fits_routing,
+        wins_on="fat_tree_512_halving_doubling",
+    ),
+    Method(
         name="exact",
         proves="exact",
         summary="Unsplittable flows of any size by CP-SAT, warm-started by local search.",
@@ -219,6 +267,7 @@ _PLAIN = (
         opening=_OPENING,
         refuses=by_cpsat.refuses,
         fits=_fits("unsplittable flows with different sizes or link rates"),
+        follows=lambda instance: True,
         wins_on="whole_flows_eight_spines",
     ),
     Method(
@@ -354,20 +403,6 @@ _PLAIN = (
 
 
 METHODS = (
-    Method(
-        name="routing",
-        proves="bounded",
-        summary="Fat-trees, planes and subflow budgets: nested colouring, tabu search, flow LP.",
-        entry=f"{_ROOM}.routed.search:solve",
-        uses_seed=True,
-        isolated=True,
-        opening=f"{_ROOM}.routed.search:opening",
-        refuses=lambda instance: (
-            None if _is_routed(instance.view) else "it is for fat-trees, planes and `limits`"
-        ),
-        fits=_fits("paths choose core switches or planes, or subflows have a budget"),
-        wins_on="fat_tree_512_halving_doubling",
-    ),
     *map(_on_two_tiers, _PLAIN),
     Method(
         name="tables",
@@ -390,10 +425,13 @@ METHODS = (
 )
 
 
+def _general(view: View) -> str:
+    """Return the method that supports the most on this kind of topology."""
+    on_graphs = {"free": "multi_commodity", "whole": "exact_paths", "equal": "equal_paths"}
+    return "routing" if view.network is None else on_graphs[view.splitting]
+
+
 def choose(instance: FlowSplitting) -> Choice:
     """Return the first method that fits, or else the one whose refusal names the limit."""
-    name = METHODS[0].name
-    if instance.view.network is not None:
-        on_graphs = {"free": "multi_commodity", "whole": "exact_paths", "equal": "equal_paths"}
-        name = on_graphs[instance.view.splitting]
+    name = _general(instance.view)
     return first_fit(METHODS, instance) or Choice(name, "no other method supports the instance")

@@ -3,6 +3,7 @@
 If every link e has a length l_e >= 0, traffic D_ij uses up at least D_ij times the distance from i
 to j, and in time theta the links offer theta times the sum of c_e l_e. So theta is at least
 sum D_ij dist(i, j) / sum c_e l_e (the dual of the flow LP; docs/problems/flow_splitting.md).
+The distance of a pinned flow is that of the shortest path that its pin allows.
 """
 
 import numpy as np
@@ -107,6 +108,9 @@ def arc_metric(
     volume = float((length * network.rate).sum())
     sources, row = np.unique(traffic.source, return_inverse=True)
     distance = distances(network, sources, length)[row, traffic.target]
+    if traffic.pins is not None:
+        for flow in traffic.pins.hops:
+            distance[flow] = length[traffic.pins.shortest(flow, length)].sum()
     used = float((traffic.size * np.where(np.isinf(distance), 0.0, distance)).sum())
     terms = len(traffic) + len(length) + network.nodes + 8
     bound = lower(used / volume, terms)

@@ -22,6 +22,10 @@ REASONS = {
         "No path connects the two ends of a flow.",
         "every link of a leaf is down",
     ),
+    "pin-down": (
+        "A flow is pinned to a spine or path with a failed link.",
+        "`pin: {flow0: spine1}` with the link from its leaf to spine1 down",
+    ),
 }
 
 NAMED = 8
@@ -42,10 +46,31 @@ def find_unreachable(view: View) -> tuple[int, int] | None:
 
 
 def _cut_off(view: View, step: Step) -> list[int]:
-    """Return the flows without a path through a fat-tree or planes."""
-    if view.fabric is None or not view.fabric.is_tiered:
-        return []
-    return list(Routes(view.fabric, step.flows).cut_off().tolist())
+    """Return the flows without a path through a fat-tree or planes, or along their pin."""
+    if view.fabric is not None and view.has_route_lengths:
+        return list(Routes(view.fabric, step.flows, keeps_pins=True).cut_off().tolist())
+    pinned = {} if view.pins is None else view.pins.hops
+    return [flow for flow, hops in pinned.items() if not all(hops.values())]
+
+
+def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
+    """Yield the pins that lead over a failed link."""
+    view, pins, labels = instance.view, instance.view.pins, Labels(instance)
+    if pins is None:
+        return
+    for flow in filter(pins.key.__contains__, _cut_off(view, view.steps[0])):
+        if view.fabric is None:
+            a, b = next(hop for hop, arcs in pins.hops[flow].items() if not arcs)
+            cause = f"its pinned path uses the link `{a}`-`{b}`, which is down"
+        else:
+            spine = labels.spines[int(pins.spine[flow])]
+            cause = f"it is pinned to `{spine}`, and every path over that spine has a link down"
+        yield Reason(
+            code="pin-down",
+            constraint=f"pin.{pins.key[flow]}",
+            where=labels.flow(0, flow),
+            message=f"{cause}; change the pin or restore the link",
+        )
 
 
 def is_unreachable(view: View, step: Step, flow: int) -> bool:
@@ -93,12 +118,13 @@ def explain_unreachable(instance: FlowSplitting) -> tuple[Reason, ...]:
             )
             for at, step in enumerate(view.steps)
             for flow in _cut_off(view, step)
+            if view.pins is None or flow not in view.pins.key
         )
     elif isinstance(topology, LeafSpine):
         reasons = _leaf_reasons(topology, compile_fabric(topology), pairs)
     else:
         reasons = _node_reasons(topology, Labels(instance).ends, pairs)
-    return tuple(itertools.islice(reasons, MOST_REASONS))
+    return tuple(itertools.islice(itertools.chain(_pin_reasons(instance), reasons), MOST_REASONS))
 
 
 def _is_one_component(network: ArcNetwork) -> bool:

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+import numpy as np
+
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan
@@ -109,6 +111,9 @@ def solve_whole(
     start = local_search.solve(instance, run)
     assert isinstance(start.plan, ExplicitPlan)
     state = _State(instance.view, instance.view.fabric, claims, start.plan)
+    if isinstance(run.previous, ExplicitPlan) and (np.diff(run.previous.step) >= 0).all():
+        for number, parts in enumerate(parts_by_step(run.previous, len(instance.view.steps))):
+            state.accept(number, parts, run)
     for number in state.open_steps():
         state.bound_by_lp(number, run)
         state.enumerate(number, run)
@@ -144,7 +149,8 @@ class _State:
         label = self.view.steps[number].label
         run.report(label, answer=self.answer(run), bound=self.claims.total())
 
-    def _accept(self, number: int, parts: StepParts, run: Run) -> None:
+    def accept(self, number: int, parts: StepParts, run: Run) -> None:
+        """Keep the parts of a step if they are faster."""
         theta = busiest_time(self.fabric, self.flows[number], parts)
         if theta < self.thetas[number]:
             self.parts[number], self.thetas[number] = parts, theta
@@ -173,12 +179,12 @@ class _State:
             floor=self.claims.least[number],
             start=self.parts[number],
             seconds=None if remaining is None else remaining / len(waiting),
-            on_plan=lambda parts: self._accept(number, parts, run),
+            on_plan=lambda parts: self.accept(number, parts, run),
             on_bound=lambda bound: self._raise(number, bound, run),
         )
         found = search(question, run)
         if found.parts is not None:
-            self._accept(number, found.parts, run)
+            self.accept(number, found.parts, run)
         if found.bound is not None:
             self._raise(number, found.bound, run)
         self.stopped_by = self.stopped_by or found.stopped_by

@@ -42,10 +42,12 @@ def group(flows: Flows, most: int | None = None) -> Lots:
     source, target = flows.source[crossing], flows.target[crossing]
     size = flows.size[crossing]
     order = order_by(size, target, source)
+    is_pinned = np.isin(crossing[order], [] if flows.pins is None else list(flows.pins.key))
     source, target, size = source[order], target[order], size[order]
     if not len(order):
         return Lots(source, target, size, source, source)
     change = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
+    change |= is_pinned[1:] | is_pinned[:-1]  # A pinned flow is a lot of its own.
     first = np.concatenate([[0], np.flatnonzero(change) + 1])
     count = np.diff(first, append=len(order))
     return Lots(source[first], target[first], size[first], count, crossing[order])

@@ -20,7 +20,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.flow_splitting.graphs.demand import Commodities
-from planner.solvers.flow_splitting.graphs.trees import Paths, join, shortest_trees, spans
+from planner.solvers.flow_splitting.graphs.trees import Paths, join, spans
 
 SIMPLEX_COLUMNS = 8_000
 """Up to this many paths the simplex method, from the basis before, beats the interior point."""
@@ -86,7 +86,7 @@ class PathGeneration:
         if not length.any():
             # The LP has reached the bound, so that no arc has a price.
             return False
-        distance, trees = shortest_trees(demand.network, demand.sources, length)
+        distance, trees = demand.trees(length)
         exact = trees.lengths(length)
         self.learn(demand.bound(exact.reshape(distance.shape), length), length)
         saved = commodities.first.lengths(length) - exact[commodities.place]

@@ -1,15 +1,16 @@
 """What every source of a graph sends to every node, all flows of a pair together."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.traffic import Flows, Pins
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.graphs.clos import Clos
-from planner.solvers.flow_splitting.graphs.trees import Paths, Trees
+from planner.solvers.flow_splitting.graphs.trees import Paths, Trees, shortest_trees
 
 
 @dataclass(frozen=True, eq=False)
@@ -21,6 +22,20 @@ class Demand:
     """Node[row]: the nodes that send anything."""
     amount: FloatArray
     """Amount[row, node]."""
+    pins: Pins | None = None
+    pinned: Sequence[int] = ()
+    """Each pinned flow has one of the last rows to itself, in this order."""
+
+    def trees(self, length: FloatArray) -> tuple[FloatArray, Trees]:
+        """Return `shortest_trees` of all rows; the tree of a pinned flow is its path."""
+        distance, trees = shortest_trees(self.network, self.sources, length)
+        for row, flow in enumerate(self.pinned, start=len(self.sources) - len(self.pinned)):
+            assert self.pins is not None
+            arcs = self.pins.shortest(flow, length)
+            trees.into[row] = -1
+            trees.into[row, self.network.head[arcs]] = arcs
+            distance[row, self.network.head[arcs]] = np.cumsum(length[arcs])
+        return distance, trees
 
     def bound(self, distance: FloatArray, length: FloatArray) -> float:
         """Return the metric bound of distance[row, node] by length[arc], not rounded."""
@@ -31,10 +46,19 @@ class Demand:
 def demand_of(network: ArcNetwork, flows: Flows) -> Demand:
     """Sum the flows of each pair of different nodes."""
     crossing = flows.crosses
-    sources, row = np.unique(flows.source[crossing], return_inverse=True)
+    sources, row, pinned = _rows(network, flows)
     place = row * network.nodes + flows.target[crossing]
     amount = sum_by(place, flows.size[crossing], len(sources), network.nodes)
-    return Demand(network, sources, amount)
+    return Demand(network, sources, amount, flows.pins, pinned)
+
+
+def _rows(network: ArcNetwork, flows: Flows) -> tuple[IntArray, IntArray, list[int]]:
+    """Return node[row], row[flow of `flows.crosses`], and the pinned flows of the last rows."""
+    crossing = flows.crosses
+    is_pinned = np.isin(crossing, [] if flows.pins is None else list(flows.pins.hops))
+    owner = np.where(is_pinned, network.nodes + crossing, flows.source[crossing])
+    _, first, row = np.unique(owner, return_index=True, return_inverse=True)
+    return flows.source[crossing[first]], row, crossing[is_pinned].tolist()
 
 
 @dataclass(frozen=True, eq=False)
@@ -71,4 +95,9 @@ def on_rows(clos: Clos, rows: IntArray) -> Commodities:
 
 def _places(demand: Demand, flows: Flows) -> IntArray:
     source, target, _ = flows.crossing
-    return np.searchsorted(demand.sources, source) * demand.network.nodes + target
+    row = (
+        _rows(demand.network, flows)[1]
+        if demand.pinned
+        else np.searchsorted(demand.sources, source)
+    )
+    return row * demand.network.nodes + target

@@ -162,7 +162,7 @@ class _Search:
         if len(lots) * len(self.network.rate) > COUNTS:
             return
         backend = str(self.run.options.get(OPTION, "highs"))
-        programme = PathProgramme(self.network, lots, self.claim)
+        programme = PathProgramme(self.network, lots, self.claim, self.flows.pins)
         hint = programme.hint(self.best)
         outcome = solve_pulp(programme.problem, run=self.run, backend=backend, hint=hint)
         self.backends |= outcome.backends

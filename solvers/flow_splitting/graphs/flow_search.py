@@ -17,7 +17,7 @@ from planner.solvers.flow_splitting.graphs.column_generation import CLOSED, Path
 from planner.solvers.flow_splitting.graphs.demand import demand_of, on_rows, on_trees
 from planner.solvers.flow_splitting.graphs.flow_deviation import Deviation, responding_trees
 from planner.solvers.flow_splitting.graphs.paths_plan import master_plan, utilisation
-from planner.solvers.flow_splitting.graphs.trees import Trees, shortest_trees
+from planner.solvers.flow_splitting.graphs.trees import Trees
 
 MANY = 10
 """From this many demands per arc on, exponential prices come before column generation."""
@@ -33,7 +33,7 @@ ONE_BY_ONE = 5_000
 def clos_of(view: View) -> tuple[Clos, StepProof] | None:
     """Return a graph as a fabric with the best bound that needs no LP, or `None` if it is none."""
     step = view.steps[0]
-    if view.network is None or not len(listed(step).crosses):
+    if view.network is None or view.pins is not None or not len(listed(step).crosses):
         return None
     clos = as_clos(view.network, listed(step))
     if clos is None:
@@ -70,9 +70,9 @@ class FlowSearch:
         else:
             self._simple = best_simple_proof(view, view.steps[0])
             demand = demand_of(network, self.flows)
-            distance, self._trees = shortest_trees(network, demand.sources, length)
+            distance, self._trees = demand.trees(length)
             bound = max(self._simple.value, demand.bound(distance, length))
-            if len(length) > SMALL:
+            if len(length) > SMALL and view.pins is None:
                 self._trees = responding_trees(demand, self._trees)
             commodities = on_trees(demand, self.flows, self._trees)
         self.demand = commodities.demand
@@ -101,7 +101,7 @@ class FlowSearch:
         arcs = len(self.demand.network.rate)
         is_dense = int((self.demand.amount > 0).sum()) >= MANY * arcs
         # Exponential prices give amounts on arcs, not paths.
-        is_dense &= self._view.plan_form != "paths"
+        is_dense &= self._view.plan_form != "paths" and self._view.pins is None
         if self._trees is not None and is_dense and self.generation.gap > gap:
             self._deviate(self._trees, reports=reports)
         for _ in self.generation.rounds(self._run, gap):

@@ -21,7 +21,6 @@ from planner.solvers.flow_splitting.graphs.exact_paths import FLOWS
 from planner.solvers.flow_splitting.graphs.flow_search import clos_of, route_clos
 from planner.solvers.flow_splitting.graphs.paths_plan import no_paths, tree_plan, utilisation
 from planner.solvers.flow_splitting.graphs.rerouting import Routing
-from planner.solvers.flow_splitting.graphs.trees import shortest_trees
 
 QUICK, HASTE = 200_000, 0.2
 """Flows times arcs up to which placing all flows longest first takes some tenths of a second, and
@@ -102,7 +101,7 @@ def first_plan(instance: FlowSplitting, network: ArcNetwork, run: Run) -> Bounds
     if not len(flows.crosses):
         return _report(view, network, no_paths(), proof, run)
     demand = demand_of(network, flows)
-    _, trees = shortest_trees(network, demand.sources, length)
+    _, trees = demand.trees(length)
     metric = ArcMetricProof(value=arc_metric_bound(view, step, length), length=length)
     best = metric if metric.value > proof.value else proof
     return _report(view, network, tree_plan(demand, trees, flows), best, run)

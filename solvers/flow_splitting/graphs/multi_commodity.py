@@ -31,6 +31,7 @@ def refuses(instance: FlowSplitting) -> str | None:
         return "it splits flows freely; use `exact_paths` for unsplittable flows"
     flows = listed(instance.view.steps[0])
     pairs = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
+    pairs += 0 if flows.pins is None else len(flows.pins.hops) * network.nodes
     if pairs > LARGEST:
         fix = "use `ecmp`" if instance.view.hosts is None else "use fewer hosts"
         return f"it would need tables of {pairs} entries, more than {LARGEST}; {fix}"
@@ -64,7 +65,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if isinstance(plan, ExplicitPathsPlan) and not is_open and len(plan.flow) <= most:
         still = len(search.flows) - len(search.flows.crosses)
         least = parts_bound(view, value) - still
-        if view.plan_form != "amounts" and len(plan.flow) > least:
+        if view.plan_form != "amounts" and view.pins is None and len(plan.flow) > least:
             plan = with_fewer_parts(plan, master, search.flows, least, run)
             value = utilisation(view.network, plan)
     return answer_for(

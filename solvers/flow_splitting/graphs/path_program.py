@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.traffic import Pins
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.exact.lots import Lots
 from planner.solvers.flow_splitting.graphs.rerouting import Routing
@@ -87,9 +88,14 @@ class Decomposer:
 
 
 class PathProgramme:
-    """The integer programme of a graph; the utilisation is in units of `reference`."""
+    """The integer programme of a graph; the utilisation is in units of `reference`.
 
-    def __init__(self, network: ArcNetwork, lots: Lots, reference: float) -> None:
+    A pinned flow has to be a lot of its own.
+    """
+
+    def __init__(
+        self, network: ArcNetwork, lots: Lots, reference: float, pins: Pins | None = None
+    ) -> None:
         from pulp import LpMinimize, LpProblem
 
         self.network, self.lots, self.reference = network, lots, reference
@@ -97,6 +103,12 @@ class PathProgramme:
         self.utilisation = self.problem.add_variable("utilisation", lowBound=1.0)
         self.problem += self.utilisation
         self.counts = self._count_variables()
+        if pins is not None:
+            first = lots.flow[np.cumsum(lots.count) - lots.count].tolist()
+            allowed = {lot: pins.arcs(flow) for lot, flow in enumerate(first) if flow in pins.hops}
+            for (lot, arc), variable in self.counts.items():
+                if lot in allowed and arc not in allowed[lot]:
+                    variable.upBound = 0
         conservation_block(self.problem, network, lots, self.counts)
         capacity_block(self.problem, network, lots, self.counts, self.utilisation * reference)
 

@@ -72,9 +72,14 @@ class Routing:
     def place_longest_first(self, run: Run) -> None:
         """Give every flow, the largest first, the path that is least busy with it.
 
-        Flows for which the run leaves no time take their fastest paths.
+        Pinned flows come first. Flows for which the run leaves no time take their fastest paths.
         """
-        crossing = self._flows.crosses
+        crossing, pins = self._flows.crosses, self._flows.pins
+        if pins is not None:
+            is_pinned = np.isin(crossing, list(pins.hops))
+            for flow in crossing[is_pinned].tolist():
+                self.put(flow, self.least_busy_path(flow)[1])
+            crossing = crossing[~is_pinned]
         order = crossing[np.argsort(-self._flows.size[crossing], kind="stable")]
         for done, flow in enumerate(order.tolist()):
             if run.stopping() is not None:
@@ -117,7 +122,11 @@ class Routing:
         sum).
         """
         source, target = int(self._flows.source[flow]), int(self._flows.target[flow])
-        busy = ((self._load + self._flows.size[flow]) / self._rate).tolist()
+        with_flow, pins = (self._load + self._flows.size[flow]) / self._rate, self._flows.pins
+        if pins is not None and flow in pins.hops:
+            arcs = pins.shortest(flow, with_flow)
+            return float(with_flow[arcs].max()), tuple(arcs)
+        busy = with_flow.tolist()
         reached: dict[int, int] = {}
         queue = [(self._enough, 0, source, -1)]
         while queue:

@@ -63,7 +63,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return replace(fresh, notes=(*fresh.notes, f"Planned from scratch: {error}."))
     proofs, steps = fresh.certificate.steps, []
     for old, new, proof in zip(olds, news, proofs, strict=True):
-        routes = Routes(view.fabric, new.flows)
+        routes = Routes(view.fabric, new.flows, keeps_pins=True)
         time = max(routes.time(new.routed(routes)), proof.value * slack)
         steps.append(_Repair(view, routes, old.routed(routes), new.routed(routes), time))
     for act in (_Repair.search, _Repair.exactly):

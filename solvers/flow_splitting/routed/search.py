@@ -1,4 +1,4 @@
-"""Plans on fat-trees and planes, and on any fabric under budgets of parts.
+"""Plans on fat-trees and planes, and on any fabric with budgets of parts, pins or whole flows.
 
 Each step is dealt out, which on intact fabrics reaches the bound as a rule. For as long as a gap is
 left follow tabu search, cuts, the flow LP, and on small steps an integer programme.
@@ -13,7 +13,13 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.bounds import arc_metric_bound, best_simple_proof
 from planner.models.flow_splitting.budgets import budget_bound, budgets, overruns
-from planner.models.flow_splitting.certificate import ArcMetricProof, BudgetProof, StepProof
+from planner.models.flow_splitting.certificate import (
+    ArcMetricProof,
+    BudgetProof,
+    EnumerationProof,
+    StepProof,
+)
+from planner.models.flow_splitting.enumeration import step_bound
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
 from planner.models.flow_splitting.routes import Routed, Routes
@@ -107,7 +113,7 @@ class _Search:
     def __init__(self, instance: FlowSplitting, step: Step, run: Run) -> None:
         self.instance, self.view, self.step, self.run = instance, instance.view, step, run
         assert self.view.fabric is not None
-        self.routes = routes = Routes(self.view.fabric, step.flows)
+        self.routes = routes = Routes(self.view.fabric, step.flows, keeps_pins=True)
         self.proof: StepProof = best_simple_proof(self.view, step)
         self.goal, self.rng, self.was_cut_short = self.proof.value, run.rng("routing"), False
         self.best = self.dealt = self.uncut = self.poured = draw(routes, self.rng)
@@ -184,6 +190,12 @@ class _Search:
         """Solve the integer programme of a small step."""
         if len(self.routes.routed) * self.routes.count > SMALL:
             return
+        if not self.view.has_route_lengths and self.view.limits is None:
+            return  # `exact` does this better, and `auto` continues with it.
+        if self.view.pins is not None and (least := step_bound(self.view, self.step)) is not None:
+            self._prove(EnumerationProof(value=least))
+            if not self.is_open:
+                return
         run, nothing = (
             within(self.run, 1 / len(self.view.steps), SECONDS),
             self.best.take(np.arange(0)),
@@ -197,7 +209,7 @@ class _Search:
         """Try to end within `time` with few parts."""
         if self.view.splitting == "free":
             self._pour(time)
-            if self.time > time * CLOSE or not self.routes.fabric.is_tiered:
+            if self.time > time * CLOSE or not self.view.has_route_lengths:
                 self._offer(self._freely(time, self.run.part(0.9)))
             if self.goal > time:
                 self._pour(self.goal)
@@ -211,7 +223,7 @@ class _Search:
     def _freely(self, time: float, run: Run) -> Routed | None:
         """Return parts of any size and number within `time`, or else prove that there are none."""
         self.is_bounded, parts = True, None
-        if self.routes.fabric.is_tiered:
+        if self.view.has_route_lengths:
             for found, length in rebalance(self.routes, self.poured, time, run):
                 parts = found
                 if length is not None:
