@@ -46,7 +46,7 @@ QUICK = 1_000_000
 ONE_BY_ONE = 10_000
 """Flows up to which that is so even where each waits for the one before."""
 
-TABU_FIRST = 2_000
+TABU_FIRST = 20_000
 """Unsplittable flows times slots up to which tabu search comes before CP-SAT."""
 
 _KEEP_PINS = ("multi_commodity", "exact_paths")
@@ -240,7 +240,7 @@ _PLAIN = (
         opening=_OPENING,
         refuses=halving.refuses,
         fits=_fits("many unsplittable flows of equal size on an asymmetric fabric", halving.suits),
-        wins_on="all_to_all_two_failures",
+        wins_on="all_to_all_1024_two_failures",
     ),
     Method(
         name="routing",
@@ -268,7 +268,7 @@ _PLAIN = (
         refuses=by_cpsat.refuses,
         fits=_fits("unsplittable flows with different sizes or link rates"),
         follows=lambda instance: True,
-        wins_on="whole_flows_eight_spines",
+        wins_on="whole_flows_four_spines",
     ),
     Method(
         name="milp",

@@ -198,7 +198,7 @@ def test_openings_of_random_instances_hold(judge):
     """Whatever the workload, the first plan keeps all limits and its proof stands."""
     opened = 0
     for seed in range(60):
-        data = samples.draw(np.random.default_rng(seed))
+        data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         instance = Instance.model_validate(data, context={"normalised": True})
         run = Run()
         (opening if instance.view.network is None else graph_steps.opening)(instance, run)

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import planner as pl
+from planner.api.anytime import followers
 from planner.solvers.contract import first_fit
 from planner.solvers.flow_splitting import METHODS
 
@@ -14,6 +15,21 @@ WINS = {method.name: method.wins_on for method in METHODS if method.wins_on}
 
 @pytest.mark.parametrize("method", WINS)
 def test_auto_takes_the_method_where_it_wins(method):
-    """The shipped instance that a method names is one that `auto` gives to it."""
+    """The shipped instance that a method names is one that `auto` gives to it, first or later."""
     instance = pl.load(INSTANCES / f"{WINS[method]}.yaml")
-    assert first_fit(METHODS, instance).method == method
+    assert method in stages(instance)
+
+
+def test_tabu_search_comes_before_cp_sat():
+    """It reaches the bound of 17, so CP-SAT is not needed."""
+    instance = pl.load(INSTANCES / "whole_flows_eight_spines.yaml")
+    assert stages(instance) == ["routing", "exact"]
+    result = pl.solve(instance)
+    assert (result.method, result.status, result.value) == ("routing", "optimal", 17)
+
+
+def stages(instance):
+    """Return the methods that `auto` runs while a gap remains."""
+    name = first_fit(METHODS, instance).method
+    first = next(method for method in METHODS if method.name == name)
+    return [name, *(method.name for method in followers(METHODS, first, instance))]

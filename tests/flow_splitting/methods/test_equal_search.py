@@ -172,7 +172,7 @@ def test_bound_is_told_on_the_way(on_fabric):
 def test_samples_reach_the_enumerated_optimum(judge):
     """Collectives and steps with NICs too."""
     for seed in range(5):
-        data = samples.draw(np.random.default_rng(seed))
+        data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         data["workload"]["splitting"] = "equal"
         instance = Instance.model_validate(data, context={"normalised": True})
         if equal_search.refuses(instance) is None:

@@ -17,7 +17,7 @@ WHOLE = {"greedy_online": greedy_online, "lpt": lpt, "ecmp": ecmp}
 
 def sample(seed):
     """Return a random instance with a handful of flows."""
-    data = samples.draw(np.random.default_rng(seed))
+    data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
     return Instance.model_validate(data, context={"normalised": True})
 
 

@@ -142,7 +142,7 @@ def test_random_instances_reach_the_enumerated_optimum(judge, method):
     """On random small instances with whole flows the optimum is that of enumeration."""
     taken = 0
     for seed in range(60):
-        data = samples.draw(np.random.default_rng(seed))
+        data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         data["workload"]["splitting"] = "whole"
         instance = Instance.model_validate(data, context={"normalised": True})
         if method.refuses(instance) is not None:

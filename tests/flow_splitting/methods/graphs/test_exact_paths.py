@@ -130,7 +130,7 @@ def test_random_graphs_reach_the_enumerated_optimum(judge):
     """On random small graphs with whole flows the optimum is that of enumeration."""
     taken = 0
     for seed in range(300):
-        data = samples.draw(np.random.default_rng(seed))
+        data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         data["workload"]["splitting"] = "whole"
         instance = Instance.model_validate(data, context={"normalised": True})
         if exact_paths.refuses(instance) is not None:
@@ -160,7 +160,7 @@ def test_rounded_bounds_never_exceed_the_optimum():
     taken = 0
     for seed in range(400):
         rng = np.random.default_rng(seed)
-        data = samples.draw(rng)
+        data = samples.draw(rng) | {"pin": {}}
         data["workload"]["splitting"] = "whole"
         instance = Instance.model_validate(data, context={"normalised": True})
         view = instance.view

@@ -180,7 +180,7 @@ def test_random_graphs_reach_their_optimum(count, judge):
     """On random small graphs the objective meets its own proof, and enumeration."""
     taken = 0
     for seed in range(count):
-        data = samples.draw(np.random.default_rng(seed))
+        data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
         instance = Instance.model_validate(data, context={"normalised": True})
         if refuses(instance) is not None:
             continue
