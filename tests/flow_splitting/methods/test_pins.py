@@ -13,6 +13,7 @@ from planner.models.flow_splitting.enumeration import optimum
 from planner.models.flow_splitting.symmetry import canonical
 from planner.solvers.contract import Run, first_fit
 from planner.solvers.flow_splitting import METHODS
+from planner.solvers.flow_splitting.routed import replan
 
 FABRIC = {"kind": "leaf_spine", "leaves": 3, "spines": 3, "link_rate": 1}
 PAIR = [("leaf0", "leaf1", 3), ("leaf0", "leaf1", 2), ("leaf0", "leaf1", 1)]
@@ -198,6 +199,26 @@ def test_evaluator_names_a_broken_pin(topology, flows, kept, wanted):
     assert (violation.code, violation.constraint) == ("flow-off-pin", "pin")
     assert "flow 0" in violation.where
     assert violation.amount == pytest.approx(3)
+
+
+def test_replanning_moves_a_flow_to_its_new_pin(judge):
+    """The old plan is the fastest possible, and only the flow of 3 breaks a pin."""
+    old = solved(load(FABRIC, PAIR, {f"flow{n}": f"spine{n}" for n in range(3)}, "whole")).plan
+    instance = load(FABRIC, PAIR, {"flow0": "spine2"}, "whole")
+    answer = replan.solve(instance, Run(previous=old))
+    assert judge(instance, answer)[0].objective.value == pytest.approx(3)
+    assert answer.plan.spine.tolist() == [2, 1, 0]
+
+
+def test_jobs_on_planes(judge):
+    """Both flows of one job share spine0, which has a link in each of two planes."""
+    flows = [{"from": f"host{n}", "to": f"host{n + 2}", "size": 4} for n in range(2)]
+    jobs = [{"name": "backup", "flows": flows}, {"name": "train", "flows": flows}]
+    topology = FABRIC | {"hosts_per_leaf": 2, "nic_rate": 100, "planes": {"count": 2}}
+    instance = load(topology, [], {"backup/*": "spine0"}, jobs=jobs)
+    found, bound = judge(instance, solved(instance))
+    assert found.objective.value == pytest.approx((4 + 4) / 2)
+    assert bound.bounds["completion_time"] == pytest.approx(4)
 
 
 def test_other_methods_refuse_and_baselines_keep_or_violate():
