@@ -22,6 +22,7 @@ def test_worked_file_solves():
 def test_commented_lines_of_the_template_name_fields():
     """What the template shows in comments is a field of some record."""
     schema = pl.schema("flow_splitting")
-    known = {name for record in schema["$defs"].values() for name in record.get("properties", ())}
+    records = [schema, *schema["$defs"].values()]
+    known = {name for record in records for name in record.get("properties", ())}
     shown = set(re.findall(r"^\s+# (?:  )?(\w+): ", pl.new("flow_splitting"), re.MULTILINE))
     assert {"spine_groups", "parallel_links", "flow_table", "uniform"} <= shown <= known
