@@ -12,7 +12,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -65,13 +65,18 @@ def report(*, quick: bool, repeats: int) -> str:
     chosen = os.environ.get("PROBLEMS", ",".join(GENERATORS)).split(",")
     if unknown := sorted(set(chosen) - set(GENERATORS)):
         raise ValueError(f"no problem {', '.join(unknown)}; there are {', '.join(GENERATORS)}")
+    measured = {problem: list(_cases(problem, limit, quick=quick)) for problem in chosen}
     page = (ROOT / "benchmarks/results.md").read_text("utf-8")
+    return summary(measured, limit, page)
+
+
+def summary(measured: Mapping[str, list[Measured]], limit: float, page: str) -> str:
+    """Return the table and the misses; those of other problems come from the recorded `page`."""
     recorded = page.partition("\n## anytime\n")[2].partition("\n## ")[0]
     rows: list[list[str]] = []
     misses: list[str] = []
     for problem in GENERATORS:
-        if problem in chosen:
-            cases = list(_cases(problem, limit, quick=quick))
+        if cases := measured.get(problem):
             rows.append(_row(problem, limit, cases))
             misses += [miss for case in cases for miss in case.misses]
         else:

@@ -5,6 +5,7 @@ import pytest
 
 from benchmarks.__main__ import HEADLINE, MARK, RESULTS, main, record
 from benchmarks._comparisons import Comparison, Pair, even_balance
+from benchmarks.anytime import Measured, summary
 from benchmarks.driver import Case, Figure, Timing, compare, report
 from benchmarks.external_tools import tabulate
 
@@ -94,3 +95,18 @@ def test_a_quick_run_cannot_be_recorded_in_the_readme(monkeypatch, capsys):
     with pytest.raises(SystemExit):
         main()
     assert "without --quick" in capsys.readouterr().err
+
+
+def test_problems_of_the_anytime_benchmark_are_recorded_one_at_a_time(tmp_path):
+    (tmp_path / "benchmarks").mkdir()
+    (page := tmp_path / RESULTS).write_text("# Results\n")
+    hit, miss = Measured("a", 0.1, 0.0, 1.0, []), Measured("b", 0.1, 0.02, 1.0, ["- rcpsp, x: 2 %"])
+    for measured in ({"rcpsp": [hit, miss]}, {"wan_training": [hit, hit]}, {"wan_training": [hit]}):
+        record(tmp_path, "anytime", summary(measured, 10, page.read_text()))
+    text = page.read_text()
+    assert [row[:4] for row in rows_of(text)] == [
+        ["rcpsp", "10", "2", "1"],
+        ["wan_training", "10", "1", "1"],
+    ]
+    assert "in 2 of 3 cases" in text
+    assert "- rcpsp, x: 2 %" in text
