@@ -22,6 +22,7 @@ nav:
   - Guides:
       - Overview: README.md
       - docs/tutorial.md
+      - docs/tutorial_cluster.md
       - docs/results.md
       - docs/clusters.md
       - docs/fabrics.md
