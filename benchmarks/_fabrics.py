@@ -98,14 +98,14 @@ class Fabric:
 
 
 def site() -> Fabric:
-    """Return the tutorial's fabric: 32 servers on 4 rails, 16 ports and 12 uplinks per leaf.
+    """Return the tutorial's fabric: 32 servers on 4 rails, 16 ports and 6 uplinks per leaf.
 
     One of the two cables from `leaf6` to `spine3` is missing and the other is slow, `gpu21` has two
     ports crossed, and there are two storage servers.
     """
     fabric = Fabric()
     leaves = [fabric.switch(f"leaf{number}") for number in range(1, 9)]
-    spines = [fabric.switch(f"spine{number}") for number in range(1, 7)]
+    spines = [fabric.switch(f"spine{number}") for number in range(1, 4)]
     for server in range(32):
         rails = [0, 1, 3, 2] if server + 1 == 21 else range(4)
         for port, rail in enumerate(rails):

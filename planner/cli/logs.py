@@ -18,8 +18,18 @@ class _Stderr(logging.Handler):
 class _Notes(logging.Handler):
     """Writes warnings as notes, wrapped to the terminal."""
 
+    def __init__(self, level: int) -> None:
+        super().__init__(level)
+        self._told: set[str] = set()
+
     def emit(self, record: logging.LogRecord) -> None:
-        for line in self.format(record).splitlines():
+        text = self.format(record)
+        if record.name.startswith("planner.loading"):
+            # A comparison or a study loads variants of one file, each with the same notes.
+            if text in self._told:
+                return
+            self._told.add(text)
+        for line in text.splitlines():
             sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
 
 
