@@ -76,3 +76,9 @@ Hosts = Annotated[
     tuple[Name, ...], BeforeValidator(_listed, json_schema_input_type=str | list[str | int])
 ]
 """Host names, as a list or in range notation."""
+
+
+def natural(name: str) -> list[str | int]:
+    """Return a sort key that compares the numbers in a name as numbers: `n2` before `n10`."""
+    parts = re.split(r"([0-9]{1,18})", name)
+    return [int(part) if at % 2 else part for at, part in enumerate(parts)]

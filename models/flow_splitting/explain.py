@@ -39,7 +39,8 @@ def explain(
     reasons = []
     if isinstance(nic, float) and 0 < nic >= theta * (1 - COMBINATORIAL):
         reasons.append(_nic_reason(instance, theta, nic))
-        if nic <= theta * (1 + COMBINATORIAL):
+        # On a graph, methods fill links up to the NICs' time, so a tie shows nothing.
+        if nic <= theta * (1 + COMBINATORIAL) and instance.view.hosts is None:
             reasons += _link_reason(found)
     return [*reasons, *_causes(instance, found, certificate)]
 
@@ -100,7 +101,14 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
         )
     hosts = _busiest_hosts(instance)
     message = f"The NICs are the bottleneck: they need {needs[0]}, the fabric {needs[1]}."
-    topology = instance.topology
+    topology, rates = instance.topology, instance.view.nic_rates
+    if instance.view.hosts is not None:
+        message = f"The NICs are the bottleneck: they need {needs[0]}; no routing is faster."
+        if rates is not None and np.isfinite(rates).any():
+            median = np.median(rates[np.isfinite(rates)])
+            share = rates[topology.host_names().find(hosts[0])] / median
+            slow = f" `{hosts[0]}` runs at {100 * share:.3g}% of the median host's rate."
+            message += slow if share < 1 else ""
     if isinstance(topology, LeafSpine) and hosts and set(hosts) <= topology.host_rates.keys():
         own, usual = topology.host_rates[hosts[0]], topology.nic_rate or math.inf
         others = f" In all, {len(hosts):,} hosts of `host_rates` need this long."

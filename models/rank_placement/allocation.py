@@ -3,19 +3,14 @@
 An `order` is an integer array with one entry per position: an index into `Allocation.names`.
 """
 
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.descriptions.hostlist import natural
 from planner.models.topologies.training_traffic import Phase
-
-
-def natural(name: str) -> list[str | int]:
-    """Return a sort key that compares numbers as numbers: `gpu9` before `gpu10`."""
-    return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", name))]
 
 
 @dataclass(frozen=True, eq=False)

@@ -11,8 +11,8 @@ from pydantic import Field
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.base.record import Name, Record
-from planner.models.descriptions.hostlist import Hosts
-from planner.models.rank_placement.allocation import Allocation, natural
+from planner.models.descriptions.hostlist import Hosts, natural
+from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.group_bound import lower_bound
 from planner.models.topologies.training_traffic import TrainingTraffic
 

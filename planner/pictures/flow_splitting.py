@@ -66,7 +66,9 @@ class _Links:
     def caption(self) -> str:
         top, count = np.nanmax(self.share), int(np.isfinite(self.rate).sum())
         hosts = "links within servers" if self.is_within else "NICs"
-        limits = f"the {hosts} are the bottleneck" if self.most < FULL * (self.nic or 0) else ""
+        # On a graph with hosts, methods fill links up to the NICs' time.
+        margin = FULL if self.view.hosts is None else 1 / FULL
+        limits = f"the {hosts} are the bottleneck" if self.most < margin * (self.nic or 0) else ""
         return (
             f"The highest utilisation{self.when} is {text(top, self.scale[1])}, on "
             f"{(self.share >= FULL * top).sum():,} of {counted(count, 'directed link')}; "

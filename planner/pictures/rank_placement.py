@@ -8,7 +8,8 @@ from matplotlib.colors import ListedColormap
 from planner.models.base.arrays import IntArray
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted
-from planner.models.rank_placement.allocation import Allocation, natural
+from planner.models.descriptions.hostlist import natural
+from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.cables import Cables
 from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.instance import RankPlacement

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.rank_placement.allocation import natural
+from planner.models.descriptions.hostlist import natural
 from planner.models.rank_placement.cables import Cables
 
 

@@ -12,12 +12,21 @@ from planner.formats.fabrics.units import rate_text, time_text
 from planner.formats.fabrics.wiring import Shape, Wiring
 
 
-def shape_of(wiring: Wiring, *, name: Callable[[int], str] | None = None) -> Shape:
-    """Return the wiring as a leaf-spine fabric, or else as a graph with the reason as a note."""
+def shape_of(
+    wiring: Wiring, *, name: Callable[[int], str] | None = None, has_detours: bool = False
+) -> Shape:
+    """Return the wiring as a leaf-spine fabric, or else as a graph with the reason as a note.
+
+    `has_detours` says that routes cross more than one switch between two leaves.
+    """
     try:
-        return recognise(wiring)
+        shape = recognise(wiring)
+        if not has_detours:
+            return shape
+        note = "Written as a graph, because the forwarding tables take detours through leaves."
     except NotLeafSpine as reason:
-        graph = as_graph(wiring, name=name, notes=(f"Not a leaf-spine fabric: {reason}.",))
+        note = f"Not a leaf-spine fabric: {reason}."
+    graph = as_graph(wiring, name=name, notes=(note,))
     # Declared hosts never forward, which a device with several cables, as in a ring, may have to.
     cables = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
     if any(cables[host] != 1 for host in wiring.hosts):

@@ -22,12 +22,6 @@ HOST_OPTIONS = {
 _NUMBERED = re.compile(r"(.*?)([0-9]{1,18})([^0-9]*)")
 
 
-def natural(name: str) -> list[str | int]:
-    """Return a sort key that compares the numbers in a name as numbers: `n2` before `n10`."""
-    parts = re.split(r"([0-9]{1,18})", name)
-    return [int(part) if at % 2 else part for at, part in enumerate(parts)]
-
-
 def hostlist(names: Iterable[str]) -> str:
     """Return names in Slurm's range notation, in their order: `gpu[01-03,07],login`."""
 

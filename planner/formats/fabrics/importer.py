@@ -13,8 +13,9 @@ from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.inventory import Inventory, take_inventory
 from planner.formats.fabrics.links import RATES, Link, last_line
-from planner.formats.fabrics.report import Finding, findings, summary, usual_ports
+from planner.formats.fabrics.report import Finding, findings, summary
 from planner.formats.fabrics.tables import LARGEST_TABLES, read_tables
+from planner.formats.fabrics.tiers import Switches
 from planner.formats.fabrics.units import rate_text
 from planner.formats.fabrics.wiring import Shape
 from planner.formats.options import Options
@@ -22,6 +23,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import shorten
 from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.servers import usual_ports
 
 PROBLEMS = ("flow_splitting", "rank_placement")
 MOST_POOLS = 16
@@ -85,15 +87,18 @@ def fabric_data(
         file.stop(
             "import-unsupported", "no server is cabled to a switch", fix, line=last_line(file)
         )
-    shape = shape_of(fabric.wiring)
-    topology = dict(shape.topology)
-    found = [*(doubt for doubt in doubts if doubt.items), *findings(fabric)]
+    found = [*doubts, *findings(fabric)]
     origin = {"name": file.path.stem, "source": file.name}
+    routing = {}
+    has_detours = False
     if "tables" in options:
-        tables = Path(options.text("tables", ""))
-        topology["forwarding"], irregular = read_tables(tables, fabric)
+        path = Path(options.text("tables", ""))
+        routing["forwarding"], irregular, has_detours = read_tables(path, fabric)
         found += irregular
-        origin["source"] += f", {tables.name}"
+        origin["source"] += f", {path.name}"
+    shape = shape_of(fabric.wiring, has_detours=has_detours)
+    topology = {**shape.topology, **routing}
+    found = [finding for finding in found if finding.items]
     header = [summary(fabric), *shape.notes]
     for finding in found:
         header += ["", *finding.full()]
@@ -141,8 +146,15 @@ def _workload(options: Options) -> str | None:
 
 def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict[str, object], str]:
     wiring = fabric.wiring
-    ranks = [wiring.names[port] for name in fabric.selected for port in wiring.servers[name]]
-    return default_workload(shape, options, ranks)
+    ports = [port for name in fabric.selected for port in wiring.servers[name]]
+    cables = fabric.host_cables()
+    leaves = {cables[port][0].b for port in ports or wiring.hosts}
+    if not any(leaves.issubset(part) for part in Switches(wiring).parts()):
+        log.warning(
+            "warning: the ranks are in parts that are not connected, so the collective is "
+            "infeasible. Keep one part: servers with `hosts`, or one plane's ports with `exclude`."
+        )
+    return default_workload(shape, options, [wiring.names[port] for port in ports])
 
 
 def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], str]:
@@ -182,8 +194,8 @@ def _compute_nodes(fabric: Inventory, options: Options) -> dict[tuple[int, Fract
     ports, and whose names do not suggest storage or management.
     """
     servers = fabric.wiring.servers
-    usual = usual_ports(fabric)
-    named = [name for name in servers if name not in fabric.unnamed]
+    named = fabric.named_servers()
+    usual = usual_ports(named)
     large = [name for name in named if 2 * len(servers[name]) > usual]
     likely = [name for name in large if not _SERVICE_NAME.search(name)]
     if 2 * len(likely) < len(large):  # The GPU nodes are called `storm01`, say.

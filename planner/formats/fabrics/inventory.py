@@ -7,11 +7,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from planner.formats.fabrics.hosts import natural, selected_hosts
+from planner.formats.fabrics.hosts import selected_hosts
 from planner.formats.fabrics.links import End, Link
 from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.options import Options
 from planner.loading.words import quote
+from planner.models.descriptions.hostlist import natural
 from planner.models.descriptions.routes import device_names
 
 MOST_PORTS = 32
@@ -39,6 +40,11 @@ class Inventory:
     left_out: Mapping[str, Sequence[Link]]
     """The cables that are not in `wiring`, by cause: `loopback`, `aggregation`, `router`, `direct`
     or `excluded`."""
+
+    def named_servers(self) -> dict[str, tuple[int, ...]]:
+        """Return the ports of each server that has a name."""
+        servers = self.wiring.servers
+        return {name: ports for name, ports in servers.items() if name not in self.unnamed}
 
     def host_cables(self) -> dict[int, tuple[Cable, Link]]:
         """Return the cable of each host, and its line."""

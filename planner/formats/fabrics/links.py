@@ -33,7 +33,7 @@ LONGEST_LINE = 1000
 
 _NOISE = re.compile(
     r"#|\$ |\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"
-    r"|\[?[\w.-]+@[\w.-]+[: ].*[$#]"
+    r"|(\(\S+\) )?\[?[\w.-]+@[\w.-]+[: ].*[$#%]|[\w.-]+(:[~/]\S* ?)?[$#]( |$)"
 )
 """Comments, the tools' messages on stderr, and shell prompts."""
 

@@ -2,24 +2,22 @@
 
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.inventory import Inventory
-from planner.formats.fabrics.leaf_spine import LEAST_LINKED
-from planner.formats.fabrics.links import Link
+from planner.formats.fabrics.tiers import Switches, usual_count
 from planner.formats.fabrics.units import rate_text
-from planner.formats.fabrics.wiring import most_common
 from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.servers import usual_ports
 
 EXAMPLES = 2
 """Items of a finding that the terminal shows."""
 MOST_CROSSED = 0.25
 """Share of ports that may be off their leaf's rail in a fabric that has rails at all."""
-
-Neighbours = Mapping[int, Counter[int]]
-"""For each switch, the number of cables to each other switch."""
+MOST_ALIKE = 2 / 3
+"""Share of leaves with equally many uplinks from which the others stand out, without a pattern."""
 
 _LEFT_OUT = {
     "loopback": "Loopback cables, left out",
@@ -66,7 +64,7 @@ def summary(fabric: Inventory) -> str:
         f"{counted(len(wiring.switches), 'switch', 'switches')}, "
         f"{counted(len(wiring.cables) - len(wiring.hosts), 'cable')} between them"
         f"{speeds('switch')}, {counted(len(wiring.hosts), 'end port')}{speeds('adapter')}, "
-        f"{counted(len(wiring.servers) - len(fabric.unnamed), 'named server')}."
+        f"{counted(len(fabric.named_servers()), 'named server')}."
     )
     if inside := len(fabric.left_out.get("aggregation", ())):
         text += f" Not counted: {counted(inside, 'aggregation node')} inside switches."
@@ -74,85 +72,47 @@ def summary(fabric: Inventory) -> str:
 
 
 def findings(fabric: Inventory) -> list[Finding]:
-    """Return every kind of irregularity that occurs."""
+    """Return every kind of irregularity; those that do not occur have no items."""
     found = [*_switch_findings(fabric), *_speed_findings(fabric), *_server_findings(fabric)]
     for cause, title in _LEFT_OUT.items():
-        found.append(Finding(title, [cable_text(link) for link in fabric.left_out.get(cause, ())]))
-    return [finding for finding in found if finding.items]
-
-
-def cable_text(link: Link) -> str:
-    """Return a cable in the words of the dump."""
-    return f"{link.near} to {link.far}"
-
-
-def usual_ports(fabric: Inventory) -> int:
-    """Return the port count of the named servers that hold most ports together."""
-    named = (ports for name, ports in fabric.wiring.servers.items() if name not in fabric.unnamed)
-    return _usual(len(ports) for ports in named for _ in ports)
-
-
-def _usual(counts: Iterable[int]) -> int:
-    """Return the most frequent count; of several the highest, and 1 if there are none."""
-    return most_common(sorted(counts, reverse=True) or [1])
-
-
-def _distances(start: int, among: Collection[int], neighbours: Neighbours) -> dict[int, int]:
-    """Return the hops to the switches that `start` reaches without leaving `among`."""
-    hops = {start: 0}
-    queue = [start]
-    for switch in queue:
-        for other in neighbours[switch]:
-            if other in among and other not in hops:
-                hops[other] = hops[switch] + 1
-                queue.append(other)
-    return hops
-
-
-def _components(switches: Iterable[int], neighbours: Neighbours) -> Iterator[dict[int, int]]:
-    """Yield the connected parts of some switches, each as the hops from its first switch."""
-    left = set(switches)
-    while left:
-        part = _distances(min(left), left, neighbours)
-        left.difference_update(part)
-        yield part
+        links = fabric.left_out.get(cause, ())
+        found.append(Finding(title, [f"{link.near} to {link.far}" for link in links]))
+    return found
 
 
 def _switch_findings(fabric: Inventory) -> list[Finding]:
-    wiring = fabric.wiring
-    names = wiring.names
-    neighbours: dict[int, Counter[int]] = {switch: Counter() for switch in wiring.switches}
-    end_ports: Counter[int] = Counter()
-    for cable in wiring.cables:
-        if cable.a in neighbours:
-            neighbours[cable.a][cable.b] += 1
-            neighbours[cable.b][cable.a] += 1
-        else:
-            end_ports[cable.b] += 1
-
-    parts = list(_components(wiring.switches, neighbours))
-    missing, surplus, short, on_spines, irregular = [], [], [], [], []
+    names = fabric.wiring.names
+    network = Switches(fabric.wiring)
+    end_ports = network.end_ports
+    parts = network.parts()
+    missing, surplus, short, on_spines, irregular, misplaced = [], [], [], [], [], []
     absent = 0
     for part in parts:
-        blocks = list(_blocks(part, neighbours, end_ports))
-        if not blocks and len(part) > 2:
-            irregular += [names[switch] for switch in sorted(part)]
+        blocks, within_tier = network.pattern(part)
+        misplaced += [f"{names[a]} to {names[b]}" for a, b in within_tier]
         for lower, upper, usual in blocks:
             for a, b in itertools.product(lower, upper):
-                if (count := neighbours[a][b]) != usual:
+                if (count := network.neighbours[a][b]) != usual:
                     item = f"{names[a]} to {names[b]} has {count} of {usual}"
                     (missing if count < usual else surplus).append(item)
                     absent += max(usual - count, 0)
-            if uplinks := {a: neighbours[a].total() for a in lower if end_ports[a]}:
-                full = _usual(uplinks.values())
-                short += [f"{names[a]} has {n} of {full}" for a, n in uplinks.items() if n < full]
+            if leaves := [switch for switch in lower if end_ports[switch]]:
+                uplinks = {a: sum(network.neighbours[a][b] for b in upper) for a in leaves}
+                short += _short_of_uplinks(uplinks, names)
                 on_spines += [b for b in upper if end_ports[b]]
+        if not blocks and len(part) > 2:
+            irregular += [names[switch] for switch in part]
+            # The leaves of a dragonfly, say, are alike although their spines are not a tier.
+            uplinks = {a: network.neighbours[a].total() for a in part if end_ports[a]}
+            if max(Counter(uplinks.values()).values(), default=0) > MOST_ALIKE * len(uplinks):
+                short += _short_of_uplinks(uplinks, names)
     separate = [
-        f"{counted(len(part), 'switch', 'switches')} around {names[min(part)]}" for part in parts
+        f"{counted(len(part), 'switch', 'switches')} around {names[part[0]]}" for part in parts
     ]
     return [
         Finding("Parts that are not connected to each other", separate if len(parts) > 1 else []),
         Finding("Switches in no regular pattern, not checked for missing cables", irregular),
+        Finding("Cables between two switches of the same tier", misplaced),
         Finding("Cables missing from the regular pattern", missing, absent),
         Finding("Switch pairs with more cables than most", surplus),
         Finding("Leaves short of uplinks", short),
@@ -164,29 +124,11 @@ def _switch_findings(fabric: Inventory) -> list[Finding]:
     ]
 
 
-def _blocks(
-    part: Mapping[int, int], neighbours: Neighbours, end_ports: Counter[int]
-) -> Iterator[tuple[list[int], list[int], int]]:
-    """Yield two groups of switches that should be fully cabled, and the usual cables per pair.
-
-    The groups are the leaves and spines of a pod, and with three tiers the cores and their spines.
-    """
-    sides = [{switch for switch, hops in part.items() if hops % 2 == side} for side in (0, 1)]
-    if any(other in side for side in sides for switch in side for other in neighbours[switch]):
-        return  # Not a Clos network.
-    spines, outer = sorted(sides, key=lambda side: sum(end_ports[switch] for switch in side))
-    leaves = {switch for switch in outer if end_ports[switch]}
-    pods = list(_components(leaves | spines, neighbours))
-    has_cores = sum(not leaves.isdisjoint(pod) for pod in pods) > 1
-    groups = [*pods, *_components(part.keys() - leaves, neighbours)] if has_cores else [part]
-    for group in groups:
-        lower = sorted(outer.intersection(group))
-        upper = sorted(spines.intersection(group))
-        cables = [count for switch in lower for count in neighbours[switch].values()]
-        usual = _usual(cables)
-        has_pattern = cables.count(usual) > 1
-        if has_pattern and sum(cables) > LEAST_LINKED * usual * len(lower) * len(upper):
-            yield lower, upper, usual
+def _short_of_uplinks(uplinks: Mapping[int, int], names: Sequence[str]) -> list[str]:
+    full = usual_count(uplinks.values())
+    return [
+        f"{names[leaf]} has {count} of {full}" for leaf, count in uplinks.items() if count < full
+    ]
 
 
 def _speed_findings(fabric: Inventory) -> Iterator[Finding]:
@@ -205,13 +147,15 @@ def _speed_findings(fabric: Inventory) -> Iterator[Finding]:
             key=lambda rate: sum(n for speed, n in speeds.items() if rates[speed] == rate),
         )
         slower = {speed for speed, rate in rates.items() if rate < usual}
+        # Where most cables are split, listing them all would hide the one that lost a lane.
+        is_split = speeds.most_common(1)[0][0].startswith("2x")
         slow = []
         for cable, link in cables:
             start = names[cable.a] + (f" port {link.near.port}" if kind == "switch" else "")
             item = f"{start} to {names[cable.b]} port {link.far.port} at {link.speed}"
             if link.speed in slower:
                 slow.append(item)
-            if link.speed.startswith(("1x", "2x")):
+            if link.speed.startswith("1x" if is_split else ("1x", "2x")):
                 narrow.append(item)
         yield Finding(f"{title} slower than the usual {rate_text(usual)}", slow)
     yield Finding("Links narrower than 4x, which is normal only for split cables", narrow)
@@ -220,10 +164,8 @@ def _speed_findings(fabric: Inventory) -> Iterator[Finding]:
 def _server_findings(fabric: Inventory) -> list[Finding]:
     names = fabric.wiring.names
     cables = fabric.host_cables()
-    usual = usual_ports(fabric)
-    servers = {
-        name: ports for name, ports in fabric.wiring.servers.items() if name not in fabric.unnamed
-    }
+    servers = fabric.named_servers()
+    usual = usual_ports(servers)
     by_count: defaultdict[int, list[str]] = defaultdict(list)
     for name, ports in servers.items():
         by_count[len(ports)].append(name)

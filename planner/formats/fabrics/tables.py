@@ -5,9 +5,10 @@ import lzma
 import re
 import zlib
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 
@@ -16,7 +17,7 @@ from planner.formats.fabrics.links import AGAIN, End, guid, is_noise, last_line
 from planner.formats.fabrics.report import Finding
 from planner.formats.source import Source
 from planner.loading.words import quote
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import BoolArray, IntArray
 
 LARGEST_TABLES = 512 * 2**20
 """Bytes after unpacking: about six million entries, or 8,192 ports on 640 switches."""
@@ -71,8 +72,18 @@ class _Table:
     """The line by LID."""
 
 
-def read_tables(path: Path, fabric: Inventory) -> tuple[dict[str, object], list[Finding]]:
-    """Return the field `forwarding`, and what is irregular in the tables.
+class Tables(NamedTuple):
+    """The tables of all switches."""
+
+    forwarding: dict[str, object]
+    """The field of that name."""
+    findings: list[Finding]
+    has_detours: bool
+    """Whether some route between end ports takes more than two cables between switches."""
+
+
+def read_tables(path: Path, fabric: Inventory) -> Tables:
+    """Return the tables in a file.
 
     Raises `InputError` with the first line that is malformed or contradicts the fabric.
     """
@@ -124,8 +135,11 @@ def read_tables(path: Path, fabric: Inventory) -> tuple[dict[str, object], list[
     }
     if lane.any():
         forwarding["lane"] = lane
-    found = [_unreachable(fabric, next_hop), *_address_findings(fabric, owners)]
-    return forwarding, [finding for finding in found if finding.items]
+    home = np.array([cable.b for cable, _ in fabric.host_cables().values()])
+    arrives = _reached(next_hop, len(switches)) == home
+    is_detour = arrives & (_reached(next_hop, 2) != home)
+    found = [_unreachable(wiring.names, home, arrives), *_address_findings(fabric, owners)]
+    return Tables(forwarding, found, bool(is_detour[np.unique(home)].any()))
 
 
 def _tables(file: Source, owners: Owners) -> Iterator[_Table]:
@@ -171,7 +185,8 @@ def _add_entry(
     table.lines[lid] = line
     if owner and owners.setdefault(lid, (owner, line))[0] != owner:
         message = f"LID {lid} has another port GUID in line {owners[lid][1]}"
-        file.stop("import-reference", message, _SAME_TIME, line=line)
+        fix = f"Import each subnet on its own. {_SAME_TIME}"
+        file.stop("import-reference", message, fix, line=line)
 
 
 def _exits(fabric: Inventory) -> tuple[dict[str, int], dict[tuple[int, int], tuple[int, int]]]:
@@ -228,19 +243,22 @@ def _address_findings(fabric: Inventory, owners: Owners) -> list[Finding]:
     ]
 
 
-def _unreachable(fabric: Inventory, next_hop: IntArray) -> Finding:
-    """Return the pairs of end ports whose path meets a missing entry or a loop."""
-    names = fabric.wiring.names
-    switches, targets = next_hop.shape
-    home = np.array([cable.b for cable, _ in fabric.host_cables().values()])
+def _reached(next_hop: IntArray, hops: int) -> IntArray:
+    """Return switch[switch, port] after `hops` hops, rounded up to a power of two."""
     # An extra last row, which `NO_ENTRY` selects, holds the paths that have failed.
-    reached = np.vstack([next_hop, np.full(targets, NO_ENTRY, dtype=next_hop.dtype)])
-    for _ in range(switches.bit_length()):  # Each round doubles the hops that are followed.
+    reached = np.vstack([next_hop, np.full_like(next_hop[0], NO_ENTRY)])
+    for _ in range((hops - 1).bit_length()):
         reached = np.take_along_axis(reached, reached, axis=0)
+    return reached[:-1]
+
+
+def _unreachable(names: Sequence[str], home: IntArray, arrives: BoolArray) -> Finding:
+    """Return the pairs of ports without a route, from switch[port] and arrives[switch, port]."""
+    switches = len(arrives)
     senders = np.bincount(home, minlength=switches)[:, None] - (
         np.arange(switches)[:, None] == home
     )
-    lost = senders * (reached[:switches] != home)
+    lost = senders * ~arrives
     items = [
         f"to {names[switches + target]}, for example from {names[lost[:, target].argmax()]}"
         for target in np.flatnonzero(lost.any(axis=0))

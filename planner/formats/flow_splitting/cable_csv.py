@@ -8,7 +8,6 @@ from pathlib import Path
 
 from pydantic_core import PydanticCustomError
 
-from planner.formats.fabrics.hosts import natural
 from planner.formats.fabrics.importer import FABRIC_OPTIONS, PROBLEMS, fabric_data
 from planner.formats.fabrics.inventory import clean_name, matching
 from planner.formats.fabrics.links import End, Link, merge_ends
@@ -24,6 +23,7 @@ from planner.loading.words import fold
 from planner.models.base.faults import fix_of
 from planner.models.base.lookalikes import lookalike_notes
 from planner.models.base.quantities import LINK_RATE, parse
+from planner.models.descriptions.hostlist import natural
 
 FORMAT = Format(
     name="cable-csv",
@@ -109,6 +109,11 @@ def read(source: Path, options: Options) -> InstanceData:
     cables, _ = merge_ends(file, links)
     devices = {end.device for link in cables for end in (link.near, link.far)}
     doubts = [Finding("Similar names", list(lookalike_notes(sorted(devices), "devices")))]
+    if "from_port_column" not in table.columns or "to_port_column" not in table.columns:
+        pairs = {(link.near.device, link.far.device) for link in cables}
+        both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
+        title = "Devices listed in both directions without ports; each row counts as a cable"
+        doubts.append(Finding(title, both_ways))
     if "switches" in options:
         switches = matching(options, "switches", devices)
     else:

@@ -41,9 +41,9 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     most = result.metrics.get("max_parts")
     has_hosts = instance.view.fabric is not None or instance.view.hosts is not None
     if not has_hosts or not isinstance(most, int):
-        raise CapabilityError(
-            "NCCL needs the number of subflows per flow, which this plan does not record"
-        )
+        message = "NCCL needs the number of subflows per flow, which this plan does not record"
+        fix = ". Solve with `--set workload.splitting=whole` or `equal`" if has_hosts else ""
+        raise CapabilityError(message + fix)
     if most > MOST_QPS:
         message = f"the plan splits a flow into {most} subflows; NCCL opens at most {MOST_QPS}"
         raise CapabilityError(f"{message}. Solve with `workload.splitting: whole` instead")

@@ -3,7 +3,7 @@
 import logging
 from pathlib import Path
 
-from planner.formats.fabrics.hosts import hostlist, natural, selected_hosts
+from planner.formats.fabrics.hosts import hostlist, selected_hosts
 from planner.formats.fabrics.outputs import (
     CLUSTER_OPTIONS,
     TRAINING_OPTIONS,
@@ -20,6 +20,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import quote
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import natural
 
 FORMAT = Format(
     name="slurm-topology",

@@ -17,9 +17,9 @@ from planner.solvers.flow_splitting.answer import certificate_for, unreachable_a
 from planner.solvers.flow_splitting.exact.lots import group
 from planner.solvers.flow_splitting.explicit import listed
 from planner.solvers.flow_splitting.graphs.clos_routing import ClosRouting
-from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of, route_clos
+from planner.solvers.flow_splitting.graphs.flow_search import FlowSearch, clos_of
 from planner.solvers.flow_splitting.graphs.path_program import PathProgramme
-from planner.solvers.flow_splitting.graphs.paths_plan import flow_paths
+from planner.solvers.flow_splitting.graphs.paths_plan import largest_parts
 from planner.solvers.flow_splitting.graphs.rerouting import TRIES, Routing, recreate
 from planner.solvers.flow_splitting.graphs.trees import Paths
 
@@ -27,6 +27,8 @@ COUNTS = 20_000
 """Most counts (groups of equal flows times arcs) of an exact search."""
 FLOWS = 50_000
 """Most flows that are routed one by one."""
+DENSE = 50
+"""Flows per pair of switches from which rounding the flow LP beats moving flows one by one."""
 OPTION = "backend"
 """Option of the run: `highs` (the default) or `cbc`."""
 
@@ -55,11 +57,11 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return unreachable
     search = _Search(instance.view, network, run)
     run.report("longest first", answer=search.answer())
+    first = (search.improve_first, search.bound_by_lp, search.meet_the_lp, search.follow_the_lp)
+    if search.is_dense:
+        first = (search.bound_by_lp, search.follow_the_lp, search.meet_the_lp, search.improve_first)
     for act in (
-        search.improve_first,
-        search.bound_by_lp,
-        search.meet_the_lp,
-        search.follow_the_lp,
+        *first,
         search.enumerate,
         search.recreate,
         search.search_exactly,
@@ -82,7 +84,8 @@ class _Search:
         self.proof: StepProof = fabric[1] if fabric else best_simple_proof(view, view.steps[0])
         self.claim = self.proof.value
         self.start: ClosRouting | None = None
-        self.best = self._on_shortest_paths() or self._longest_first()
+        self.is_dense = fabric is not None and len(fabric[0].pair) >= DENSE * len(fabric[0].start)
+        self.best = self._on_shortest_paths(by_pair=self.is_dense) or self._longest_first()
         self.suggested: tuple[IntArray, Paths] | None = None
         self.stopped_by: StopReason | None = None
         self.backends: dict[str, str] = {}
@@ -94,11 +97,11 @@ class _Search:
         routing.place_longest_first(self.run)
         return routing
 
-    def _on_shortest_paths(self) -> Routing | None:
+    def _on_shortest_paths(self, *, by_pair: bool = False) -> Routing | None:
         """Return the flows of a fabric placed to meet the bound; `None` on other graphs."""
         if (fabric := clos_of(self.view)) is None:
             return None
-        self.start = route_clos(self.view, fabric[0], self.claim, self.run)
+        self.start = ClosRouting(fabric[0], self.claim, self.run, by_pair=by_pair)
         plan = self.start.whole()
         return self._routing(plan.flow, Paths(plan.path_start, plan.arcs))
 
@@ -126,7 +129,7 @@ class _Search:
         if better.value > self.proof.value:
             self.proof = better
             self.claim = max(self.claim, better.value)
-        self.suggested = flow_paths(search.generation.master, 1)
+        self.suggested = largest_parts(search.generation.master)
 
     def follow_the_lp(self) -> None:
         """Start from the widest paths of the flow LP instead."""

@@ -37,6 +37,14 @@ def flow_paths(master: PathMaster, most: int) -> tuple[IntArray, Paths]:
     return found if commodities.clos is None else commodities.clos.with_hosts(*found)
 
 
+def largest_parts(master: PathMaster) -> tuple[IntArray, Paths]:
+    """Return flow[path] and the path of each flow's largest part in the plan of a master."""
+    plan = master_plan(master)
+    order = np.lexsort((-plan.size, plan.flow))
+    flow, first = np.unique(plan.flow[order], return_index=True)
+    return flow, Paths(plan.path_start, plan.arcs).take(order[first])
+
+
 def _all_paths(master: PathMaster) -> tuple[IntArray, FloatArray, Paths]:
     """Return the commodity and the amount of each path, first or later, and the paths."""
     first = master.commodities.first

@@ -116,7 +116,7 @@ def test_every_form_gives_the_same_fabric(read, form, speed, rate):
     }
     assert forwarding["next_hop"].tolist() == [[0, 2], [2, 1], [0, 1]]
     assert forwarding["lane"].tolist() == [[0, 1], [0, 0], [1, 0]]
-    assert list(reported(data).values()) == ([6] if speed == "2xNDR" else [])
+    assert reported(data) == {}
 
 
 def test_grouping_name_maps_and_messages_are_understood(read):
@@ -125,6 +125,7 @@ def test_grouping_name_maps_and_messages_are_understood(read):
     text = text.replace('[1]\t"S', '[1][ext 7]\t"S').replace("4xNDR", "4xNDR s=4 w=2 v=4")
     text = text.replace("\nvendid", "\nChassis 1 (guid 0x1)\n\n# Spine Nodes\nvendid", 1)
     text += "\nNon-Chassis Nodes\nibwarn: [7] mad_rpc: _do_madrpc failed\n[root@head ~]#\n"
+    text += "bash-4.4# exit\nhead:~ #\n(base) me@head:~$\n"
     # With `--node-name-map`, only the heading of an adapter keeps the factory text.
     text = text.replace('# "a mlx5_0"\n', '# "MT4129 ConnectX7   Mellanox Technologies"\n')
     assert read("$ ibnetdiscover -g\n" + text, **RING)["topology"] == clean

@@ -135,3 +135,11 @@ def test_all_to_all(name):
     result = pl.solve(imported(name, size=f"{expected['end_ports']} MB"))
     assert result.status == "optimal"
     assert result.objective.value * 1e3 == pytest.approx(expected["all_to_all_ms"]["time"])
+
+
+@pytest.mark.slow
+def test_pinned_flows_reach_the_splittable_optimum():
+    data = imported("plafrim.ports", size="125 MB")
+    result = pl.solve({**data, "workload": {**data["workload"], "splitting": "whole"}})
+    expected = answer("plafrim.ports")["all_to_all_ms"]["time"]
+    assert result.objective.value * 1e3 == pytest.approx(expected)

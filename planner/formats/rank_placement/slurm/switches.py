@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from pydantic_core import PydanticCustomError
 
-from planner.formats.fabrics.hosts import hostlist, natural
+from planner.formats.fabrics.hosts import hostlist
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
-from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist
+from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, natural
 
 COMMAND = re.compile(r"[^=]*[$#%>]\s*(sudo\s+)?(scontrol|sinfo|cat)(\s|$)")
 """A command line that was copied with its output."""

@@ -8,6 +8,7 @@ from scipy.optimize import linprog
 
 import planner as pl
 from planner.models.flow_splitting import check_certificate, evaluate
+from planner.models.flow_splitting.explain import explain
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.samples import COLLECTIVES
 from planner.models.flow_splitting.traffic import AllPairs
@@ -194,6 +195,28 @@ def test_steps_are_evaluated_apart(solve):
     first, *others = evaluate(instance, moved).violations
     assert first.code == "unknown-step"
     assert {each.where.split(",")[0] for each in others} == {"step 1 (exchange at distance 2)"}
+
+
+def test_links_are_not_blamed_for_a_slow_nic():
+    """One spine is as slow as the NIC of b, but there are two."""
+    links = [("a", "l0", 4), ("c", "l0", 4), ("b", "l1", 1)]
+    links += [(leaf, spine, 1) for leaf in ("l0", "l1") for spine in ("s0", "s1")]
+    instance = load(graph(links, "abc"), sending(("a", "b", 4)))
+    answer = graph_steps.solve_free(instance, Run())
+    (reason,) = explain(instance, answer.plan, answer.certificate)
+    assert reason.where == "b"
+    assert "`b` runs at 25% of the median" in reason.message
+
+
+def test_many_whole_flows_follow_the_lp(judge):
+    """The 24 x 24 flows each way between two switches fill cables of rate 1, 2 and 3 equally."""
+    hosts = [f"h{host}" for host in range(48)]
+    links = [(host, f"s{at % 2}", 100) for at, host in enumerate(hosts)]
+    links += [("s0", "s1", 1), ("s0", "x", 2), ("x", "s1", 2), ("s0", "y", 3), ("y", "s1", 3)]
+    workload = {"splitting": "whole", "collective": {"operation": "all_to_all", "size": 48.0}}
+    instance = load(graph(links, hosts), workload)
+    found, _ = judge(instance, graph_steps.solve_whole(instance, Run()))
+    assert found.objective.value == pytest.approx(24 * 24 / 6)
 
 
 def test_a_limit_is_named(monkeypatch):
