@@ -1,6 +1,7 @@
 """Files the command writes: refused before the work, not after it."""
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -83,6 +84,7 @@ def hand_over(
     elif output is None:
         click.echo(text, nl=False)
     else:
+        sys.stderr.flush()  # A report on the input comes first, also where stderr is buffered.
         show.line(f"wrote {output}; next: {show.command(following, output)}")
 
 

@@ -31,7 +31,6 @@ class _Notes(logging.Handler):
             self._told.add(text)
         for line in text.splitlines():
             sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
-        sys.stderr.flush()
 
 
 @contextmanager
