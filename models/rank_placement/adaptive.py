@@ -17,8 +17,12 @@ _MOST_ROUNDS = 400
 _FEWEST_ROUNDS = 20
 _WORK = 20_000_000
 """Rounds times arcs of one phase, between these two limits."""
-_MARGINS = (0.1, 0.001)
+_MARGINS = (0.2, 0.001)
 """How far below the busiest link's time a link loses weight, in the first and the last round."""
+_MOMENTUM = 0.8
+"""Share of a round's change of weight that the next repeats; some paths must lose nearly all."""
+_LEAST_LOG_WEIGHT = -600.0
+"""Of a whole path, so that the product of its weights does not underflow."""
 _REMEMBERED = 1_000
 
 
@@ -101,15 +105,17 @@ class Balancer:
         arcs = sum(len(layer.link) for layer in layers)
         rounds = min(max(_WORK // arcs, _FEWEST_ROUNDS), _MOST_ROUNDS)
         rate, best = self._rate, np.inf
-        weight = np.ones(len(rate))
+        log_weight = change = np.zeros(len(rate))
         for margin in np.geomspace(*_MARGINS, rounds):
-            times = _loads(layers, weight) / rate
+            times = _loads(layers, np.exp(log_weight)) / rate
             best = min(best, float(times.max()))
             if best <= floor * (1 + 1e-12):
                 return floor
             excess = np.maximum(times / (best * (1 - margin)), 1e-9)
             # A path has one link per layer, so a larger step could overshoot.
-            weight = np.minimum(weight * excess ** (-1 / len(layers)), 1)
+            step = _MOMENTUM * change - 2 * np.log(excess) / len(layers)
+            change = np.clip(log_weight + step, _LEAST_LOG_WEIGHT / len(layers), 0) - log_weight
+            log_weight = log_weight + change
         return best
 
 

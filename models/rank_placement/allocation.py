@@ -28,12 +28,16 @@ class Allocation:
     """Positions in a pipeline stage."""
     phases: tuple[Phase, ...]
 
-    def fill(self, ranking: Iterable[int]) -> IntArray:
-        """Return the order that gives each position the next candidate of its pool in `ranking`."""
+    def fill(self, ranking: Iterable[int], path: IntArray | None = None) -> IntArray:
+        """Return the order that gives each position the next candidate of its pool in `ranking`.
+
+        The positions are filled in the order of `path`, by default from the first to the last.
+        """
+        path = np.arange(self.nodes) if path is None else path
         ranked = np.fromiter(ranking, np.int64)
         order = np.empty(self.nodes, np.int64)
         for pool in np.unique(self.pool[: self.nodes]):
-            positions = np.flatnonzero(self.pool[: self.nodes] == pool)
+            positions = path[self.pool[path] == pool]
             order[positions] = ranked[self.pool[ranked] == pool][: len(positions)]
         return order
 

@@ -36,7 +36,10 @@ def explain(
         if times[at] <= nic_times[at] * (1 + 1e-9):
             node = order[(cables.port_bytes[at] / cables.node_rate[order]).argmax()]
             rate = readable(cables.node_rate[node], LINK_RATE)
-            message = f"{takes}, limited by the NIC of `{cables.allocation.names[node]}` ({rate})."
+            message = f"{takes}, at the full rate of the NICs ({rate})."
+            if cables.node_rate[node] < cables.node_rate[order].max():
+                slow = cables.allocation.names[node]
+                message = f"{takes}, limited by a slower NIC of `{slow}` ({rate})."
             code, field = "phase-nic", "workload.training"
         else:
             nic = f"; its NICs need {readable(nic_times[at], DURATION)}" if nic_times[at] else ""

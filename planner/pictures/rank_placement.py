@@ -4,9 +4,10 @@ from typing import cast
 
 import numpy as np
 from matplotlib.colors import ListedColormap
+from matplotlib.figure import Figure
 
-from planner.models.base.arrays import IntArray
-from planner.models.base.quantities import DURATION, SIZE
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.quantities import DURATION, SIZE, Dimension
 from planner.models.base.readable import counted
 from planner.models.descriptions.hostlist import natural
 from planner.models.rank_placement.allocation import Allocation
@@ -64,7 +65,7 @@ def _order(job: Allocation, order: IntArray, word: str = "leaf") -> Picture:
         for at, name in enumerate(names[:MOST_ROWS])
     ]
     caption = f"Each of the {counted(job.nodes, 'node')} has the colour of its {word}. {key}"
-    return Picture("order", f"Rank order by {word}", caption.strip(), figure, table)
+    return Picture("order", f"The {word} at each position", caption.strip(), figure, table)
 
 
 @guarded
@@ -74,18 +75,9 @@ def _phases(cables: Cables, order: IntArray, bound: float | None) -> Picture:
     times = {name: cables.times(each) for name, each in orders.items()}
     if cables.forwarding is not None:
         times["plan, adaptive routing"] = cables.adaptive_times(order)
-    names = [phase.name for phase in job.phases]
-    figure, (axes,) = canvas(rows=len(times))
-    parts = dict(zip(names, np.transpose(list(times.values())), strict=True))
-    charts.stacked_bars(axes, list(times), parts, ("communication time per step", DURATION))
-    if bound:
-        charts.limit(axes, bound, "bound", "x")
-    table = [
-        {"order": order_name} | {name: text(own[at], DURATION) for at, name in enumerate(names)}
-        for order_name, own in times.items()
-    ]
+    bars = _bars(job, times, ("communication time per step", DURATION), bound)
     caption = "Each phase takes as long as its busiest link or NIC, in a link-load model."
-    return Picture("phases", "Time per phase", caption, figure, table)
+    return Picture("phases", "Time per phase", caption, *bars)
 
 
 @guarded
@@ -93,15 +85,23 @@ def _traffic(grouping: Grouping, order: IntArray, bound: float | None) -> Pictur
     job = grouping.allocation
     orders = {"plan": order, "by group": grouping.best_fit(), "by name": job.by_name()}
     sizes = {name: grouping.leaving(each) for name, each in orders.items()}
+    bars = _bars(job, sizes, ("traffic per port and step", SIZE), bound)
+    caption = "These are bytes, not times. A time needs the fabric's cables and rates."
+    return Picture("phases", "Traffic between groups", caption, *bars)
+
+
+def _bars(
+    job: Allocation, values: dict[str, FloatArray], axis: tuple[str, Dimension], bound: float | None
+) -> tuple[Figure, list[dict[str, str]]]:
+    """Return a stacked bar and a table row for each order; `values` has one entry per phase."""
     names = [phase.name for phase in job.phases]
-    figure, (axes,) = canvas(rows=len(sizes))
-    parts = dict(zip(names, np.transpose(list(sizes.values())), strict=True))
-    charts.stacked_bars(axes, list(sizes), parts, ("traffic per port and step", SIZE))
+    figure, (axes,) = canvas(rows=len(values))
+    parts = dict(zip(names, np.transpose(list(values.values())), strict=True))
+    charts.stacked_bars(axes, list(values), parts, axis)
     if bound:
         charts.limit(axes, bound, "bound", "x")
-    table = [
-        {"order": order_name} | {name: text(own[at], SIZE) for at, name in enumerate(names)}
-        for order_name, own in sizes.items()
+    _, dimension = axis
+    return figure, [
+        {"order": order} | {name: text(own[at], dimension) for at, name in enumerate(names)}
+        for order, own in values.items()
     ]
-    caption = "These are bytes, not times. A time needs the fabric's cables and rates."
-    return Picture("phases", "Traffic between groups", caption, figure, table)

@@ -57,6 +57,20 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
         if exact is not None and (least := float(cables.times(exact).sum())) > enough:
             proof = EnumerationCertificate(value=least)
         time = report("search", order)
+    has_gap = time > max(enough, proof.value * (1 + 1e-4))
     return Answer(
-        plan=OrderPlan.of(job, order), objective=time, certificate=proof, stopped_by=stopped
+        plan=OrderPlan.of(job, order),
+        objective=time,
+        certificate=proof,
+        stopped_by=stopped,
+        notes=(_why_gap(instance, run),) if has_gap else (),
+    )
+
+
+def _why_gap(instance: RankPlacement, run: Run) -> str:
+    ignored = "the forwarding tables" if instance.cables.forwarding else "single links"
+    longer = " `--time-limit` searches longer." if run.budget.time_limit is None else ""
+    return (
+        f"The bound counts NICs and the total uplink rate of leaves and pods, but not {ignored}, "
+        f"so it may be out of reach. `planner explain` names the bottlenecks.{longer}"
     )

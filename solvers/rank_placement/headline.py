@@ -41,10 +41,7 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     return Headline(
         decision=decision,
         outcome="{} of modelled communication per step",
-        baselines=[
-            Baseline(name="the order by leaf", method="by_leaf"),
-            by_name,
-        ],
+        baselines=[Baseline(name="the order by leaf", method="by_leaf"), by_name],
         remark=_adaptive_remark(instance, outcome),
     )
 

@@ -24,12 +24,7 @@ def _strips(cables: Cables, block: int) -> Iterator[IntArray]:
     stage, column = np.divmod(np.arange(job.nodes), job.width)
     for ranking in (_ranking(cables, size) for size in sorted({1, block})):
         for height in sorted({min(2**power, stages) for power in range(stages.bit_length() + 1)}):
-            positions = np.lexsort((stage, column // block, stage // height))
-            order = np.empty(job.nodes, np.int64)
-            for pool in np.unique(job.pool[: job.nodes]):
-                own = positions[job.pool[positions] == pool]
-                order[own] = ranking[job.pool[ranking] == pool][: len(own)]
-            yield order
+            yield job.fill(ranking, np.lexsort((stage, column // block, stage // height)))
 
 
 def _ranking(cables: Cables, block: int) -> IntArray:

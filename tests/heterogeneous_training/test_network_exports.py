@@ -98,13 +98,25 @@ def test_a_plan_without_host_names_is_placed_on_a_site(site, options, hosts):
 def test_refusals(site, tmp_path):
     result = on_site(site)
     path = tmp_path / "order.yaml"
-    with pytest.raises(CapabilityError, match="needs 4 nodes"):
+    with pytest.raises(CapabilityError, match=r"needs 4 nodes.*3 in `a`"):
         pl.export(result, "flow-splitting", path, options={"hosts": "n[1-3]"})
     with pytest.raises(InputError, match="would replace"):
         pl.export(result, "flow-splitting", site, options={"cluster": site})
     site.with_name("tables.npz").unlink()
     with pytest.raises(CapabilityError, match="cluster=FILE"):
         pl.export(result, "flow-splitting", path)
+
+
+def test_a_listed_node_of_another_kind_is_left_out_with_a_warning(site, caplog):
+    data = yaml.safe_load(site.read_text())
+    (pool,) = data["pools"]
+    data["pools"] = [pool | {"hosts": HOSTS[1:]}, pool | {"name": "odd", "hosts": HOSTS[:1]}]
+    site.write_text(yaml.safe_dump(data))
+    result = pl.evaluate(job("llama-3-8b"), PLAN)
+    options = {"cluster": site, "hosts": "n[1-5]"}
+    (path,) = pl.export(result, "rank-placement", site.with_name("order.yaml"), options=options)
+    assert list(pl.load(path).workload.training.hosts) == HOSTS[1:5]
+    assert "left out n1," in caplog.text
 
 
 def test_each_stage_keeps_its_pool(tmp_path):

@@ -18,6 +18,8 @@ from planner.cli.main import main
 from planner.models.base.errors import InputError
 from planner.models.rank_placement.certificate import counting_bound
 from planner.models.rank_placement.enumeration import optimum
+from planner.models.rank_placement.explain import explain
+from planner.models.rank_placement.plan import OrderPlan
 from planner.models.rank_placement.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.rank_placement.loads import Loads
@@ -113,6 +115,31 @@ def test_adaptive_routing_is_achievable_and_close_to_the_best_split(seed):
     ratio = cables.times(order) / np.maximum(best, cables.nic_times(order))
     assert ratio.min() >= 1 - 1e-7
     assert ratio.max() <= 1.01
+
+
+def test_adaptive_routing_avoids_a_bottleneck_on_three_tiers():
+    # Spine s0 has fast links to its leaves but a slow one to its core: 0.01 + 1 GB/s in all.
+    rates = {"l0 s0": 100, "l0 s1": 1, "s0 c0": 0.01, "s1 c1": 1}
+    rates |= {"l1 t0": 100, "l1 t1": 1, "t0 c0": 100, "t1 c1": 1, "a l0": 100, "b l1": 100}
+    links = [
+        dict(zip("ab", ends.split(), strict=True), rate=f"{rate} GB/s")
+        for ends, rate in rates.items()
+    ]
+    nodes = sorted({name for ends in rates for name in ends.split()})
+    topology = {"kind": "graph", "nodes": nodes, "hosts": ["a", "b"], "links": links}
+    instance = HEAD | {"topology": topology, "workload": {"training": {"data_size": "1.01 GB"}}}
+    assert pl.solve(instance, "as_given").value == pytest.approx(1, rel=1e-3)
+
+
+def test_a_gap_is_explained_and_only_a_slow_nic_is_named():
+    answer = solve(pl.load(irregular(2, nodes=8)), Run())
+    assert answer.objective > 1.01 * answer.certificate.value
+    assert "not the forwarding tables" in answer.notes[0]
+    assert not solve(pl.load(SIX), Run()).notes
+    for rates, expected in (({}, "full rate of the NICs"), ({"b1": "0.5 GB/s"}, "NIC of `b1`")):
+        instance = pl.load(SIX | {"topology": SIX["topology"] | {"host_rates": rates}})
+        reasons = explain(instance, OrderPlan(hosts=tuple(BEST)), None)
+        assert all(expected in reason.message for reason in reasons)
 
 
 def test_pods_limit_a_three_tier_fabric():

@@ -38,7 +38,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     file = shown_path(path)
     log.warning(
         "These commands keep the order. %s",
-        f"On each node, with the export `megatron`:\nHOSTFILE={file} sh start.sh\n"
+        f"On each node, with the layout's export `megatron`:\nHOSTFILE={file} sh start.sh\n"
         f"On host I of the file, counted from 0:\n{torchrun(gpus, 'I')}\n"
         "Only on its first host and outside Slurm; otherwise export `slurm-hostfile`:\n"
         f"mpirun --hostfile {file} --map-by slot -np {sum(gpus.values())} PROGRAM",

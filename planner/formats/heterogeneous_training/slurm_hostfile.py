@@ -47,7 +47,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if max(tasks.values()) == 1:
         commands = (
             f"{srun} sh -c '\n{torchrun(gpus, '$SLURM_PROCID')}'\n"
-            f"Or with the export `megatron`:\n{srun} sh start.sh"
+            f"Or with the layout's export `megatron`:\n{srun} sh start.sh"
         )
     log.warning(
         "In an allocation of these nodes, this keeps the order:\nexport SLURM_HOSTFILE=%s\n%s",

@@ -110,7 +110,7 @@ def _pools(launch: Launch, site: Cluster, options: Options) -> dict[str, tuple[P
     pools = {pool.name: pool for pool in site.pools if pool.hosts or not site.nodes}
     pools = {pool.name: pool for pool in site.selected} | pools
     pool_of = {host: name for name, pool in pools.items() for host in pool.host_names}
-    usable = list(selected_hosts(options, pool_of))
+    usable = listed = list(selected_hosts(options, pool_of))
     nodes = [node[0] for node in launch.nodes()]
     if not usable:
         selected = [host for pool in site.selected for host in pool.host_names]
@@ -126,15 +126,20 @@ def _pools(launch: Launch, site: Cluster, options: Options) -> dict[str, tuple[P
             if pool.gpus_per_node == own.gpus_per_node and len(hosts[pool.name]) >= count
         ]
         if not fitting:
+            have = ", ".join(f"{len(each):,} in `{key}`" for key, each in hosts.items() if each)
             raise CapabilityError(
                 f"The plan needs {counted(count, 'node')} with {own.gpus_per_node} GPUs for "
-                f"`{name}`, and no pool has that many among the selected hosts; select more "
-                "hosts, or plan for these with `planner train --cluster FILE`"
+                f"`{name}`, and no pool has that many among the selected hosts ({have}); "
+                "select more hosts, or plan for these with `planner train --cluster FILE`"
             )
         pool = max(fitting, key=lambda each: (each.gpu.name == own.gpu.name, each.name == name))
         if pool.gpu.name != own.gpu.name:
             log.warning("warning: a plan for %s is placed on %s", own.gpu.name, pool.gpu.name)
         found[name] = pools.pop(pool.name), hosts[pool.name]
+    if others := [host for host in listed if pool_of[host] in pools]:
+        log.warning(
+            "warning: left out %s, whose GPUs or NICs differ from the job's", hostlist(others)
+        )
     return found
 
 
