@@ -55,6 +55,7 @@ else:
             migration: _Migration | _input.Fields | None = ...,
             objective: _typing.Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"] = ...,
             limits: _Limits | _input.Fields = ...,
+            pin: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
         ) -> None: ...
 
     class Model(_Model):

@@ -75,6 +75,7 @@ else:
             topology: _LeafSpine | _input.Fields | _FatTree | _Graph | _input.Network = ...,
             workload: _Workload | _input.Fields = ...,
             limits: _Limits | _input.Fields = ...,
+            pin: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
         ) -> None: ...
 
     class LeafSpine(_LeafSpine):

@@ -23,6 +23,7 @@ else:
     from planner.models.job_scheduling.instance import Limits as _Limits
     from planner.models.job_scheduling.instance import Stage as _Stage
     from planner.models.job_scheduling.plan import DispatchPlan as _DispatchPlan
+    from planner.models.job_scheduling.plan import Step as _Step
 
     class JobScheduling(_JobScheduling):
         """Schedule the tasks of `jobs` on `executors` to minimise the mean job completion time."""
@@ -87,12 +88,28 @@ else:
     class DispatchPlan(_DispatchPlan):
         """A free core goes to the first job with a ready task; ties go to the earlier arrival."""
 
+        sequence: tuple[Step, ...]
+
         def __init__(
             self,
             *,
             kind: _typing.Literal["dispatch"] = ...,
             executors: int,
-            rule: _typing.Literal["fifo", "fair", "shortest_work", "shortest_remaining", "hold", "order"],
+            rule: _typing.Literal["fifo", "fair", "shortest_work", "shortest_remaining", "hold", "order", "reserve", "sequence"],
             order: _abc.Sequence[str | int] | _input.Array = ...,
             width: float = ...,
+            reserved: int = ...,
+            short_task: float = ...,
+            sequence: _abc.Sequence[_Step | _input.Fields] | _input.Array = ...,
+        ) -> None: ...
+
+    class Step(_Step):
+        """The next task of a stage, on a core."""
+
+        def __init__(
+            self,
+            *,
+            job: str | int,
+            stage: str | int,
+            core: int,
         ) -> None: ...

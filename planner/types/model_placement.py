@@ -50,6 +50,7 @@ else:
             limits: _Limits | _input.Fields = ...,
             trace: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             batch: int = ...,
+            pin: _abc.Mapping[_typing.Any, str | int | _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
         ) -> None: ...
 
     class Model(_Model):

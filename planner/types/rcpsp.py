@@ -29,7 +29,7 @@ else:
     from planner.models.rcpsp.plan import SchedulePlan as _SchedulePlan
 
     class Rcpsp(_Rcpsp):
-        """Schedule the activities to minimise the makespan."""
+        """Schedule the activities to minimise the makespan or the weighted tardiness."""
 
         resources: tuple[Resource, ...]
         activities: tuple[Activity, ...]
@@ -49,6 +49,7 @@ else:
             activities: _abc.Sequence[_Activity | _input.Fields] | _input.Array | _input.Network,
             time_lags: _abc.Sequence[_TimeLag | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             calendar: _Calendar | _input.Fields | None = ...,
+            objective: _typing.Literal["makespan", "weighted_tardiness"] = ...,
         ) -> None: ...
 
     class Resource(_Resource):
@@ -91,6 +92,10 @@ else:
             successors: _abc.Sequence[str | int] | _input.Array = ...,
             modes: _abc.Sequence[_Mode | _input.Fields] | _input.Array = ...,
             pauses: bool = ...,
+            earliest_start: int | str | None = ...,
+            latest_end: int | str | None = ...,
+            due: int | str | None = ...,
+            weight: int = ...,
         ) -> None: ...
 
     class Mode(_Mode):
