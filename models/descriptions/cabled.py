@@ -113,10 +113,13 @@ class _Ends(BaseModel):
     rate: LinkRate | None = None
 
 
-class _Arc(BaseModel):
+class _Arc(_Ends):
     a: Name = Field(alias="from")
     b: Name = Field(alias="to")
-    rate: LinkRate | None = None
+
+
+class _FailedEnds(_Ends):
+    links: Count | None = None
 
 
 class _Graph(BaseModel):
@@ -124,7 +127,7 @@ class _Graph(BaseModel):
     servers: dict[Name, tuple[Name, ...]] = {}
     links: tuple[_Ends, ...] = ()
     arcs: tuple[_Arc, ...] = ()
-    failed_links: tuple[_Ends, ...] = ()
+    failed_links: tuple[_FailedEnds, ...] = ()
 
 
 def cabled_leaf_spine(fields: Mapping[str, Any]) -> Cabled:
@@ -165,13 +168,17 @@ def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
 def cabled_graph(fields: Mapping[str, Any], link_rate: float | None) -> Cabled:
     """Read a graph with hosts; raises `ValidationError`."""
     graph = _Graph.model_validate(fields)
-    down = {frozenset((edge.a, edge.b)) for edge in graph.failed_links}
+    down: dict[tuple[str, str], float] = {}
+    for failed in graph.failed_links:
+        down[failed.a, failed.b] = down[failed.b, failed.a] = failed.links or math.inf
     arcs = [(edge.a, edge.b, edge.rate) for edge in (*graph.links, *graph.arcs)]
     arcs += [(edge.b, edge.a, edge.rate) for edge in graph.links]
     cables: dict[str, list[Cable]] = {host: [] for host in graph.hosts}
     uplinks: dict[str, float] = defaultdict(float)
-    for tail, head, rate in arcs:
-        if frozenset((tail, head)) in down:
+    # Of parallel links the fastest fail first, as in `flow_splitting`.
+    for tail, head, rate in sorted(arcs, key=lambda arc: -(arc[2] or link_rate or math.inf)):
+        if down.get((tail, head), 0) > 0:
+            down[tail, head] -= 1
             continue
         if tail in cables:
             cables[tail].append(Cable(head, rate or link_rate or math.inf))

@@ -249,8 +249,8 @@ def _lost(instance: FlowSplitting, ends: Iterable[End]) -> Iterator[tuple[str, s
         names = {labels.ends[end] for _, end in ends}
         for edge in topology.failed_links:
             if names & {edge.a, edge.b}:
-                state = "down" if edge.links is None else "partly down"
-                yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {state}"
+                down = "down" if edge.links is None else "partly down"
+                yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
         return
     if fabric is None:
         return

@@ -79,9 +79,9 @@ class FlowSplitting(Instance):
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield which servers a job leaves out, and if row 0 of a matrix is not the node `0`."""
-        for job in (self.workload, *self.workload.jobs):
-            if job.training is not None:
-                yield from job_notes(server_ports(self.topology), job.training)
+        for training in (self.workload.training, *(job.training for job in self.workload.jobs)):
+            if training is not None:
+                yield from job_notes(server_ports(self.topology), training)
         demands = self.workload.demands
         if not isinstance(self.topology, Graph) or demands is None or demands.matrix is None:
             return

@@ -116,7 +116,7 @@ def best_sequence(
     sequencer = Sequencer(instance, executors)
     best_total = math.inf
     best_steps: Steps = ()
-    seen = set()
+    seen: set[object] = set()
     stack: list[tuple[int, Steps, State]] = [(0, (), sequencer.empty)]
     while stack and len(seen) < MOST_STATES and not (best_steps and is_over()):
         bound, steps, state = stack.pop()

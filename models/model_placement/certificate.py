@@ -96,7 +96,7 @@ def relaxation(view: View) -> Knapsack:
         charged_to = np.tile(charged_to, (len(model), 1, 1))
         charged_to[piece, :, :HOST] = 4 * kind[:, None, None] + np.array([MEMORY, SLOTS])
         is_limited = np.isfinite(each).ravel()[charged_to]
-        allowed[piece[_overfilled(view).any(axis=1)[node]]] = False
+        allowed[piece[_overfilled(view)[node].any(axis=1)]] = False
     return Knapsack(
         cost=np.where(allowed, np.nan_to_num(whole) * share[:, None], np.inf),
         uses=uses * is_limited,

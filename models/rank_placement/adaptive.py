@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.topologies.fabrics.cabling import Cabling
 
 _MOST_ROUNDS = 400
@@ -70,7 +71,7 @@ class Balancer:
             return floor
         keys = np.searchsorted(self._ends, target[crosses]) * self._count + source[crosses]
         pairs, pair = np.unique(keys, return_inverse=True)
-        demand = np.bincount(pair, np.broadcast_to(size[:, None], crosses.shape)[crosses])
+        demand = sum_by(pair, np.broadcast_to(size[:, None], crosses.shape)[crosses], len(pairs))
         key = (pairs.tobytes(), demand.tobytes(), floor)
         if key not in self._known:
             if len(self._known) >= _REMEMBERED:

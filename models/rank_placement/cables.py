@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.rank_placement.adaptive import Balancer
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.topologies.fabrics.cabling import Cabling, table_paths
@@ -95,13 +96,14 @@ class Cables:
         """The switches one by one, then joined with the tier above the leaves."""
         tail, head, count = self.cabling.tail, self.cabling.head, len(self.cabling.switches)
         is_low = np.isin(np.arange(count), self.cabling.host_switch)
-        part, cuts = np.arange(count), []
+        part = np.arange(count)
+        cuts: list[Cut] = []
         for _ in range(_CUT_LEVELS):
             if cuts and (part[self.switch] == part[self.switch[0]]).all():
                 break
             crosses = part[tail] != part[head]
             rate = self.cabling.rate[crosses]
-            rates = (np.bincount(part[end[crosses]], rate, count) for end in (tail, head))
+            rates = (sum_by(part[end[crosses]], rate, count) for end in (tail, head))
             cuts.append(Cut(part, *rates))
             low = is_low[tail] | is_low[head]
             part = _components(count, np.r_[tail[low], head[low]], np.r_[head[low], tail[low]])
@@ -111,7 +113,8 @@ class Cables:
     def cut_routes(self) -> Routes:
         """Routes with one link out of, and one into, each part of a cut. No routing is faster."""
         site_switch, site = self.sites
-        slots, rates = [], []
+        slots = []
+        rates: list[FloatArray] = []
         for cut in self.cuts:
             source = cut.part[site_switch].astype(np.int32)[:, None]
             target = cut.part[self.switch].astype(np.int32)[None]
@@ -179,9 +182,8 @@ class Cables:
                     times[at] = self.adaptive_times(orders[at]).sum()
                     best = min(best, times[at])
         fastest = np.flatnonzero(times <= times.min() * (1 + 1e-10))
-        return min(
-            (orders[at] for at in fastest), key=lambda order: np.float32(self.crossing(order))
-        )
+        tied: list[IntArray] = [orders[at] for at in fastest.tolist()]
+        return min(tied, key=lambda order: np.float32(self.crossing(order)))
 
 
 def _components(count: int, tail: IntArray, head: IntArray) -> IntArray:

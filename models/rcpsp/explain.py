@@ -355,6 +355,7 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
         code, named = "budget-too-small", proof.resources > 0
         message = "Modes that stay within one of these budgets exceed another. Raise one of them."
     where = ", ".join(names[k] for k in np.flatnonzero(named)) or "all"
+    together: tuple[Reason, ...]
     together = (Reason(code=code, constraint="resources", where=where, message=message),)
     if code == "modes-and-breaks" and project.dates.has_deadlines:
         has_other_causes = named.any() or (project.arcs[:, 2] < 0).any()

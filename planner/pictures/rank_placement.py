@@ -40,8 +40,14 @@ def _order(job: Allocation, order: IntArray, word: str = "leaf") -> Picture:
     number = {name: at for at, name in enumerate(names)}
     grid = np.array([number[job.leaves[node]] for node in order]).reshape(-1, job.width)
     figure, (axes,) = canvas(min(0.3 * len(grid) + 0.3, 5))
-    paint = {"cmap": ListedColormap(COLOURS), "vmin": 0, "vmax": len(COLOURS)}
-    axes.imshow(grid % len(COLOURS), aspect="auto", interpolation="nearest", **paint)
+    axes.imshow(
+        grid % len(COLOURS),
+        ListedColormap(COLOURS),
+        vmin=0,
+        vmax=len(COLOURS),
+        aspect="auto",
+        interpolation="nearest",
+    )
     # Colours repeat, so borders mark where the leaf changes, and small grids carry numbers.
     stage, column = np.nonzero(np.diff(grid))
     if len(stage) <= _MOST_LABELS:

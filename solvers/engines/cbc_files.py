@@ -60,11 +60,11 @@ def write_sections(
     file.write("COLUMNS\n")
     _write_columns(programme, file, columns, rows)
     file.write("RHS\n")
-    for row in np.flatnonzero(np.isfinite(limits) & (limits != 0)):
+    for row in np.flatnonzero(np.isfinite(limits) & (limits != 0)).tolist():
         file.write(_line("RHS", rows[row], limits[row]))
     if ranged.any():
         file.write("RANGES\n")
-    for row in np.flatnonzero(ranged):
+    for row in np.flatnonzero(ranged).tolist():
         file.write(_line("RNG", rows[row], high[row] - low[row]))
     file.write("BOUNDS\n")
     _write_bounds(programme, file, columns)

@@ -68,7 +68,7 @@ def on_nodes(view: View, layer: int, liking: FloatArray) -> BoolArray:
 def dealt_within_pins(view: View, layer: int, deal: IntArray) -> BoolArray:
     """Return [G, E] as `on_nodes` does, for a `deal` [nodes, groups of a node] in any order."""
     misfits = (~group_nodes(view, layer))[:, deal].sum(axis=2)
-    return on_nodes(view, layer, holdings(deal[cheapest(1.0 * misfits)], view.groups) * 1.0)
+    return on_nodes(view, layer, holdings(deal[cheapest(1.0 * misfits)], view.groups).astype(float))
 
 
 def layer_within(view: View, layer: int, slots: IntArray, allowed: BoolArray) -> IntArray | None:

@@ -76,7 +76,8 @@ def _build(instance: FlowSplitting) -> Formulation:
         for step, proof in zip(view.steps, simple_proofs(view), strict=True)
     ]
     problem = LpProblem("flows")
-    models, shares = [], {}
+    models = []
+    shares: dict[tuple[object, ...], object] = {}
     for number, (step, floor) in enumerate(zip(view.steps, floors, strict=True)):
         models.append(model := _step_model(view, step.flows, floor or 1.0))
         prefix = f"step{number}_" if len(view.steps) > 1 else ""

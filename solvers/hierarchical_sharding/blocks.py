@@ -8,6 +8,7 @@ import numpy as np
 from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.divisors import Numbers, Vectors
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import UniformPlan
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding import named
@@ -40,6 +41,7 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     found = _fastest(view, run)
     if found.plan is None:
         return without_uniform(instance, run)
+    assert isinstance(found.plan, UniformPlan)
     answer = answer_with(instance, run, found.plan)
     return replace(answer, stopped_by=found.stopped_by)
 

@@ -105,7 +105,7 @@ def build_programme(view: View) -> Linear:
     lower = np.where(upper == 1, 1, -np.inf)
     matrix = sparse.block_array(blocks)
     pinned = np.pad(view.pins.ravel(), (0, 3 * pairs + nodes))
-    return make_linear(cost, matrix, lower, upper, 1.0 * pinned, 1.0 * allowed, whole)
+    return make_linear(cost, matrix, lower, upper, pinned.astype(float), 1.0 * allowed, whole)
 
 
 def plan_of(view: View, values: FloatArray, *, keep_idle: bool = False) -> Placement:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
 from planner.models.rank_placement.bound import nic_bounds
 from planner.models.rank_placement.cables import Cables
 from planner.solvers.rank_placement.loads import Loads
@@ -79,7 +80,7 @@ class Descent:
             before = loads.seconds[change.cell] - target[change.cell]
             overload = np.maximum(before + change.seconds, 0) - np.maximum(before, 0)
             cost = weight[change.cell] * overload + _LOCALITY * change.seconds
-            delta = np.bincount(change.move, cost, len(these))
+            delta = sum_by(change.move, cost, len(these))
             self._make_best(these, those, delta)
             is_stuck = these.shape[1] == 1 and delta.min(initial=0) > -0.1 * self._one_flow.min()
             if is_stuck:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.grouping import rank_by
+from planner.models.base.grouping import rank_by, sum_by
 from planner.models.rank_placement.cables import Cables
 
 _ENTRY_BITS = 24
@@ -41,7 +41,7 @@ class Loads:
             phase_of *= 2
         self._links = links.reshape(len(links) * count, links.shape[2])
         """Link[route, slot]; a route is site x candidates + target."""
-        self._has_links = (self._links >= 0).any(axis=1)
+        self._has_links = np.asarray((self._links >= 0).any(axis=1))
         self.source, self.target, self._size = map(np.concatenate, zip(*flows, strict=True))
         self._first_cell = np.repeat(phase_of, [len(each[0]) for each in flows]) * len(rate)
         self._pace = np.tile(1 / rate, len(job.phases))
@@ -70,7 +70,7 @@ class Loads:
         """Return for each flow the sum of price[cell] along its route."""
         flows = np.flatnonzero(self._has_links[self._route])
         entry, cell = self._cells(flows, self._route[flows])
-        return np.bincount(flows[entry], price[cell], len(self.source))
+        return sum_by(flows[entry], price[cell], len(self.source))
 
     def changes(self, these: IntArray, those: IntArray) -> Changes:
         """Return the effect of exchanging the nodes at position[move, k] of the two arrays."""
@@ -113,7 +113,7 @@ class Loads:
 
     def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
         site = np.where(sender == receiver, self._nic_site, self._site[sender])
-        return site * len(self._site) + receiver
+        return np.asarray(site * len(self._site) + receiver)
 
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
         """Return an entry per link of some flows' routes: the index in `flows`, and the cell."""

@@ -152,3 +152,10 @@ def test_errors_have_their_line(tmp_path, cluster, code, text):
         assert finding.code == code
         assert finding.file.endswith("site.yaml")
         assert text in file.read_text().splitlines()[finding.line - 1]
+
+
+@pytest.mark.parametrize(("failure", "left"), [({"links": 1}, 1.0), ({}, 0.0)])
+def test_the_fastest_of_parallel_cables_fails_first(failure, left):
+    cables = [{"a": "leaf", "b": "spine", "rate": f"{rate} B/s"} for rate in (1, 2)]
+    graph = {"hosts": [], "links": cables, "failed_links": [{"a": "spine", "b": "leaf", **failure}]}
+    assert cabled_graph(graph, None).uplinks["leaf"] == left

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 import numpy as np
+from numpy.typing import ArrayLike
 from scipy import sparse
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -92,6 +93,7 @@ def _crowded(
     gpu_vertex = 2 + np.arange(gpus)
     slot_vertex = 2 + gpus + np.arange(layers * gpus).reshape(layers, gpus)
     order = 2 + gpus + layers * gpus
+    arcs: list[tuple[ArrayLike, ArrayLike, ArrayLike]]
     arcs = [(gpu_vertex, sink, most), (slot_vertex, gpu_vertex, view.slots)]
     expert_vertex = []
     for layer, mask in enumerate(allowed):

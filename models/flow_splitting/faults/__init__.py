@@ -21,7 +21,7 @@ def find_faults(
     """Yield every fault of a topology and of what is sent over it."""
     issues = list(check_topology(topology))
     yield from issues
-    if issues and any(each.training for each in (workload, *workload.jobs)):
+    if issues and (workload.training or any(job.training for job in workload.jobs)):
         return  # The servers of an invalid topology are unknown.
     is_listed = workload.fluid or isinstance(topology, FatTree)
     is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes or topology.rails)

@@ -85,7 +85,12 @@ def _switch_findings(fabric: Inventory) -> list[Finding]:
     network = Switches(fabric.wiring)
     end_ports = network.end_ports
     parts = network.parts()
-    missing, surplus, short, on_spines, irregular, misplaced = [], [], [], [], [], []
+    missing: list[str] = []
+    surplus: list[str] = []
+    short: list[str] = []
+    misplaced: list[str] = []
+    irregular: list[str] = []
+    on_spines: list[int] = []
     absent = 0
     for part in parts:
         blocks, within_tier = network.pattern(part)

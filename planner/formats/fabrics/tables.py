@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.formats.fabrics.inventory import Inventory
 from planner.formats.fabrics.links import AGAIN, End, guid, is_noise, last_line
@@ -243,7 +244,7 @@ def _address_findings(fabric: Inventory, owners: Owners) -> list[Finding]:
     ]
 
 
-def _reached(next_hop: IntArray, hops: int) -> IntArray:
+def _reached(next_hop: NDArray[np.int32], hops: int) -> IntArray:
     """Return switch[switch, port] after `hops` hops, rounded up to a power of two."""
     # An extra last row, which `NO_ENTRY` selects, holds the paths that have failed.
     reached = np.vstack([next_hop, np.full_like(next_hop[0], NO_ENTRY)])
@@ -260,7 +261,7 @@ def _unreachable(names: Sequence[str], home: IntArray, arrives: BoolArray) -> Fi
     )
     lost = senders * ~arrives
     items = [
-        f"to {names[switches + target]}, for example from {names[lost[:, target].argmax()]}"
-        for target in np.flatnonzero(lost.any(axis=0))
+        f"to {names[switches + target]}, for example from {names[int(lost[:, target].argmax())]}"
+        for target in np.flatnonzero(lost.any(axis=0)).tolist()
     ]
     return Finding("Pairs of end ports without a route", items, int(lost.sum()))

@@ -104,8 +104,10 @@ def _ascend(
             break
         step = length * (target - value) / float(np.square(direction).sum())
         prices = np.maximum(prices + (1 - _MEMORY) * step * direction / size, 0)
-    periods, budgets, arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
-    return Lagrangian(periods=periods, horizon=horizon, budgets=budgets, arcs=arcs, kept=kept)
+    on_periods, on_budgets, on_arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
+    return Lagrangian(
+        periods=on_periods, horizon=horizon, budgets=on_budgets, arcs=on_arcs, kept=kept
+    )
 
 
 def by_trees(

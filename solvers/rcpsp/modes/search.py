@@ -130,8 +130,10 @@ def _alternate(
     search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
     search.relax(0.3 * size)
     workers = workers or min(8, max(2, os.cpu_count() or 2))
-    few = {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
-    search.improve(1.0, num_workers=workers, **few)
+    few: dict[str, Any] = (
+        {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
+    )
+    search.improve(1.0, horizon=None, num_workers=workers, **few)
 
 
 def excluded(project: Project) -> Answer | None:

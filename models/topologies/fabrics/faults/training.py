@@ -4,11 +4,12 @@ from collections.abc import Iterator, Mapping, Sized
 
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
+from planner.models.topologies.fabrics.faults.links import Loc
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.servers import job_servers, server_ports, usual_ports
 from planner.models.topologies.naming import Naming, unknown_node
-from planner.models.topologies.training_traffic import TrainingTraffic, phases
+from planner.models.topologies.training_traffic import StageSizes, TrainingTraffic, phases
 
 FAULTS = {
     "training-ports": (
@@ -85,8 +86,10 @@ def _check_groups(traffic: TrainingTraffic, nodes: int, ports: int) -> Iterator[
         fix = f"Set `nodes` to a multiple of {stages}, or change `pipeline`."
         yield Issue(code="training-groups", loc=(*_LOC, "pipeline"), message=message, fix=fix)
         return
+    sizes: dict[Loc, StageSizes]
     sizes = {(*_LOC, "data_size"): traffic.data_size, (*_LOC, "expert_size"): traffic.expert_size}
     # For each group: its place, the positions that it spans, and the flows that a port sends.
+    groups: list[tuple[Loc, int, int]]
     groups = [((*_LOC, "expert_group"), traffic.expert_group, traffic.expert_group - 1)]
     taken = set(_PHASES)
     for at, other in enumerate(traffic.other):

@@ -162,7 +162,7 @@ def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
 def _aggregated(source: Source, blocks: list[str], line: int, text: str) -> dict[str, Switch]:
     """Return the larger blocks that the node counts in `text` make of consecutive blocks."""
     sizes = [whole(word) or 0 for word in text.split(",")]
-    larger = {}
+    larger: dict[str, Switch] = {}
     for size, previous in zip(sizes, [sizes[0], *sizes], strict=False):
         if not size or size % previous:
             fix = "Write node counts, each a multiple of the one before."
