@@ -300,7 +300,11 @@ class Cluster(Record):
         if self.nodes is not None and self.hosts:
             yield issue("nodes", "`nodes` and `hosts` both select nodes", "Keep one of them.")
         elif self.nodes is not None and len(pools) > 1:
-            fix = "Add `pool`, list `hosts`, or change `pools[NAME].nodes`."
+            largest = max(pools, key=lambda each: each.nodes)
+            fix = (
+                f"Choose one, such as the largest ({largest.nodes:,} nodes) with `--set "
+                f"cluster.pool={largest.name}`, list `hosts`, or change `pools[NAME].nodes`."
+            )
             yield issue("nodes", f"the cluster has {len(pools)} pools to take nodes from", fix)
         elif self.nodes is not None and pools:
             pool = pools[0]
