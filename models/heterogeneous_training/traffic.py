@@ -1,5 +1,6 @@
 """The traffic between the nodes of a plan, as `workload.training` of the network problems."""
 
+import math
 from collections import Counter, defaultdict
 from typing import Any, NamedTuple
 
@@ -10,16 +11,12 @@ from planner.models.costs.traffic import Sent, boundary_bytes, stage_traffic, st
 from planner.models.heterogeneous_training.costs.layers import largest
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.prices import NO_RINGS
-from planner.models.topologies.training_traffic import Exchange, TrainingTraffic, phases
-
-_DEGREES = {
-    "context": "context",
-    "experts": "expert",
-    "expert_gradients": "expert",
-    "shards": "shard_group",
-    "replicas": "shard_group",
-}
-"""The field of `search` that shapes the groups of each phase."""
+from planner.models.topologies.training_traffic import (
+    Exchange,
+    PositionFlow,
+    TrainingTraffic,
+    phases,
+)
 
 
 class _Stage(NamedTuple):
@@ -28,15 +25,33 @@ class _Stage(NamedTuple):
     """Bytes that a GPU hands on per micro-batch and chunk."""
 
 
-def training_traffic(costs: Iteration, ports: int) -> TrainingTraffic:
+def training_traffic(costs: Iteration, ports: int, *, is_moved: bool = False) -> TrainingTraffic:
     """Return the job without `hosts`, for nodes that spread their bytes evenly over `ports` NICs.
 
-    Stages that share a node count as one. Raises `CapabilityError` for a plan whose nodes do not
-    form a grid of stages and replicas on one fabric.
+    Raises `CapabilityError` for tensor groups that span nodes, or for a plan on several fabrics,
+    unless it `is_moved` to a cluster with one.
     """
     nodes = _stages_by_node(costs)
-    _check_network(costs, len(nodes))
-    width, node_gpus = _grid(costs, nodes)
+    _check_network(costs, len(nodes), is_moved)
+    _check_tensor_groups(costs, nodes)
+    traffic = _on_grid(costs, nodes, ports) or _flow_by_flow(costs, nodes, ports)
+    if not phases(traffic, len(nodes)):
+        raise _refusal("a job that sends nothing", "give its layers `parameters` or `output`")
+    return traffic
+
+
+def _on_grid(costs: Iteration, nodes: list[Counter[int]], ports: int) -> TrainingTraffic | None:
+    """Return the job by its degrees; `None` if stages or groups do not line up with the nodes.
+
+    Stages that lie within one node count as one.
+    """
+    widths = Counter(stage for node in nodes for stage in node)
+    shares = {gpus for node in nodes for gpus in node.values()}
+    width = max(widths.values())
+    node_gpus = max(shares)
+    is_even = len(set(widths.values())) == len(shares) == max(map(len, nodes)) == 1
+    if width > 1 and not is_even:
+        return None
     stages = [_stage(costs, at, node_gpus) for at in range(len(costs.places))]
     fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // width}
     if len(nodes) > width:
@@ -50,17 +65,57 @@ def training_traffic(costs: Iteration, ports: int) -> TrainingTraffic:
     other = []
     for name in stages[0].groups if width > 1 else ():
         sent = [stage.groups[name] for stage in stages]
+        members, stride, _ = sent[0]
+        span = members * stride
+        if node_gpus % span == 0:
+            continue
+        if span % node_gpus or (node_gpus % stride and stride % node_gpus):
+            return None
+        if not any(each.size for each in sent):
+            continue
         exchange = _between_nodes(name, sent, node_gpus, ports)
-        if exchange and name == "data":
+        if name == "data":
             fields["data_size"] = exchange.size
-        elif exchange and name == "experts":
+        elif name == "experts":
             fields |= {"expert_group": exchange.group, "expert_size": exchange.size}
-        elif exchange:
+        else:
             other.append(exchange)
-    traffic = TrainingTraffic.model_construct(**fields, other=tuple(other))
-    if not phases(traffic, len(nodes)):
-        raise _refusal("a job that sends nothing", "give its layers `parameters` or `output`")
-    return traffic
+    return TrainingTraffic.model_construct(**fields, other=tuple(other))
+
+
+def _flow_by_flow(costs: Iteration, nodes: list[Counter[int]], ports: int) -> TrainingTraffic:
+    """Return the job as listed flows, added up GPU by GPU."""
+    node_of = [  # Position[stage][GPU of the stage]
+        [position for position, node in enumerate(nodes) for _ in range(node[at])]
+        for at in range(len(costs.places))
+    ]
+    sent = defaultdict[str, defaultdict[tuple[int, int], float]](lambda: defaultdict(float))
+    for at, own in enumerate(node_of):
+        # Each such block of an expert group is on one node. DeepEP sends a token once per block.
+        block = math.gcd(costs.layouts[at].expert_gpus, *(node[at] for node in nodes))
+        stage = _stage(costs, at, block)
+        following = node_of[(at + 1) % len(node_of)]
+        chunks = costs.plan.interleave - (at == len(node_of) - 1)
+        for gpu, source in enumerate(own):
+            target = following[gpu * len(following) // len(own)]
+            sent["forward"][source, target] += stage.output * costs.batches * chunks
+            sent["backward"][target, source] += stage.output * costs.batches * chunks
+            for name, (members, stride, size) in stage.groups.items():
+                member = gpu // stride % members
+                partners = range(members) if name == "experts" else [(member + 1) % members]
+                receivers = members - block // stride if name == "experts" else 1
+                for partner in partners if size else ():
+                    sent[name][source, own[gpu + (partner - member) * stride]] += size / receivers
+    flows = {
+        name: tuple(
+            PositionFlow.model_construct(source=source, target=target, size=float(size / ports))
+            for (source, target), size in sorted(sizes.items())
+            if size and source != target
+        )
+        for name, sizes in sent.items()
+    }
+    sending = {name: each for name, each in flows.items() if each}
+    return TrainingTraffic.model_construct(nodes=len(nodes), flows=sending)
 
 
 def _refusal(what: str, fix: str) -> CapabilityError:
@@ -77,7 +132,7 @@ def _stages_by_node(costs: Iteration) -> list[Counter[int]]:
     return list(nodes.values())
 
 
-def _check_network(costs: Iteration, nodes: int) -> None:
+def _check_network(costs: Iteration, nodes: int, is_moved: bool) -> None:
     view = costs.view
     members = tuple(sorted({part.cluster for place in costs.places for part in place.parts}))
     if nodes == 1:
@@ -88,30 +143,20 @@ def _check_network(costs: Iteration, nodes: int) -> None:
             raise _refusal(f"the NVLink domains of `{pool.name}`, which span nodes", fix)
     hops = [view.network.hop(group) for group in (members, *((at,) for at in members))]
     is_hierarchical = any(stage.ring and stage.ring.is_hierarchical for stage in costs.stages)
-    if len({hop and hop.fabric for hop in hops}) > 1 or is_hierarchical:
+    if is_hierarchical or (len({hop and hop.fabric for hop in hops}) > 1 and not is_moved):
         fix = "solve for one pool, with `--set cluster.pool=NAME`"
+        if not is_hierarchical:
+            fix += ", or name a cluster with one fabric for all with `--option cluster=FILE`"
         raise _refusal("pools that are joined by another fabric or by a slower link", fix)
 
 
-def _grid(costs: Iteration, nodes: list[Counter[int]]) -> tuple[int, int]:
-    """Return the nodes of a stage, and the most GPUs that a stage has on a node."""
-    widths = Counter(stage for node in nodes for stage in node)
-    shares = {gpus for node in nodes for gpus in node.values()}
-    tensors = {place.tensor for place in costs.places}
-    if max(widths.values()) == 1:
-        return 1, max(shares)
-    if len(set(widths.values())) > 1 or len(shares) > 1 or any(len(node) > 1 for node in nodes):
-        fix = (
-            "give every stage the same number of whole nodes, with equal GPUs per node: set "
-            f"`search.pipeline` to a divisor of {len(nodes)} and `search.tensor` to one value"
-        )
-        raise _refusal("stages that differ in their nodes, or that end within a node", fix)
-    (node_gpus,) = shares
-    for field, degree in ("tensor", max(tensors)), ("expert_tensor", costs.plan.expert_tensor):
-        if node_gpus % degree:
-            fix = f"set `search.{field}` to divisors of {node_gpus}"
-            raise _refusal(f"tensor groups of {degree} GPUs that span nodes", fix)
-    return widths[0], node_gpus
+def _check_tensor_groups(costs: Iteration, nodes: list[Counter[int]]) -> None:
+    for at, place in enumerate(costs.places):
+        node_gpus = math.gcd(*(node[at] for node in nodes))
+        for field, degree in ("tensor", place.tensor), ("expert_tensor", costs.plan.expert_tensor):
+            if node_gpus % degree:
+                fix = f"solve with `--set search.{field}={math.gcd(node_gpus, degree)}`"
+                raise _refusal(f"tensor groups of {degree} GPUs that span nodes", fix)
 
 
 def _stage(costs: Iteration, at: int, node_gpus: int) -> _Stage:
@@ -132,15 +177,10 @@ def _stage(costs: Iteration, at: int, node_gpus: int) -> _Stage:
     return _Stage(stage_traffic(model, setting, layers, node_gpus), boundary_bytes(model, setting))
 
 
-def _between_nodes(name: str, sent: list[Sent], node_gpus: int, ports: int) -> Exchange | None:
+def _between_nodes(name: str, sent: list[Sent], node_gpus: int, ports: int) -> Exchange:
     """Return the part of a phase that leaves the nodes; `sent` has one entry per stage."""
     members, stride, _ = sent[0]
     span = members * stride
-    if node_gpus % span == 0 or not any(each.size for each in sent):
-        return None
-    if span % node_gpus or (node_gpus % stride and stride % node_gpus):
-        fix = f"solve with other values of `search.{_DEGREES[name]}`"
-        raise _refusal(f"`{name}` groups that do not line up with nodes of {node_gpus} GPUs", fix)
     # A ring leaves a node once, however many of its members are there.
     senders = node_gpus if name == "experts" else min(stride, node_gpus)
     sizes = tuple(float(each.size * senders / ports) for each in sent)

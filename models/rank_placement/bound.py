@@ -37,20 +37,22 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
     or pod takes is chosen as well as possible.
     """
     job, nic = cables.allocation, nic_bounds(cables)
-    fields = [_FIELDS.get(phase.name, "other") for phase in job.phases]
+    field_of = _FIELDS | dict.fromkeys(traffic.flows, "flows")
+    fields = [field_of.get(phase.name, "other") for phase in job.phases]
+    structured = sorted(set(fields) - {"flows"})  # Listed flows count with their NIC time only.
     bound = float(nic.sum())
-    for cut in cables.cuts:
+    for cut in cables.cuts if structured else ():
         # Rails that put every node into the same part share its links.
         rails, copies = np.unique(cut.part[cables.switch].T, axis=0, return_counts=True)
         most = min(max(np.bincount(parts).max() for parts in rails), job.nodes)
         leaving, others = [], []
-        for count in range(len(set(fields))):
-            for omitted in itertools.combinations(sorted(set(fields)), count):
+        for count in range(len(structured)):
+            for omitted in itertools.combinations(structured, count):
                 without = {field: () if field == "other" else 0.0 for field in omitted}
                 # The flows that close an interleaved pipeline would make the program slow.
                 kept = traffic.model_copy(update=without | {"interleaved": False})
                 leaving.append(least_leaving(kept, job.nodes, most))
-                others.append([nic[np.isin(fields, omitted)].sum()])
+                others.append([nic[np.isin(fields, [*omitted, "flows"])].sum()])
         rate = np.minimum(cut.out_rate, cut.in_rate)
         rate[rate == 0] = np.inf  # Such a part holds all candidates, so nothing leaves it.
         for parts, shared in zip(rails, copies, strict=True):

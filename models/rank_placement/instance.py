@@ -107,6 +107,11 @@ class RankPlacement(Instance):
         width = nodes // traffic.pipeline
         return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes))
 
+    @property
+    def has_stages(self) -> bool:
+        """Whether the stage of each position is known; listed flows alone do not tell it."""
+        return self.workload.training.pipeline > 1 or not self.workload.training.flows
+
     def summary(self) -> str:
         """Return for example `96 of 109 nodes on 8 leaves, 4 stages`."""
         job = self.allocation
@@ -114,6 +119,8 @@ class RankPlacement(Instance):
         nouns = ("group", "groups") if self.grouping else ("leaf", "leaves")
         leaves = counted(len(set(job.leaves)), *nouns)
         stages = counted(job.nodes // job.width, "stage")
+        if not self.has_stages:
+            stages = "listed flows"
         return f"{chosen}{counted(len(job.names), 'node')} on {leaves}, {stages}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:

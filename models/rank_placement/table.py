@@ -19,7 +19,7 @@ def table(instance: RankPlacement, plan: OrderPlan) -> Table:
     columns = [
         Column("position", position),
         Column("host", np.array(plan.hosts, dtype=object)),
-        Column("stage", position // job.width),
+        *([Column("stage", position // job.width)] if instance.has_stages else []),
         Column("group" if instance.grouping else "leaf", pick(job.leaves, plan.order(job))),
     ]
     return Table.of("nodes", columns)

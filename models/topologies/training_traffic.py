@@ -1,13 +1,14 @@
 """The traffic between the nodes of a training job, phase by phase."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.quantities import AnySize
-from planner.models.base.record import Count, Name, Record
+from planner.models.base.quantities import AnySize, Duration
+from planner.models.base.record import Count, Index, Name, Record
 from planner.models.descriptions.hostlist import Hosts
 
 Pattern = Literal["ring", "all_to_all"]
@@ -27,6 +28,17 @@ class Exchange(Record):
     """Distance between the positions of a group's nodes."""
     size: StageSizes
     """Bytes that a port sends per training step; one value, or one per stage."""
+
+
+class PositionFlow(Record):
+    """A flow between two positions of the rank order."""
+
+    source: Index
+    """Position of the sending node, from 0."""
+    target: Index
+    """Position of the receiving node."""
+    size: AnySize
+    """Bytes that a port sends per training step."""
 
 
 class TrainingTraffic(Record):
@@ -58,6 +70,10 @@ class TrainingTraffic(Record):
     """Sent to the other nodes of the expert group together. One value, or one per stage."""
     other: tuple[Exchange, ...] = ()
     """Further phases."""
+    flows: Mapping[Name, tuple[PositionFlow, ...]] = {}
+    """Further phases by name, flow by flow, such as those of stages with different node counts."""
+    step_time: Duration | None = None
+    """Predicted time of a step with computation. `rank_placement` relates its saving to it."""
 
     @property
     def effective_wraparound_size(self) -> float:
@@ -102,6 +118,10 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
         within_stages("experts", "all_to_all", traffic.expert_group, 1, traffic.expert_size),
         *(within_stages(x.name, x.pattern, x.group, x.stride, x.size) for x in traffic.other),
     ]
+    for name, flows in traffic.flows.items():
+        source = np.array([flow.source for flow in flows])
+        target = np.array([flow.target for flow in flows])
+        found.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
     return tuple(_sending(phase) for phase in found if phase.size.any())
 
 

@@ -42,8 +42,22 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
         decision=decision,
         outcome="{} of modelled communication per step",
         baselines=[Baseline(name="the order by leaf", method="by_leaf"), by_name],
-        remark=_adaptive_remark(instance, outcome),
+        remark=f"{_step_remark(instance, outcome)} {_adaptive_remark(instance, outcome)}".strip(),
     )
+
+
+def _step_remark(instance: RankPlacement, outcome: Outcome) -> str:
+    """Return the saving as a share of the step; overlap with computation can only reduce it."""
+    step_time = instance.workload.training.step_time
+    if not step_time:
+        return ""
+    job = instance.allocation
+    usual = min(instance.cables.times(order).sum() for order in (job.by_leaf(), job.by_name()))
+    share = (usual - outcome.value) / step_time
+    step = readable(step_time, DURATION)
+    if not 1e-9 < share < 1:
+        return f"The whole step is predicted to take {step}."
+    return f"That saves at most {math.ceil(1000 * share) / 10:g} % of the predicted {step} step."
 
 
 def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:

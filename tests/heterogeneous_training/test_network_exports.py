@@ -1,5 +1,6 @@
 """From a training plan to the network problems, and from their results to host files."""
 
+import json
 import os
 import subprocess
 
@@ -62,7 +63,8 @@ def test_from_a_plan_to_a_host_file_in_other_folders(site, tmp_path, caplog):
     assert traffic.hosts == ("n1", "n2", "n3", "n4")
     # 32 micro-batches of 4,096 tokens with 4,096 values of 2 bytes, over two NICs.
     assert traffic.pipeline_size == pytest.approx(32 * 4096 * 4096 * 2 / 2, rel=1e-5)
-    assert "predicted to take" in instance.description
+    predicted = json.loads(site.with_name("plan.json").read_text())["objectives"][0]["value"]
+    assert traffic.step_time == pytest.approx(predicted, rel=0.005)  # Three digits.
 
     assert traffic.data_size[0] > traffic.data_size[1]
 
@@ -93,6 +95,32 @@ def test_a_plan_without_host_names_is_placed_on_a_site(site, options, hosts):
     assert yaml.safe_load(path.read_text())["cluster"] == {"file": "site.yaml"}
     traffic = pl.load(path).workload.training
     assert (list(traffic.hosts), traffic.nodes) == (hosts, 4)
+
+
+def test_stages_that_end_within_a_node_are_ordered_and_routed(site):
+    plan = pipeline([16, 16], 4, data=5, sharding="optimizer")
+    result = pl.evaluate(job("llama-3-8b", global_batch=60), plan)
+    path = site.with_name("order.yaml")
+    pl.export(result, "rank-placement", path, options={"cluster": site})
+    assert set(pl.load(path).workload.training.flows) == {"data", "forward", "backward"}
+    solved = pl.solve(path)
+    assert solved.status == "optimal"
+    saved, *_ = solved.save(site.with_name("order.json"))
+    flows, *_ = pl.export(saved, "flow-splitting", site.with_name("traffic.yaml"))
+    routed = pl.solve(flows, "tables")
+    assert routed.objectives[0].value == pytest.approx(solved.objectives[0].value)
+
+
+def test_pools_with_different_nics_need_a_cluster_file(tmp_path):
+    instance = job("llama-3-8b", nodes=2)
+    (pool,) = instance["clusters"]
+    instance["clusters"].append(pool | {"name": "b", "nics": [pool["nics"][0] | {"count": 1}]})
+    first, second = PLAN["stages"]
+    result = pl.evaluate(
+        instance, PLAN | {"stages": [first | {"hosts": [{"cluster": "b"}]}, second]}
+    )
+    with pytest.raises(CapabilityError, match=r"identical NICs.*--option cluster=FILE"):
+        pl.export(result, "rank-placement", tmp_path / "order.yaml")
 
 
 def test_refusals(site, tmp_path):

@@ -136,6 +136,45 @@ def test_experts(recompute, exchanges):
     assert deep["experts"][0, 1] == pytest.approx(8 * copy * 3 / 4)
 
 
+@pytest.mark.parametrize(("data", "node_gpus"), [(6, 8), (10, 8), (6, 4)])
+def test_stages_that_end_within_a_node(data, node_gpus):
+    """The last of three stages has `node_gpus` GPUs per node."""
+    instance = job("llama-3-8b", global_batch=240)
+    instance["clusters"].append(instance["clusters"][0] | {"name": "b", "gpus_per_node": node_gpus})
+    layers = [10, 12, 10]
+    plan = pipeline(layers, 2, data=data, interleave=2, sharding="optimizer")
+    plan["stages"][2]["hosts"] = [{"cluster": "b"}]
+    found = flows(instance, plan)
+    # `between_nodes` has 8 GPUs in each node, so number the GPUs of `b` with gaps.
+    node, slot = np.divmod(np.arange(2 * data), node_gpus)
+    gpus = np.append(np.arange(4 * data), 4 * data + 8 * node + slot).reshape(3, data, 2)
+    sends = [
+        (ranks[chunk % 3], ranks[(chunk + 1) % 3], 240 // data * SAMPLE / 2)
+        for ranks in gpus.reshape(3, -1).T
+        for chunk in range(5)
+    ]
+    assert found["forward"] == between_nodes(sends)
+    assert found["backward"] == between_nodes((b, a, size) for a, b, size in sends)
+
+    def size(rank):
+        stage = min(rank // (2 * data), 2)
+        return (
+            (data - 1) / data * 6 * (layers[stage] * LLAMA_LAYER + (stage != 1) * LLAMA_TABLE) / 2
+        )
+
+    assert found["data"] == rings(gpus.transpose(0, 2, 1).reshape(-1, data), size)
+
+
+def test_expert_groups_that_do_not_line_up_with_nodes():
+    model = job("mixtral-8x7b", global_batch=240)
+    model["clusters"][0]["gpus_per_node"] = 6
+    found = flows(model, pipeline([32], 1, data=24, expert=8, sharding="optimizer"))
+    per_pair = 10 * 32 * 4 * SAMPLE * 2 / 8  # micro-batches, layers, exchanges, top 2 of 8 GPUs
+    pairs = Counter((a // 6, b // 6) for a in range(24) for b in range(24) if a // 8 == b // 8)
+    expected = {(a, b): count * per_pair for (a, b), count in pairs.items() if a != b}
+    assert found["experts"] == pytest.approx(expected)
+
+
 def test_cost_model_1_gives_the_same_bytes():
     plan = pipeline([17, 15], 2, data=8, sharded_optimizer=True)
     first = flows(job("llama-3-8b") | {"cost_model": 1, "search": {}}, plan)
@@ -146,9 +185,7 @@ def test_cost_model_1_gives_the_same_bytes():
     ("plan", "pool", "message"),
     [
         (pipeline([32], 2, data=4), {}, "one node"),
-        (pipeline([16, 16], 4, data=3), {}, "`search.pipeline` to a divisor of 3"),
-        (pipeline([32], 16), {}, "tensor groups of 16"),
-        (pipeline([32], 2, data=4, context=3), {}, "`search.context`"),
+        (pipeline([32], 16), {}, "tensor groups of 16.*--set search.tensor=8"),
         (pipeline([32], data=16), {"nodes_per_domain": 2}, "NVLink domains"),
     ],
 )
@@ -167,5 +204,5 @@ def test_pools_that_meet_on_another_fabric_are_refused():
     instance["clusters"].append(pool | {"name": "b", "nics": [ethernet]})
     plan = pipeline([16, 16], 2, data=8)
     plan["stages"][1]["hosts"] = [{"cluster": "b"}]
-    with pytest.raises(CapabilityError, match="another fabric"):
+    with pytest.raises(CapabilityError, match=r"another fabric.*cluster=FILE"):
         flows(instance, plan)

@@ -285,3 +285,42 @@ def test_real_fabrics_against_an_independent_implementation(dump, tmp_path):
         assert found["by_name"] == pytest.approx(expected["by_name"], abs=1e-4), row
         assert found["by_leaf"] == pytest.approx(expected["by_leaf"], abs=1e-4), row
         assert found["search"] <= expected["searched"] + 1e-4, row
+
+
+def with_training(training):
+    return SIX | {"workload": {"training": training}}
+
+
+@pytest.mark.parametrize("kept", [{}, {"pipeline": 2, "pipeline_size": "1 GB"}])
+def test_listed_flows_equal_the_phases_that_they_spell_out(kept):
+    regular = pl.load(SIX)
+    flows = {
+        phase.name: [
+            {"source": int(source), "target": int(target), "size": f"{size:.0f} B"}
+            for source, target, size in zip(phase.source, phase.target, phase.size, strict=True)
+        ]
+        for phase in regular.allocation.phases
+        if phase.name == "data" or not kept
+    }
+    listed = pl.load(with_training(kept | {"flows": flows}))
+    best = pl.solve(regular).objectives[0].value
+    assert pl.solve(listed).objectives[0].value == pytest.approx(best)
+    assert counting_bound(listed)[1] == pytest.approx(8 + 1 + 1)  # GB at 1 GB/s
+
+
+@pytest.mark.parametrize(
+    ("name", "target", "message"),
+    [("x", 6, "from 0 to 5"), ("x", 0, "different positions"), ("data", 1, "another phase")],
+)
+def test_invalid_listed_flows(name, target, message):
+    flows = {name: [{"source": 0, "target": target, "size": "1 GB"}]}
+    with pytest.raises(InputError, match=message):
+        pl.load(with_training({"data_size": "1 GB", "flows": flows}))
+
+
+def test_the_saving_is_related_to_the_step(tmp_path):
+    path = tmp_path / "job.yaml"
+    path.write_text(json.dumps(with_training(SIX["workload"]["training"] | {"step_time": "80 s"})))
+    shown = CliRunner().invoke(main, ["solve", str(path), "-o", str(tmp_path / "job.json")])
+    # 18 s by leaf, 10 s at best.
+    assert "at most 10 % of the predicted 80 s step" in " ".join(shown.output.split())

@@ -44,8 +44,12 @@ def write_network_instance(
         build_instance(from_data(values), (), read, Origin(), "--set")
     except InputError as error:
         first = error.findings[0]
+        fix = first.fix
+        is_cabled = "fabrics" in values.get("cluster", ())
+        if not site and instance.problem == "heterogeneous_training" and not is_cabled:
+            fix = "Name a cluster with one fabric for all nodes with `--option cluster=FILE`."
         raise CapabilityError(
-            f"`{fields['problem']}` cannot take this job: {first.message}. {first.fix}"
+            f"`{fields['problem']}` cannot take this job: {first.message}. {fix}"
         ) from None
 
     arrays: dict[str, Any] = {}

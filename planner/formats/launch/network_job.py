@@ -14,7 +14,7 @@ from planner.loading.shared.sources import ClusterSource, read_description
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.descriptions.cluster import SELECTORS, Cluster, Pool
+from planner.models.descriptions.cluster import SELECTORS, Cluster, Pool, PoolNic
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -25,8 +25,7 @@ OPTIONS = {"cluster": "a cluster file to use instead of the result's cluster"} |
 }
 _WORKLOAD = (
     "Bytes that one NIC sends per training step; a list has one value per stage. A node spreads "
-    "its traffic evenly over its {nics}. Stages that share a node count as one. The all-reduce "
-    "of tied embeddings is left out."
+    "its traffic evenly over its {nics}. {stages} The all-reduce of tied embeddings is left out."
 )
 
 log = logging.getLogger(__name__)
@@ -43,8 +42,10 @@ def job_fields(
     site = ClusterSource.model_validate(fields)
     nodes = launch.nodes()
     pools = _pools(launch, site, options)
-    ports = _ports([pool for pool, _ in pools.values()])
-    traffic = training_traffic(launch.costs, ports)
+    nics = [_fastest_nic(pool) for pool, _ in pools.values()]
+    ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
+    is_moved = "cluster" in options and len({nic and nic.fabric for nic in nics}) == 1
+    traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
 
     unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
     hosts = [next(unused[node[0].cluster]) for node in nodes]
@@ -69,25 +70,25 @@ def job_fields(
         )
 
     job = {"hosts": hostlist(hosts)} | _with_units(traffic)
+    step_time = result.objectives[0].value
+    assert step_time is not None
+    job["step_time"] = readable(step_time, DURATION)
     values = {"problem": problem, "cluster": fields, "workload": {"training": job}}
-    comments = {"workload": _WORKLOAD.format(nics=counted(ports, "NIC"))}
+    stages = "Stages that share a node count as one."
+    if traffic.flows:
+        stages = "The flows are listed because stages or groups do not line up with the nodes."
+    comments = {"workload": _WORKLOAD.format(nics=counted(ports, "NIC"), stages=stages)}
     if problem == "rank_placement" and len(pools) > 1:
         members = [set(own) for _, own in pools.values()]
         values["limits"] = {"pools": [hostlist(x for x in hosts if x in own) for own in members]}
         comments["limits"] = "A position keeps its kind of node, for which its layers were planned."
-    return InstanceData(values | {"description": _description(result, launch)}, comments=comments)
+    return InstanceData(values | {"description": _description(launch)}, comments=comments)
 
 
-def _description(result: "Result", launch: Launch) -> str:
+def _description(launch: Launch) -> str:
     layout = launch.layout()
     degrees = f"TP {layout.tensor}, CP {layout.context}, PP {layout.pipeline}, DP {layout.data}"
-    step = result.objectives[0].value
-    assert step is not None
-    return (
-        f"A training step with {degrees}, EP {layout.expert}, predicted to take "
-        f"{readable(step, DURATION)} with computation. Communication may overlap with that, so "
-        "the step gains at most the time saved here."
-    )
+    return f"A training step with {degrees}, EP {layout.expert}."
 
 
 def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[str, Any]:
@@ -143,16 +144,17 @@ def _pools(launch: Launch, site: Cluster, options: Options) -> dict[str, tuple[P
     return found
 
 
-def _ports(pools: list[Pool]) -> int:
-    """Return the NICs of a node on its fastest fabric; 1 without any, as for Slurm's groups."""
-    nics = [nic for nic in pools[0].nics if nic.count]
-    return max(nics, key=lambda nic: nic.node_bandwidth * nic.large_efficiency).count if nics else 1
+def _fastest_nic(pool: Pool) -> PoolNic | None:
+    nics = [nic for nic in pool.nics if nic.count]
+    return max(nics, key=lambda nic: nic.node_bandwidth * nic.large_efficiency, default=None)
 
 
 def _with_units(value: Any, key: str = "") -> Any:
     """Return a record as plain values without its defaults; sizes have six digits and a unit."""
     if isinstance(value, tuple):
         return [_with_units(each, key) for each in value]
+    if isinstance(value, dict):
+        return {name: _with_units(each) for name, each in value.items()}
     if fields := getattr(type(value), "model_fields", None):
         given = {name: each for name, each in value if each != fields[name].default}
         return {name: _with_units(each, name) for name, each in given.items()}

@@ -30,7 +30,7 @@ MOST_FLOWS = 4_000_000
 _LOC = ("workload", "training")
 _PHASES = ("data", "forward", "backward", "experts")
 _NAMED = 5
-"""Unknown or repeated servers that are reported one by one."""
+"""Servers or flows with errors that are reported one by one."""
 
 
 def check_training(
@@ -43,6 +43,7 @@ def check_training(
         names = job_servers(servers, traffic)
         nodes = traffic.nodes or len(names)
         issues = list(_check_groups(traffic, nodes, ports=len(servers[names[0]])))
+        issues = issues or list(_check_flows(traffic, nodes))[:_NAMED]
         if not issues and not phases(traffic, nodes):
             message = "the job has no traffic between nodes"
             fix = (
@@ -76,6 +77,20 @@ def _check_servers(traffic: TrainingTraffic, servers: Mapping[str, Sized]) -> It
         message = f"the job has {traffic.nodes} nodes, but only {counted(len(names), 'server')}"
         fix = f"Give at most {len(names)}, or list more `hosts`."
         yield Issue(code="out-of-range", loc=(*_LOC, "nodes"), message=message, fix=fix)
+
+
+def _check_flows(traffic: TrainingTraffic, nodes: int) -> Iterator[Issue]:
+    taken = {phase.name for phase in phases(traffic.model_copy(update={"flows": {}}), nodes)}
+    for name, flows in traffic.flows.items():
+        loc = (*_LOC, "flows", name)
+        if name in taken:
+            message, fix = f"another phase is named `{name}`", "Rename this phase."
+            yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
+        for at, flow in enumerate(flows):
+            if flow.source == flow.target or max(flow.source, flow.target) >= nodes:
+                message = f"this flow goes from position {flow.source} to {flow.target}"
+                fix = f"Give two different positions from 0 to {nodes - 1}."
+                yield Issue(code="out-of-range", loc=(*loc, at), message=message, fix=fix)
 
 
 def _check_groups(traffic: TrainingTraffic, nodes: int, ports: int) -> Iterator[Issue]:
