@@ -51,6 +51,7 @@ else:
     from planner.models.topologies.fabrics.leaf_spine import Rails as _Rails
     from planner.models.topologies.fabrics.leaf_spine import SpineGroup as _SpineGroup
     from planner.models.topologies.training_traffic import Exchange as _Exchange
+    from planner.models.topologies.training_traffic import PositionFlow as _PositionFlow
     from planner.models.topologies.training_traffic import TrainingTraffic as _TrainingTraffic
 
     class FlowSplitting(_FlowSplitting):
@@ -416,6 +417,8 @@ else:
             expert_group: int = ...,
             expert_size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields = ...,
             other: _abc.Sequence[_Exchange | _input.Fields] | _input.Array = ...,
+            flows: _abc.Mapping[_typing.Any, _abc.Sequence[_PositionFlow | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network] | _input.Array = ...,
+            step_time: _input.Quantity | None = ...,
         ) -> None: ...
 
     class Exchange(_Exchange):
@@ -429,6 +432,17 @@ else:
             group: int,
             stride: int = ...,
             size: _input.Quantity | _abc.Sequence[_input.Quantity] | _input.Array | _input.Fields,
+        ) -> None: ...
+
+    class PositionFlow(_PositionFlow):
+        """A flow between two positions of the rank order."""
+
+        def __init__(
+            self,
+            *,
+            source: int,
+            target: int,
+            size: _input.Quantity,
         ) -> None: ...
 
     class Job(_Job):
