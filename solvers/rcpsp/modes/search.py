@@ -77,7 +77,8 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if is_small:
         search.certify(no_prices(project), 0.2, _TREES // 40)
     run.previous = search.plan
-    return search.answer() if search.is_closed() else None
+    # A bound above every plan also closes the search; `solve` turns it into a proof.
+    return search.answer() if search.plan is not None and search.is_closed() else None
 
 
 def solve(instance: Rcpsp, run: Run) -> Answer:
