@@ -3,15 +3,13 @@
 The first that does is the simplest one that is sure to be as good as any that takes the instance.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
 
-from planner.models.flow_splitting.evaluation.fluid import MOST
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
-from planner.solvers.contract import Answer, Choice, Method, first_fit
+from planner.solvers.contract import Choice, Method, first_fit
 from planner.solvers.flow_splitting import colouring, rules
-from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
+from planner.solvers.flow_splitting.answer import cannot_list
 from planner.solvers.flow_splitting.baselines import (
     ecmp,
     ethereal,
@@ -20,8 +18,15 @@ from planner.solvers.flow_splitting.baselines import (
     tables,
     wcmp_limits,
 )
+from planner.solvers.flow_splitting.effort import is_quick, is_soon_placed
 from planner.solvers.flow_splitting.equal import equal_parts, equal_search
 from planner.solvers.flow_splitting.exact import by_cpsat, by_milp
+from planner.solvers.flow_splitting.fitting import (
+    fits_routing,
+    fits_where,
+    is_equal,
+    refuses_routing,
+)
 from planner.solvers.flow_splitting.graph_steps import in_any_step
 from planner.solvers.flow_splitting.graphs import (
     equal_paths,
@@ -40,85 +45,8 @@ _OPENING = f"{_ROOM}.round_robin:opening"
 _PATHS = f"{_ROOM}.graph_steps:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
 
-QUICK = 1_000_000
-"""Flows times slots of a fabric up to which no method takes long between two looks at the clock."""
-
-ONE_BY_ONE = 10_000
-"""Flows up to which that is so even where each waits for the one before."""
-
-TABU_FIRST = 20_000
-"""Unsplittable flows times slots up to which tabu search comes before CP-SAT."""
-
 _KEEP_PINS = ("multi_commodity", "exact_paths")
 """The methods for graphs that plan around pins."""
-
-PART, FOLLOWED = 3.5e-7, 7e-5
-"""Seconds per part of a listed plan: to evaluate and write it, and to find its fluid time."""
-
-
-def is_quick(instance: FlowSplitting) -> bool:
-    """Return whether flows can be planned one by one in some tenths of a second."""
-    return instance.view.fabric is None or _entries(instance.view) <= QUICK
-
-
-def is_soon_placed(instance: FlowSplitting) -> bool:
-    """Return whether that holds as well if no two flows can be placed at a time."""
-    return (
-        is_quick(instance) and sum(len(step.traffic) for step in instance.view.steps) <= ONE_BY_ONE
-    )
-
-
-def _entries(view: View) -> int:
-    slots = 1 if view.fabric is None else view.fabric.spines * view.fabric.lanes
-    return sum(len(step.traffic) for step in view.steps) * slots
-
-
-def recheck_seconds(instance: FlowSplitting, answer: Answer) -> float:
-    """Return about how long it takes to re-check and write a plan, which follows its parts."""
-    parts, workload = len(getattr(answer.plan, "size", ())), instance.workload
-    followed = sum(len(step.traffic) for step in instance.view.steps if len(step.traffic) <= MOST)
-    return PART * parts + FOLLOWED * followed * (2 if workload.jobs else workload.fluid)
-
-
-def _fits(
-    why: str, where: Callable[[FlowSplitting], bool] = lambda instance: True
-) -> Callable[[FlowSplitting], str | None]:
-    """Return the `fits` of a method that `auto` takes `where` that holds."""
-
-    def fits(instance: FlowSplitting) -> str | None:
-        if is_infeasible(instance):
-            # Every method proves that first, so any that takes the instance will do.
-            return "some traffic cannot reach its target"
-        return why if where(instance) else None
-
-    return fits
-
-
-def _is_equal(instance: FlowSplitting) -> bool:
-    return instance.view.splitting == "equal"
-
-
-def _is_routed(view: View) -> bool:
-    return view.has_route_lengths or (view.fabric is not None and view.limits is not None)
-
-
-def _refuses_routing(instance: FlowSplitting) -> str | None:
-    view = instance.view
-    if _is_routed(view):
-        return None
-    if view.fabric is not None and view.splitting == "whole":
-        return cannot_list(instance)
-    return "it is for fat-trees, planes, and fabrics with `limits`, `pin` or unsplittable flows"
-
-
-def _fits_routing(instance: FlowSplitting) -> str | None:
-    view = instance.view
-    if view.pins is not None:
-        return _fits("some flows are pinned to spines")(instance)
-    if _is_routed(view):
-        return _fits("paths choose core switches or planes, or subflows have a budget")(instance)
-    why = "few unsplittable flows, for which tabu search often reaches the bound"
-    return _fits(why, lambda _: _entries(view) <= TABU_FIRST)(instance)
 
 
 def _on_two_tiers(method: Method) -> Method:
@@ -151,7 +79,7 @@ _PLAIN = (
         ),
         entry=f"{_ROOM}.rules:closed_form",
         refuses=rules.refuses,
-        fits=_fits("a closed form reaches the bound"),
+        fits=fits_where("a closed form reaches the bound"),
         wins_on="all_to_all_65536",
     ),
     Method(
@@ -162,7 +90,9 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=colouring.refuses,
-        fits=_fits("unsplittable flows of equal size reach the bound", colouring.reaches_bound),
+        fits=fits_where(
+            "unsplittable flows of equal size reach the bound", colouring.reaches_bound
+        ),
         wins_on="all_to_all_two_speeds",
     ),
     Method(
@@ -173,7 +103,7 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=pouring.refuses,
-        fits=_fits("very many flows, of which few have to be moved or split"),
+        fits=fits_where("very many flows, of which few have to be moved or split"),
         wins_on="a2av_1024",
     ),
     Method(
@@ -186,7 +116,7 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=wrap_around.refuses,
-        fits=_fits("the wrap-around rule is exact here", wrap_around.cuts_little),
+        fits=fits_where("the wrap-around rule is exact here", wrap_around.cuts_little),
         wins_on="mixed_speeds",
     ),
     Method(
@@ -198,9 +128,9 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=equal_parts.refuses,
-        fits=_fits(
+        fits=fits_where(
             "flows are split equally",
-            lambda instance: _is_equal(instance) and not equal_search.is_small(instance),
+            lambda instance: is_equal(instance) and not equal_search.is_small(instance),
         ),
         wins_on="ring_equal_parts",
     ),
@@ -214,8 +144,8 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_OPENING,
         refuses=equal_search.refuses,
-        fits=_fits("flows are split equally, into as few subflows as possible", _is_equal),
-        follows=_is_equal,
+        fits=fits_where("flows are split equally, into as few subflows as possible", is_equal),
+        follows=is_equal,
         wins_on="equal_parts_unequal_links",
     ),
     Method(
@@ -226,7 +156,7 @@ _PLAIN = (
         isolated=True,
         opening=_OPENING,
         refuses=splittable_lp.refuses,
-        fits=_fits("flows may be split, and the fabric has no closed form"),
+        fits=fits_where("flows may be split, and the fabric has no closed form"),
         wins_on="demands_two_failures",
     ),
     Method(
@@ -239,7 +169,9 @@ _PLAIN = (
         isolated=True,
         opening=_OPENING,
         refuses=halving.refuses,
-        fits=_fits("many unsplittable flows of equal size on an asymmetric fabric", halving.suits),
+        fits=fits_where(
+            "many unsplittable flows of equal size on an asymmetric fabric", halving.suits
+        ),
         wins_on="all_to_all_1024_two_failures",
     ),
     Method(
@@ -253,8 +185,8 @@ _PLAIN = (
         uses_seed=True,
         isolated=True,
         opening=f"{_ROOM}.routed.search:opening",
-        refuses=_refuses_routing,
-        fits=_fits_routing,
+        refuses=refuses_routing,
+        fits=fits_routing,
         wins_on="fat_tree_512_halving_doubling",
     ),
     Method(
@@ -266,7 +198,7 @@ _PLAIN = (
         isolated=True,
         opening=_OPENING,
         refuses=by_cpsat.refuses,
-        fits=_fits("unsplittable flows with different sizes or link rates"),
+        fits=fits_where("unsplittable flows with different sizes or link rates"),
         follows=lambda instance: True,
         wins_on="whole_flows_four_spines",
     ),
@@ -291,7 +223,7 @@ _PLAIN = (
         is_quick=is_soon_placed,
         opening=_OPENING,
         refuses=local_search.refuses,
-        fits=_fits("no exact method handles this many flows"),
+        fits=fits_where("no exact method handles this many flows"),
         wins_on="whole_flows_58_racks",
     ),
     Method(
@@ -302,7 +234,7 @@ _PLAIN = (
         isolated=True,
         opening=_PATHS,
         refuses=in_any_step(multi_commodity.refuses),
-        fits=_fits("a graph with splittable flows"),
+        fits=fits_where("a graph with splittable flows"),
         wins_on="sndlib_germany50",
     ),
     Method(
@@ -314,7 +246,7 @@ _PLAIN = (
         isolated=True,
         opening=_PATHS,
         refuses=in_any_step(exact_paths.refuses),
-        fits=_fits("a graph with one path per flow"),
+        fits=fits_where("a graph with one path per flow"),
         wins_on="graph_single_paths",
         options=_BACKEND,
         backends=("highs", "cbc"),
@@ -330,7 +262,7 @@ _PLAIN = (
         isolated=True,
         opening=_PATHS,
         refuses=in_any_step(equal_paths.refuses),
-        fits=_fits("a graph with equally split flows"),
+        fits=fits_where("a graph with equally split flows"),
         wins_on="graph_equal_parts",
     ),
     Method(
@@ -339,7 +271,7 @@ _PLAIN = (
         summary="Graphs: unsplittable flows, largest first, each on the least loaded path.",
         entry=f"{_ROOM}.graph_steps:solve_greedily",
         refuses=in_any_step(greedy_paths.refuses),
-        fits=_fits("a graph where no exact method applies"),
+        fits=fits_where("a graph where no exact method applies"),
     ),
     Method(
         name="ecmp",
@@ -350,7 +282,7 @@ _PLAIN = (
         is_quick=is_quick,
         opening=_BOUND,
         refuses=ecmp.refuses,
-        fits=_fits(
+        fits=fits_where(
             "a graph too large for any other method",
             lambda instance: instance.view.network is not None,
         ),
