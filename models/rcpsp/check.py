@@ -27,14 +27,14 @@ from planner.models.rcpsp.certificate import (
     WindowProof,
 )
 from planner.models.rcpsp.cliques import clique_value, share_a_machine
-from planner.models.rcpsp.explain import (
+from planner.models.rcpsp.fields import LONGEST
+from planner.models.rcpsp.infeasibility import (
     cycle_reasons,
     demand_reason,
     excluded_reasons,
     exhausted_reasons,
     part_reason,
 )
-from planner.models.rcpsp.fields import LONGEST
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import longest
 from planner.models.rcpsp.prices import Priced, are_shaped
@@ -55,7 +55,7 @@ def check_certificate(instance: Rcpsp, certificate: RcpspCertificate) -> Checked
     if isinstance(certificate, BoundsCertificate):
         return _check_bound(project, certificate)
     if isinstance(certificate, CycleCertificate):
-        return _check_cycle(view, certificate.cycle)
+        return _check_cycle(instance, certificate.cycle)
     if isinstance(certificate, DemandCertificate):
         return _check_demand(project, certificate)
     if bounds.find_impossible(view) is not None:
@@ -222,7 +222,8 @@ def _check_refuted(view: View, steps: IntArray) -> CheckedBound:
     return CheckedBound(bounds={}, infeasible=True, reasons=exhausted_reasons(view))
 
 
-def _check_cycle(view: View, cycle: IntArray) -> CheckedBound:
+def _check_cycle(instance: Rcpsp, cycle: IntArray) -> CheckedBound:
+    view = instance.view
     if not _are_activities(view, cycle):
         return refused("certificate-shape", "the cycle names activities that do not exist")
     arcs, nodes = view.heaviest(), cycle.tolist()
@@ -234,7 +235,8 @@ def _check_cycle(view: View, cycle: IntArray) -> CheckedBound:
     length = sum(arcs[step][0] for step in steps)
     if length <= 0:
         return refused("certificate-value", f"the cycle has a length of {length}, not above zero")
-    return CheckedBound(bounds={}, infeasible=True, reasons=cycle_reasons(view, steps, length))
+    reasons = cycle_reasons(view, steps, length, instance.calendar)
+    return CheckedBound(bounds={}, infeasible=True, reasons=reasons)
 
 
 def _check_demand(project: Project, certificate: DemandCertificate) -> CheckedBound:

@@ -191,3 +191,36 @@ def test_invalid_dates_are_one_error(data, code):
     with pytest.raises(pl.InputError) as error:
         pl.load(data)
     assert [each.code for each in error.value.findings] == [code]
+
+
+def interrupted(**more):
+    """`a` cannot end by 4, since it pauses from 1 to 3; the deadline of `b` is harmless."""
+    data = one_crew(
+        {"duration": 3, "latest_end": 4, "due": 7},
+        {"duration": 1, "latest_end": 20},
+        {"duration": 1},
+        **more,
+    )
+    data["resources"][0]["breaks"] = [{"from": 1, "to": 3}]
+    return data
+
+
+@pytest.mark.parametrize("objective", ["makespan", "weighted_tardiness"])
+def test_a_break_that_excludes_a_deadline_is_proved_and_names_no_other(objective):
+    result = pl.solve(interrupted(objective=objective))
+    assert (result.status, bool(pl.verify(result))) == ("infeasible", True)
+    assert [(why.constraint, why.where) for why in result.why] == [
+        ("activities[0].latest_end", "a")
+    ]
+
+
+def test_reasons_give_the_dates_of_a_calendar():
+    calendar = {"start": "2027-03-01"}  # a Monday
+    window = {"duration": 3, "earliest_start": "2027-03-04", "latest_end": "2027-03-05"}
+    deadline, release = pl.solve(one_crew(window, calendar=calendar)).why
+    assert "by period 5 (2027-03-05), but cannot end before 6 (2027-03-08)" in deadline.message
+    assert "in period 3 (2027-03-04)" in release.message
+    late = {"duration": 6, "due": "2027-03-05"}
+    instance = pl.load(one_crew(late, calendar=calendar, objective="weighted_tardiness"))
+    *_, due = explain(instance, SchedulePlan(start=[0]), None)
+    assert "due at 5 (2027-03-05) and ends at 6 (2027-03-08)" in due.message

@@ -152,12 +152,27 @@ def _part_without_plan(instance: Rcpsp, stop: Callable[[], bool]) -> Answer | No
     for structure in sorted(structures(instance.view), key=len):
         members = structure[structure < count]  # Without the origin of time windows.
         if len(structure) > 1 and len(members) <= min(_SMALL, count - 1) and not stop():
-            part = instance.part(members.tolist())
-            proof = Trees(part, no_prices(part), stop).refute(part.horizon, _TREES // 4)
-            if proof is not None:
-                certificate = PartCertificate(members=members, proof=proof)
-                return Answer(certificate=certificate, infeasible=True)
+            certificate = _refuted_part(instance, members, _TREES // 4, stop)
+            if certificate is not None:
+                return Answer(certificate=_reduced(instance, certificate, stop), infeasible=True)
     return None
+
+
+def _refuted_part(
+    instance: Rcpsp, members: IntArray, work: int, stop: Callable[[], bool]
+) -> PartCertificate | None:
+    part = instance.part(members.tolist())
+    proof = Trees(part, no_prices(part), stop).refute(part.horizon, work)
+    return None if proof is None else PartCertificate(members=members, proof=proof)
+
+
+def _reduced(instance: Rcpsp, known: PartCertificate, stop: Callable[[], bool]) -> PartCertificate:
+    """Drop the activities that a proof can do without: all deadlines share one structure."""
+    for member in known.members.tolist():
+        others = known.members[known.members != member]
+        if len(others) and not stop():
+            known = _refuted_part(instance, others, _TREES // 40, stop) or known
+    return known
 
 
 class _Search:
