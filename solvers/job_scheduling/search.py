@@ -70,8 +70,21 @@ class Search:
         notes = [f"Mean completion on {counted(count, 'executor')}: {others}.", *self.notes]
         if (self.best.order or self.best.sequence) and self.view.arrival[0] < self.view.arrival[-1]:
             notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
+        notes += self.order_notes()
         value = count if self.is_sizing else mean(self.total[self.best])
         return Answer(plan=self.best, objective=value, certificate=self.proof, notes=tuple(notes))
+
+    def order_notes(self) -> tuple[str, ...]:
+        """Return a note if a search of all schedules, now or later, fixes the order of tasks."""
+        has_unequal_tasks = any(len(stage.runs) > 1 for stage in self.view.stages)
+        if self.instance.tasks > FEW_TASKS or not has_unequal_tasks:
+            return ()
+        if self.proof.optimum is None and self._is_closed():
+            return ()  # These bounds hold for every order.
+        return (
+            "Each stage's tasks start in the order of `task_times`; another order, such as "
+            "longest first, may be faster.",
+        )
 
     def _plans(self, count: int) -> list[DispatchPlan]:
         """Return the plans of the rules on so many executors, the most promising first."""
@@ -217,7 +230,7 @@ class BestOf:
                 break
             search.replay(plan)
         if search.checked.infeasible:
-            return Answer(infeasible=True, certificate=search.proof)
+            return Answer(infeasible=True, certificate=search.proof, notes=search.order_notes())
         answer = replace(search.answer(), stopped_by=stopped)
         if search.keeps(search.best) or (len(self.rules) == 1 and not stopped):
             return answer

@@ -341,3 +341,19 @@ def test_faults(changes, code):
     with pytest.raises(pl.InputError) as caught:
         two(**changes)
     assert [each.code for each in caught.value.findings] == [code]
+
+
+def test_a_proof_that_depends_on_the_order_of_tasks_says_so():
+    def solved(task_times, **more):
+        jobs = [{"name": "a", "stages": [{"name": "s", "task_times": task_times}]}]
+        result = pl.solve({"problem": "job_scheduling", "executors": 2, "jobs": jobs, **more})
+        return (
+            result.status,
+            result.value,
+            any("`task_times`" in note for note in result.provenance.notes),
+        )
+
+    assert solved(["1 s", "1 s", "2 s"]) == ("optimal", 3, True)
+    assert solved(["2 s", "1 s", "1 s"]) == ("optimal", 2, False)
+    limits = {"mean_completion": "2 s"}
+    assert solved(["1 s", "1 s", "2 s"], limits=limits) == ("infeasible", None, True)
