@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import numpy as np
 from numpy.typing import ArrayLike
-from scipy import sparse
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Reason
@@ -85,6 +84,7 @@ def _crowded(
     Experts with the same pin flow together through the slots of their layer, and then through a
     GPU that takes `most` in all layers.
     """
+    from scipy import sparse
     from scipy.sparse import csgraph
 
     layers, gpus, _ = allowed.shape

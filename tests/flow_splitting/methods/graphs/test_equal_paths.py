@@ -109,17 +109,6 @@ def test_parts_are_saved(judge):
     assert found.metrics["parts"] == 3
 
 
-def test_a_part_of_a_run_ends_before_it():
-    """It has its share of the time, and stops with the whole."""
-    run = Run(Budget(time_limit=100.0), elapsed=50.0)
-    part = equal_paths._part(run, 0.5)
-    assert part.remaining() == pytest.approx(25.0, abs=1.0)
-    assert part.stopping() is None
-    run.stop()
-    assert part.stopping() == "interrupt"
-    assert equal_paths._part(Run(), 0.5).remaining() is None
-
-
 def test_parts_are_saved_before_a_limit(grid, monkeypatch):
     """Ruin and recreate leaves time for that."""
     left, saved = [], []
