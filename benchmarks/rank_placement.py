@@ -43,7 +43,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
             data = on_groups(nodes, job)
             methods = {"topoplan": "auto", "by group": "by_leaf", "by name": "by_name"}
             contenders = {name: partial(_solve, data, each) for name, each in methods.items()}
-            yield Case(f"{job} on groups (bytes), {nodes} nodes", f"{nodes} nodes", contenders)
+            yield Case(f"{job} on groups (bytes)", f"{nodes} nodes", contenders)
 
 
 def on_groups(nodes: int, job: str) -> dict[str, Any]:
