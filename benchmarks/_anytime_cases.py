@@ -26,6 +26,7 @@ from benchmarks import (
     model_placement,
     network_split,
     operator_sharding,
+    rank_placement,
     rcpsp_modes,
     training_layouts,
 )
@@ -266,6 +267,24 @@ def _passing_order(folder: Path) -> Iterator[Drawn]:
         yield Drawn(f"{robots} robots", robots <= 250, warehouse(robots, side, seed))
 
 
+def _rank_placement(folder: Path) -> Iterator[Drawn]:
+    topology = rank_placement.fabric(folder, pods=8)
+    for nodes, job, routing in (
+        (16, "dense", "tables"),
+        (32, "moe", "adaptive"),
+        (64, "moe", "tables"),
+        (96, "dense", "adaptive"),
+        (96, "dense", "tables"),
+        (960, "dense", "adaptive"),
+        (960, "moe", "tables"),
+    ):
+        data = rank_placement.instance(topology, nodes, job) | {"routing": routing}
+        yield Drawn(f"{job}, {nodes} nodes, {routing}", nodes <= 96, data)
+    for nodes, job in ((32, "moe"), (96, "dense"), (960, "dense")):
+        data = rank_placement.on_groups(nodes, job)
+        yield Drawn(f"{job}, {nodes} nodes, groups", nodes <= 96, data)
+
+
 def _rcpsp(folder: Path) -> Iterator[Drawn]:
     for seed, activities in enumerate((6, 12, 30, 64, 640)):
         data = _projects.draw(activities, 0.75, 0.3, seed)
@@ -309,6 +328,7 @@ GENERATORS: dict[str, Callable[[Path], Iterator[Drawn]]] = {
         _network_split,
         _operator_sharding,
         _passing_order,
+        _rank_placement,
         _rcpsp,
         _wan_training,
     )
