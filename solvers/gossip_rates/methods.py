@@ -87,6 +87,7 @@ METHODS = (
         opening=_OPENING,
         refuses=unfolding.refuses,
         fits=_fits_unfolding,
+        follows=lambda instance: instance.view.edges > newton.QUICK_EDGES,
         wins_on="grid_51x51_busy",
     ),
     Method(

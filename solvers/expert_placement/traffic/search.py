@@ -70,6 +70,7 @@ def _along_chain(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -
         placed = relabelled(view, _copied(view, placed) if view.has_copies else placed)
         return replace(answer_of(view, placed), notes=(_SHRUNK,) * shrinks)
 
+    run.report("start", answer=answer_with(home))
     part, stopped = run.part(FIRST_SEARCH), None
     counts = view.profile.transitions
     if shrinks:

@@ -49,6 +49,8 @@ _COARSE = 0.015
 """Precision of the bounds by which settings are ranked."""
 _QUICK_STEPS = 2_000
 """A sketch that is timed with so little effort is timed at once."""
+_FAR_BETTER = 1.1
+"""A sketch so many times as fast as the best plan is timed at once, lest a time limit lose it."""
 _HOPEFUL = 1.05
 """Moves are tried on plans up to so many times as slow as the best."""
 
@@ -196,7 +198,10 @@ class LayoutSearch:
                 self._sketched.add(degrees)
                 sketch = min(self.sketches(degrees, bound), key=lambda x: x.score, default=None)
                 if sketch and sketch.fits:
-                    self._sketches.append(sketch)
+                    if self.plan and sketch.score * _FAR_BETTER < self.time:
+                        self.finish(sketch, margin)
+                    else:
+                        self._sketches.append(sketch)
         self._sketches.sort(key=lambda sketch: -sketch.score)
         while self._sketches and not (self.plan and self.steps > begin + effort):
             if self._sketches[-1].score > self.time * (_HOPEFUL + margin):
