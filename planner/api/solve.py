@@ -127,9 +127,10 @@ def solve_loaded(
     check_options(chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
     notes = [choice] if choice is not None else []
-    further = followers(problem.solver_room().METHODS, chosen, instance) if method == AUTO else []
+    continues = method == AUTO and may_continue
+    further = followers(problem.solver_room().METHODS, chosen, instance) if continues else []
     stages = Stages(instance, asked, old, start=start, runner=runner, is_automatic=method == AUTO)
-    best = stages.run(chosen, further if may_continue else [])
+    best = stages.run(chosen, further)
     notes += best.notes
     limit = asked.budget.time_limit
     last = None if limit is None else OVERTIME * limit
