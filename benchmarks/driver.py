@@ -16,7 +16,7 @@ import planner as pl
 from planner.results.figures import CLOSED, relative_gap
 
 ROOT = Path(__file__).parents[1]
-DATA = Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared/data")
+DATA = Path(os.environ.get("PLANNER_DATA") or ROOT / "data")
 """Public data that the repository does not ship."""
 
 REPEATS = 5

@@ -1,15 +1,14 @@
 """Reading a Hugging Face config.json, and `planner import hf-config`."""
 
 import json
-import os
 import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from pydantic_core import PydanticCustomError
 
 import planner as pl
+from benchmarks.driver import DATA
 from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
 from planner.models.descriptions.transformer import Transformer
 
@@ -83,10 +82,9 @@ def test_counts_agree_with_transformers(keys, parameters):
 
 
 def test_public_configurations():
-    data = Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[3] / "shared" / "data")
-    folder = data / "model_configs"
+    folder = DATA / "model_configs"
     if not folder.is_dir():
-        pytest.skip(f"public data model_configs is not in {data}; set PLANNER_DATA")
+        pytest.skip(f"public data model_configs is not in {DATA}; set PLANNER_DATA")
     for name, answer in json.loads((folder / "answers.json").read_text()).items():
         if answer["expect"] != "read":
             with pytest.raises(pl.InputError, match=r"architecture-unknown.*by hand"):

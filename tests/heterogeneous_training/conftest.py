@@ -1,9 +1,9 @@
-import os
 from pathlib import Path
 
 import pytest
 
 import planner as pl
+from benchmarks.driver import DATA
 
 ROOT = Path(__file__).parents[2]
 
@@ -20,10 +20,9 @@ def shipped(folder):
 
 @pytest.fixture(scope="session")
 def public():
-    data = Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared" / "data")
-    if not (data / "heterogeneous_training").is_dir():
-        pytest.skip(f"public data heterogeneous_training is not in {data}; set PLANNER_DATA")
-    return data / "heterogeneous_training"
+    if not (DATA / "heterogeneous_training").is_dir():
+        pytest.skip(f"public data heterogeneous_training is not in {DATA}; set PLANNER_DATA")
+    return DATA / "heterogeneous_training"
 
 
 @pytest.fixture

@@ -1,18 +1,16 @@
 """Imported fabrics and tables against OpenSM and the InfiniBand tools, on the simulator ibsim."""
 
 import itertools
-import os
 import re
-from pathlib import Path
 
 import numpy as np
 import pytest
 
 import planner as pl
 from benchmarks._fabrics import simulated, simulator_library, site, three_tiers
+from benchmarks.driver import DATA
 from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
 
-DATA = Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[3] / "shared" / "data")
 NDR_RAILS = DATA / "clusters" / "ndr_rails.ibnetdiscover"
 DUMPS = {
     "site": lambda: site().blocks(),

@@ -2,7 +2,6 @@
 
 import copy
 import json
-import os
 import threading
 from collections import Counter
 from pathlib import Path
@@ -14,6 +13,7 @@ from click.testing import CliRunner
 from scipy.optimize import linprog
 
 import planner as pl
+from benchmarks.driver import DATA as PUBLIC_DATA
 from planner.cli.main import main
 from planner.models.base.errors import InputError
 from planner.models.rank_placement.certificate import counting_bound
@@ -26,7 +26,7 @@ from planner.solvers.rank_placement.loads import Loads
 from planner.solvers.rank_placement.search import solve
 
 ROOT = Path(__file__).parents[2]
-DATA = Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared/data") / "clusters"
+DATA = PUBLIC_DATA / "clusters"
 SIX = yaml.safe_load((ROOT / "instances/rank_placement/six_hosts.yaml").read_text())
 BEST = ["a0", "a1", "b0", "c1", "c0", "b1"]
 HEAD = {"problem": "rank_placement", "schema_version": 1, "name": "test"}

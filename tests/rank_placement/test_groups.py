@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import os
 import re
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from benchmarks.driver import DATA as PUBLIC_DATA
 from planner.formats.registry import import_file
 from planner.formats.yaml_writer import write_instance
 from planner.models.rank_placement import group_bound
@@ -17,7 +17,7 @@ from planner.models.topologies.training_traffic import phases
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "instances/rank_placement/three_groups.yaml"
-DATA = Path(os.environ.get("PLANNER_DATA") or ROOT.parent / "shared/data") / "clusters"
+DATA = PUBLIC_DATA / "clusters"
 
 
 def on_groups(sizes, pools=(), **training):

@@ -1,12 +1,11 @@
 """The importer of Slurm's topology and of `sinfo`."""
 
 import json
-import os
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
+from benchmarks.driver import DATA
 from planner.formats.rank_placement.slurm.switches import read_tree
 from planner.formats.recognition import recognise
 from planner.formats.registry import import_file
@@ -15,7 +14,6 @@ from planner.models.base.errors import InputError
 from planner.models.descriptions.cluster import Cluster
 from planner.models.descriptions.hostlist import expand_hostlist
 
-DATA = Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[3] / "shared/data")
 TREE = """\
 SwitchName=a Nodes=n[01-02]
 SwitchName=b Nodes=n[03-04]

@@ -5,13 +5,13 @@ The sets and outcomes come from the MIT-licensed repository mdskrzypczyk/LinkSch
 """
 
 import json
-from pathlib import Path
 
 import pytest
 
+from benchmarks.driver import DATA as PUBLIC_DATA
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 
-DATA = Path(__file__).parents[4] / "shared/data/entanglement_scheduling/instances"
+DATA = PUBLIC_DATA / "entanglement_scheduling/instances"
 SETS = ["H_F0.6_load20_seed1", "symm_F0.65_load20_seed1", "surfnet_F0.98_load10_seed21"]
 SCHEDULERS = {
     "PTS-NP-EDF": "pts_np_edf", "RCPSP-NP-FPR": "rcpsp_np_fpr", "RCPSP-NP-EDF": "rcpsp_np_edf",

@@ -1,9 +1,9 @@
 import json
 from collections import Counter, deque
-from pathlib import Path
 
 import pytest
 
+from benchmarks.driver import DATA as PUBLIC_DATA
 from planner.models.entanglement_scheduling.protocols.chain import chain_of, on_path
 from planner.models.entanglement_scheduling.protocols.occupation import merged, shape_of
 from planner.models.entanglement_scheduling.protocols.published.search import published_on
@@ -31,7 +31,7 @@ COUNTS = {
     (0.80, 3): (18, 13, 4), (0.85, 2): (8, 5, 2), (0.90, 1): (2, 1, 0), (0.90, 2): (16, 13, 2),
 }  # fmt: skip
 
-SHARED = Path(__file__).parents[4] / "shared" / "data" / "entanglement_scheduling" / "instances"
+SHARED = PUBLIC_DATA / "entanglement_scheduling" / "instances"
 
 
 def published(network, path, source, target, **more):

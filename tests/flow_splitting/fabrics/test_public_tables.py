@@ -1,16 +1,13 @@
 """Forwarding tables of real fabrics against the figures of an independent implementation."""
 
 import json
-import os
-from pathlib import Path
 
 import pytest
 
 import planner as pl
+from benchmarks.driver import DATA as PUBLIC_DATA
 
-DATA = (
-    Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[4] / "shared/data") / "clusters"
-)
+DATA = PUBLIC_DATA / "clusters"
 DUMPS = {
     "avakas": "avakas.ports",
     "ndr_rails": "ndr_rails.ibnetdiscover",

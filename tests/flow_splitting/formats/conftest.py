@@ -1,30 +1,27 @@
 """What the tests of the formats share: public data, where it is, and small instances."""
 
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from benchmarks.driver import DATA
 from planner.loading import load_instance
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.results.records import InstanceRecord, Provenance
 from planner.results.result import Result
 
-CHECKOUT = Path(__file__).resolve().parents[3]
-
 
 @pytest.fixture(scope="session")
 def data() -> Callable[[str], Path]:
     """Return a function from the name of a public data file to its path; skips where it is not."""
-    folder = Path(os.environ.get("PLANNER_DATA") or CHECKOUT.parent / "shared" / "data")
 
     def find(name: str) -> Path:
-        path = folder / "flow_splitting" / name
+        path = DATA / "flow_splitting" / name
         if not path.is_file():
-            pytest.skip(f"public data file {name} is not in {folder}; set PLANNER_DATA")
+            pytest.skip(f"public data file {name} is not in {DATA}; set PLANNER_DATA")
         return path
 
     return find

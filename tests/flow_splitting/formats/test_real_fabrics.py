@@ -1,7 +1,6 @@
 """Dumps of real clusters against the counts of an independent parser (`clusters/answers.json`)."""
 
 import json
-import os
 import re
 from collections import Counter
 from pathlib import Path
@@ -10,10 +9,10 @@ import numpy as np
 import pytest
 
 import planner as pl
+from benchmarks.driver import DATA
 from planner.formats.fabrics.tables import _PackedSource, _tables
 from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
 
-DATA = Path(os.environ.get("PLANNER_DATA") or Path(__file__).parents[4] / "shared" / "data")
 FOLDER = DATA / "clusters"
 DUMPS = ["ndr_rails.ibnetdiscover", "qdr_tapered.ibnetdiscover", "avakas.ports", "plafrim.ports"]
 

@@ -1,12 +1,11 @@
 """Networks of workers from GML, GraphML, node-link JSON, edge lists and matrices."""
 
 import contextlib
-import os
-from pathlib import Path
 
 import pytest
 
 import planner as pl
+from benchmarks.driver import DATA
 from planner.formats import import_file, instance_text
 from planner.models.base.errors import InputError
 
@@ -47,13 +46,11 @@ def read(tmp_path):
 @pytest.fixture(scope="session")
 def shared():
     """Return the path of a public file of gossip rates; skips where it is not."""
-    checkout = Path(__file__).resolve().parents[3]
-    folder = Path(os.environ.get("PLANNER_DATA") or checkout.parent / "shared" / "data")
 
     def find(name):
-        path = folder / "gossip_rates" / name
+        path = DATA / "gossip_rates" / name
         if not path.is_file():
-            pytest.skip(f"public data file {name} is not in {folder}; set PLANNER_DATA")
+            pytest.skip(f"public data file {name} is not in {DATA}; set PLANNER_DATA")
         return path
 
     return find
