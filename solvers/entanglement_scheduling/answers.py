@@ -6,6 +6,8 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
+from planner.models.base.artefacts import Plan
 from planner.models.entanglement_scheduling.evaluation.objective import values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Protocol, SchedulePlan
@@ -17,19 +19,22 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import CLOSED, is_closed
 from planner.solvers.entanglement_scheduling.bounds.prices import Proof, any_protocol
 from planner.solvers.entanglement_scheduling.model.programme import Starts
+from planner.solvers.entanglement_scheduling.sizes import refuses_operations
 
 CPSAT = "CP-SAT"
+
+
+def repeated(view: View, demand: int, times: tuple[int, ...]) -> IntArray:
+    """Return a demand's starts within a shorter hyperperiod, repeated over the whole one."""
+    stretch = len(times) * int(view.period[demand])
+    turns = np.arange(0, view.hyperperiod, stretch)
+    return (turns[:, None] + np.array(times, dtype=np.int64)).ravel()
 
 
 def plan_of(view: View, starts: Starts) -> SchedulePlan:
     """Return the plan; starts of a shorter hyperperiod are repeated over the whole."""
     demand = sorted(starts)
-    times = [np.zeros(0, np.int64)]
-    for each in demand:
-        own = np.array(starts[each][1], dtype=np.int64)
-        stretch = len(own) * int(view.period[each])
-        turns = np.arange(view.hyperperiod // stretch) * stretch
-        times.append((turns[:, None] + own[None]).ravel())
+    times = [np.zeros(0, np.int64), *(repeated(view, each, starts[each][1]) for each in demand)]
     protocol, protocols = None, tuple[Protocol, ...]()
     if not view.is_rigid:
         place: dict[Protocol, int] = {}
@@ -42,6 +47,23 @@ def plan_of(view: View, starts: Starts) -> SchedulePlan:
         protocol=protocol,
         protocols=protocols,
     )
+
+
+def starts_of(view: View, plan: Plan | None) -> Starts | None:
+    """Return the starts of a feasible plan; `None` if it pauses or uses other protocols."""
+    if not isinstance(plan, SchedulePlan):
+        return None
+    ends = np.cumsum(view.hyperperiod // view.period[plan.demand])
+    starts: Starts = {}
+    for row, times in enumerate(np.split(plan.start, ends)[:-1]):
+        demand, alternative = int(plan.demand[row]), 0
+        if plan.protocol is not None:
+            offered = [offer.protocol for offer in view.offers_to(demand)]
+            if (protocol := plan.protocols[plan.protocol[row]]) not in offered:
+                return None
+            alternative = offered.index(protocol)
+        starts[demand] = (alternative, tuple(times.tolist()))
+    return starts
 
 
 def worth_of(view: View, starts: Starts) -> float:
@@ -80,6 +102,17 @@ def unqualified(view: View, starts: Starts, proof: Proof, run: Run) -> Proof:
     if wide.bound is None or not is_closed(worth_of(view, starts), wide.bound, gap):
         return proof
     return replace(proof, certificate=wide.certificate, bound=wide.bound)
+
+
+def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
+    """Name `operations` where demands are refused and the bound does not exclude its plans."""
+    view, plan, certificate = instance.view, answer.plan, answer.certificate
+    refuses_some = isinstance(plan, SchedulePlan) and len(plan.demand) < len(view.demands)
+    is_scoped = certificate is not None and scope_of_bound(view, certificate) is not None
+    if not (refuses_some and is_scoped) or refuses_operations(instance) is not None:
+        return answer
+    note = "The method `operations` is not limited to the candidate protocols, and may admit more."
+    return replace(answer, notes=(*answer.notes, note))
 
 
 def serves(view: View, starts: Starts) -> bool:

@@ -18,12 +18,14 @@ from planner.models.entanglement_scheduling.proofs.sequences import has_sequence
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.outcome import CLOSED, is_closed
+from planner.solvers.entanglement_scheduling.admission_queue import Queue
 from planner.solvers.entanglement_scheduling.answers import (
     CPSAT,
     answer_for,
     enumerated,
     serves,
     unqualified,
+    with_advice,
     worth_of,
 )
 from planner.solvers.entanglement_scheduling.bounds.branching import prove
@@ -38,6 +40,8 @@ STRICT_SECONDS = 4.0
 """Longest search for a strictly periodic schedule where another one follows."""
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
 """Share of the time, and most seconds, for CP-SAT before windows are priced."""
+ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0
+"""Share of the remaining time, and most seconds, for admitting refused demands one by one."""
 PRICING_SHARE, PRICING_SECONDS = 0.65, 120.0
 """Share of the remaining time, and most seconds, for prices of windows."""
 PROOF_SECONDS = 10.0
@@ -75,6 +79,7 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool) -> Answe
     brief = run.part(BRIEF_SHARE, BRIEF_SECONDS) if priced else run
     ends = _sweep(parts, board, [], strict=strict, clock=brief)
     if priced and run.stopping() is None and any(end.stopped_by == "time" for end in ends):
+        board.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), parts)
         # Prices gain less where demands have a choice of protocols: each window may choose anew.
         share = PRICING_SHARE / (2 if any(len(job.ways) > 1 for job in jobs.jobs) else 1)
         board.price_windows(run.part(share, PRICING_SECONDS), parts)
@@ -131,6 +136,15 @@ class Board:
             worth_of(self.view, self.starts), bound, self.run.budget.gap
         )
 
+    def admit_more(self, run: Run, parts: Sequence[Jobs]) -> None:
+        """Try each refused demand beside those that are admitted."""
+        queue = Queue(self.view, run, self.proof, self.starts)
+        refused = [job for job in by_density(queue.jobs.jobs) if job.demand not in self.starts]
+        for place, job in enumerate(refused):
+            if run.stopping() is None:
+                queue.offer(job, len(refused) - place)
+        self._take(parts, queue.room.starts, phase="admission")
+
     def price_windows(self, run: Run, parts: Sequence[Jobs] = ()) -> None:
         """Lower the bound by prices of windows, once; look for schedules of `parts` too."""
         if self.priced or self.proof.bound is None or self.is_closed():
@@ -143,13 +157,13 @@ class Board:
             self.proof = replace(self.proof, certificate=found, bound=found.value)
             self.tell("sequences")
 
-    def _take(self, parts: Sequence[Jobs], starts: Starts) -> None:
+    def _take(self, parts: Sequence[Jobs], starts: Starts, phase: str = "beam") -> None:
         # A better whole may be worse in a part, and one that is settled is not searched again.
         for part in parts:
             new = {job.demand: starts[job.demand] for job in part.jobs if job.demand in starts}
             if _better(part, self.view, new, self.own(part)):
                 self.put(part, new)
-        self.tell("beam")
+        self.tell(phase)
 
     def put(self, part: Jobs, starts: Starts) -> None:
         """Replace what is admitted of a part."""
@@ -343,7 +357,7 @@ def _repeatable(
 
 def windows(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the best schedule, beginning at the best strictly periodic one."""
-    return _solve(instance, run, strict=False)
+    return with_advice(instance, _solve(instance, run, strict=False))
 
 
 def strict(instance: EntanglementScheduling, run: Run) -> Answer:
@@ -352,4 +366,4 @@ def strict(instance: EntanglementScheduling, run: Run) -> Answer:
     One phase per demand is all there is to choose, so that this is fast; where jitter must be zero
     anyway it is exact.
     """
-    return _solve(instance, run, strict=True)
+    return with_advice(instance, _solve(instance, run, strict=True))

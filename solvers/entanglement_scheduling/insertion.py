@@ -9,6 +9,7 @@ from planner.models.entanglement_scheduling.evaluation.free_slots import find_st
 from planner.models.entanglement_scheduling.evaluation.qubit_names import name_qubits
 from planner.models.entanglement_scheduling.evaluation.timetable import rigid_rows
 from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.answers import repeated
 from planner.solvers.entanglement_scheduling.model.jobs import Job
 from planner.solvers.entanglement_scheduling.model.programme import Starts
 from planner.solvers.entanglement_scheduling.sizes import holds_table
@@ -17,12 +18,14 @@ from planner.solvers.entanglement_scheduling.sizes import holds_table
 class Room:
     """What a schedule leaves free; demands can be put in and taken out."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, starts: Starts | None = None) -> None:
         self.view = view
         self.free: IntArray = np.repeat(
             view.capacity.astype(np.int32)[:, None], view.hyperperiod, axis=1
         )
         self.starts: Starts = {}
+        for demand, (alternative, times) in (starts or {}).items():
+            self.put(demand, alternative, times)
 
     def insert(self, job: Job) -> bool:
         """Put a job where it fits, in the first of its ways that does; return whether it did."""
@@ -49,8 +52,8 @@ class Room:
         return name_qubits(view, rows) is not None
 
     def put(self, demand: int, alternative: int, times: tuple[int, ...]) -> None:
-        """Add a demand with its starts."""
-        self.starts[demand] = (alternative, times)
+        """Add a demand with its starts; those of a shorter hyperperiod are repeated."""
+        self.starts[demand] = (alternative, tuple(repeated(self.view, demand, times).tolist()))
         self._hold(demand, 1)
 
     def remove(self, demand: int) -> None:

@@ -14,6 +14,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.answers import (
     answer_for,
     serves,
+    starts_of,
     unqualified,
     worth_of,
 )
@@ -80,13 +81,14 @@ class Search:
         return abs(worth - self.proof.bound) <= self.run.budget.gap * abs(self.proof.bound)
 
     def begin(self) -> None:
-        """Insert the demands one by one, in the best of some orders."""
+        """Insert the demands one by one in some orders; keep the best, or the previous plan."""
         orders = [
             self._by_fraction(by_period(self.jobs.jobs)),
             by_density(self.jobs.jobs),
             self._by_fraction(by_density(self.jobs.jobs)),
         ]
-        rooms = []
+        previous = starts_of(self.view, self.run.previous)
+        rooms = [] if previous is None else [Room(self.view, previous)]
         for order in orders:
             room = Room(self.view)
             for job in order:

@@ -66,7 +66,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         found = _again(view, found, run)
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
-        notes = ("The bound is for plans that keep every edge; `prune` may drop some.",)
+        notes = ("The method `prune` may find a better plan by dropping edges.",)
     return Answer(
         plan=RatesPlan(rate=found.rate, calls=found.calls),
         certificate=found.proof,

@@ -7,11 +7,16 @@ from repeats import repeated
 
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
-from planner.solvers.contract import Answer
+from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling import exact, large_neighbourhoods
+from planner.solvers.entanglement_scheduling.answers import answer_for, starts_of
 from planner.solvers.entanglement_scheduling.baselines import arrival_order
+from planner.solvers.entanglement_scheduling.bounds.prices import first_proof
+from planner.solvers.entanglement_scheduling.insertion import first_schedule
+from planner.solvers.entanglement_scheduling.model.jobs import jobs_of
+from planner.solvers.entanglement_scheduling.model.scarce_pools import components
 
-from .small_instances import draw, judged, run_for
+from .small_instances import demands, draw, judged, run_for, tasks
 
 LIMITS = [
     {"jitter": "windows"},
@@ -73,3 +78,38 @@ def test_others_stay_below_the_optimum(seed: int, solve: Callable[..., Answer]) 
         assert truth.value is not None
         assert found.objective.value is not None
         assert found.objective.value <= truth.value * (1 + 1e-12)
+
+
+@pytest.mark.parametrize("limits", LIMITS[::2], ids=NAMES[::2])
+@repeated("seed", range(50, 58), quick=2)
+def test_admitting_more_leaves_no_demand_that_fits(seed: int, limits: dict[str, object]) -> None:
+    """From a single admitted demand, it ends with a set to which enumeration can add none."""
+    instance = draw(seed, **limits)
+    view, run = instance.view, run_for()
+    jobs = jobs_of(view)
+    starts = first_schedule(view, jobs.jobs[-1:], run.stopping)
+    if any(job.mandatory for job in jobs.jobs):
+        starts = starts_of(view, exact.windows(instance, run).plan)
+    if starts is None:
+        return  # The mandatory demands have no schedule.
+    board = exact.Board(view, run, first_proof(view, run), starts)
+    board.admit_more(run, components(jobs))
+    assert judged(instance, answer_for(view, board.starts, board.proof)) is not None
+    assert set(starts) <= set(board.starts)
+    rows = instance.model_dump(mode="json", by_alias=True)["workload"]["tasks"]
+    for refused in {job.demand for job in jobs.jobs} - set(board.starts):
+        required = [
+            row | {"mandatory": at in (refused, *board.starts)} for at, row in enumerate(rows)
+        ]
+        assert enumerate_all(tasks(required, limits=limits)).value is None
+
+
+def test_local_search_starts_from_the_previous_plan() -> None:
+    """Even with no time for a round, its plan is as good as the one that it was given."""
+    instance = demands(("0", "2", 0.6, 6.25), ("0", "1", 0.6, 25), ("1", "2", 0.6, 12.5))
+    best = exact.windows(instance, run_for())
+    assert best.objective
+    stopped = Run(previous=best.plan)
+    stopped.stop()
+    found = judged(instance, large_neighbourhoods.solve(instance, stopped))
+    assert found.objective.value == best.objective
