@@ -20,7 +20,7 @@ FAULTS = {
 }
 
 _EXPERTS = re.compile(r"(?:layer_([0-9*]{1,9})_)?expert_([0-9*]{1,9})")
-_PLACE = re.compile(r"(gpu|node)_([0-9]{1,9})")
+_PLACE = re.compile(r"(gpu|node)_?([0-9]{1,9})")
 
 
 def allowed_gpus(

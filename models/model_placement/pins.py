@@ -2,6 +2,7 @@
 
 import fnmatch
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,8 +25,13 @@ def unknown_names(pin: Pin, models: list[str], nodes: list[str]) -> Iterator[Iss
         if known_models.find(key) is None and not fnmatch.filter(models, key):
             yield unknown_node(("pin", key), key, "model", known_models)
         for name in _listed(targets):
-            if known_nodes.find(name) is None:
-                yield unknown_node(("pin", key), name, "node", known_nodes)
+            if known_nodes.find(name) is not None:
+                continue
+            issue = unknown_node(("pin", key), name, "node", known_nodes)
+            if known_nodes.find(f"{name}0") is not None:
+                fix = f"Name one of that group, such as `{name}0`; `pinned: true` allows any node."
+                issue = replace(issue, fix=fix)
+            yield issue
 
 
 def pin_matrix(pin: Pin, models: list[str], nodes: list[str]) -> NDArray[np.bool_]:

@@ -1,6 +1,11 @@
-"""The integer program of `mixed` for `planner.formulate`: one schedule, with all its shardings."""
+"""The models for `planner.formulate`: the integer program of `mixed`, or a choice of one plan.
 
-from typing import Any
+Uniform plans are enumerated, not solved for; their model has one binary per enumerated plan.
+"""
+
+import math
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -12,7 +17,9 @@ from planner.models.hierarchical_sharding.plan import (
     Sharding,
     ShardingPlan,
     Share,
+    UniformPlan,
 )
+from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import Builder, Formulation, too_large
 from planner.solvers.hierarchical_sharding.mixing.branches import total_time, unpriced
@@ -23,15 +30,26 @@ from planner.solvers.hierarchical_sharding.mixing.options import (
 )
 from planner.solvers.hierarchical_sharding.mixing.prices import Case, budget
 from planner.solvers.hierarchical_sharding.mixing.programme import Programme, columns
+from planner.solvers.hierarchical_sharding.search.exhaustive import Space, has_uniform_plans, size
+from planner.solvers.hierarchical_sharding.search.optimum import NO_UNIFORM
 from planner.solvers.hierarchical_sharding.search.regimes import mixing, regimes
 
 _NO_BUFFERS = Case(0.0, 0.0)
+_STATES = ("parameters", "secondary", "gradients", "optimizer")
+
+
+class _Costs(NamedTuple):
+    memory: float
+    """Bytes per device."""
+    seconds: float
 
 
 def _refuses(instance: HierarchicalSharding) -> str | None:
     view = instance.view
     if not view.mixed:
-        return "uniform plans are enumerated, without a model; set `policy.mixed: true`"
+        if not has_uniform_plans(view):
+            return f"{NO_UNIFORM}; set `policy.mixed: true`"
+        return too_large(size(view), "merge levels, or forbid secondary copies")
     if not mixing(view):
         return "the frameworks of the policy shard all layers alike; allow another one"
     if view.memory is not None and all(budget(view, x, _NO_BUFFERS) <= 0 for x in view.schedules):
@@ -42,6 +60,59 @@ def _refuses(instance: HierarchicalSharding) -> str | None:
 
 def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -> Formulation:
     view = instance.view
+    return _mixed(view, around) if view.mixed else _uniform(view)
+
+
+def _fitting(view: View) -> Iterator[tuple[UniformPlan, _Costs]]:
+    """Yield every uniform plan that the policy allows and that fits in memory."""
+    space = Space(view)
+    most = math.inf if view.memory is None else view.memory * (1 + TIE)
+    for _, block in space.blocks():
+        for variant in space.variants:
+            memory, seconds = space.costs(block, variant)
+            for at in np.flatnonzero(np.isfinite(seconds) & (memory <= most)).tolist():
+                plan = space.plan_of(block.take(slice(at, at + 1)), variant)
+                yield plan, _Costs(float(memory[at]), float(seconds[at]))
+
+
+def _uniform(view: View) -> Formulation:
+    from pulp import LpAffineExpression, LpMinimize, LpProblem
+
+    costs = dict(_fitting(view))
+    if not costs:
+        raise CapabilityError("no plan fits the memory and the policy; `planner solve` says why")
+    problem = LpProblem("uniform_sharding", LpMinimize)
+    picks = {plan: problem.add_variable(f"x_{at}", cat="Binary") for at, plan in enumerate(costs)}
+
+    def of_chosen(values: Iterable[float]) -> Any:
+        """Return the value of the chosen plan as a linear expression, given those of all plans."""
+        return LpAffineExpression(zip(picks.values(), values, strict=True))
+
+    unit = min(each.seconds for each in costs.values()) or 1.0
+    problem += of_chosen(each.seconds / unit for each in costs.values())
+    problem += of_chosen(1 for _ in costs) == 1, "one_plan"
+    chosen = {(plan.sharding, plan.schedule): pick for plan, pick in picks.items()}
+    shards = {
+        state: of_chosen(math.prod(getattr(plan.sharding, state)) for plan in costs)
+        for state in _STATES
+    }
+    return Formulation(
+        library="pulp",
+        model=problem,
+        variables={
+            **name_variables({"chosen": chosen}, _text),
+            "shards": shards,
+            "memory": of_chosen(each.memory for each in costs.values()),
+        },
+        objective=view.objective_name,
+        unit="s",
+        scale=unit,
+        scope="every uniform sharding that fits in memory",
+        decode=lambda _: max(picks, key=lambda plan: picks[plan].varValue),
+    )
+
+
+def _mixed(view: View, around: ShardingPlan | None) -> Formulation:
     schedule = 0 if around is None else around.schedule
     if schedule >= len(view.schedules) or (
         view.memory is not None and budget(view, view.schedules[schedule], _NO_BUFFERS) <= 0
@@ -108,5 +179,7 @@ def _text(key: Any) -> str:
 
 
 LINEAR = Builder(
-    build=_build, refuses=_refuses, needs_plan=lambda instance: len(instance.view.schedules) > 1
+    build=_build,
+    refuses=_refuses,
+    needs_plan=lambda instance: instance.view.mixed and len(instance.view.schedules) > 1,
 )

@@ -130,6 +130,29 @@ def test_a_resident_model_without_requests_stays_in_the_plan():
     assert not pl.evaluate(placement, plan).violations
 
 
+def test_a_uniform_sharding_under_added_limits():
+    levels = [
+        {"name": "pair", "fanout": 2, "unit_bandwidth": "100 GB/s"},
+        {"name": "node", "fanout": 2, "unit_bandwidth": "20 GB/s"},
+    ]
+    four = instance(
+        "hierarchical_sharding",
+        topology={"kind": "hierarchy", "levels": levels},
+        model={"parameters": 1e9, "unit_parameters": 0},
+        training={"microbatches": 4},
+    )
+    formulation = pl.formulate(four)
+    less = 0.8 * pl.solve(four).metrics["memory"]
+    formulation.model.add(formulation.variables["memory"] <= less)
+    limited = pl.solve(four, overrides={"limits.memory": f"{less} B"})
+    assert pl.evaluate(four, solved(formulation)).value == pytest.approx(limited.value)
+
+    formulation = pl.formulate(four)
+    formulation.model.add(formulation.variables["shards"]["optimizer"] <= 1)
+    replicated = pl.solve(four, "ddp")
+    assert pl.evaluate(four, solved(formulation)).value == pytest.approx(replicated.value)
+
+
 @pytest.mark.slow
 def test_a_sharding_that_others_beat_can_be_chosen():
     sharded = template("hierarchical_sharding", **{"policy.mixed": True})

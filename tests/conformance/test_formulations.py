@@ -15,8 +15,6 @@ kinds = pytest.mark.parametrize(
     ("problem", "kind"), KINDS, ids=[f"{problem.name}-{kind}" for problem, kind in KINDS]
 )
 TEMPLATE_CHANGES = {
-    # Only per-layer shardings have a model.
-    "hierarchical_sharding": {"policy.mixed": True},
     # One layer each: a solver alone needs too long to prove the optimum of all layers together.
     "expert_placement": {"model.layers": 1, "workload.loads": [[61, 8, 35, 17, 44, 23, 12, 50]]},
     "operator_sharding": {"model": {"base": "llama-3-8b", "layers": 1}},

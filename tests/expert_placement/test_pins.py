@@ -149,7 +149,7 @@ def test_a_full_name_goes_before_a_pattern(make):
 
 
 def test_counting_proves_what_pins_cost(make):
-    instance = make(2, LOADS, pin={"expert_0": "gpu_1", "expert_1": "gpu_1"})
+    instance = make(2, LOADS, pin={"expert_0": "gpu_1", "expert_1": "gpu1"})
     result = pl.solve(instance, "quick")
     assert (result.status, result.value) == ("optimal", 9 + 8)
     (violation,) = pl.evaluate(

@@ -156,7 +156,12 @@ def test_pins_that_overfill_a_node_are_named():
 
 
 @pytest.mark.parametrize(
-    ("pin", "words"), [({"chta": "n0"}, "no model `chta`"), ({"chat": ["n2"]}, "no node `n2`")]
+    ("pin", "words"),
+    [
+        ({"chta": "n0"}, "no model `chta`"),
+        ({"chat": ["n2"]}, "no node `n2`"),
+        ({"chat": "n"}, "one of that group, such as `n0`"),
+    ],
 )
 def test_unknown_names_in_pin(pin, words):
     with pytest.raises(pl.InputError, match=words):
