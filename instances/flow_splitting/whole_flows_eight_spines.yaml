@@ -1,5 +1,5 @@
 # Messages of 5 to 9 units, all unsplittable, two or three on each link: tabu search reaches the
-# bound, which `local_search` misses.
+# bound.
 
 problem: flow_splitting
 schema_version: 1

@@ -3,12 +3,7 @@
 from collections.abc import Callable
 
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.view import View
-from planner.solvers.flow_splitting.answer import cannot_list, is_infeasible
-from planner.solvers.flow_splitting.effort import entries
-
-TABU_FIRST = 20_000
-"""Unsplittable flows times slots up to which tabu search comes before CP-SAT."""
+from planner.solvers.flow_splitting.answer import is_infeasible
 
 
 def fits_where(
@@ -30,28 +25,17 @@ def is_equal(instance: FlowSplitting) -> bool:
     return instance.view.splitting == "equal"
 
 
-def _is_routed(view: View) -> bool:
-    return view.has_route_lengths or (view.fabric is not None and view.limits is not None)
-
-
 def refuses_routing(instance: FlowSplitting) -> str | None:
     """Return why the method `routing` does not support the instance, or `None`."""
     view = instance.view
-    if _is_routed(view):
+    if view.has_route_lengths or (view.fabric is not None and view.limits is not None):
         return None
-    if view.fabric is not None and view.splitting == "whole":
-        return cannot_list(instance)
-    return "it is for fat-trees, planes, and fabrics with `limits`, `pin` or unsplittable flows"
+    return "it is for fat-trees, planes, and fabrics with `limits` or `pin`"
 
 
 def fits_routing(instance: FlowSplitting) -> str | None:
-    """Return why `auto` takes the method `routing`, or `None`."""
-    view = instance.view
-    if view.pins is not None:
-        return fits_where("some flows are pinned to spines")(instance)
-    if _is_routed(view):
-        return fits_where("paths choose core switches or planes, or subflows have a budget")(
-            instance
-        )
-    why = "few unsplittable flows, for which tabu search often reaches the bound"
-    return fits_where(why, lambda _: entries(view) <= TABU_FIRST)(instance)
+    """Return why `auto` takes the method `routing`."""
+    why = "paths choose core switches or planes, or subflows have a budget"
+    if instance.view.pins is not None:
+        why = "some flows are pinned to spines"
+    return fits_where(why)(instance)

@@ -45,8 +45,8 @@ _OPENING = f"{_ROOM}.round_robin:opening"
 _PATHS = f"{_ROOM}.graph_steps:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
 
-_KEEP_PINS = ("multi_commodity", "exact_paths")
-"""The methods for graphs that plan around pins."""
+_KEEP_PINS = ("exact", "multi_commodity", "exact_paths")
+"""The methods besides `routing` that plan around pins."""
 
 
 def _on_two_tiers(method: Method) -> Method:
@@ -132,7 +132,7 @@ _PLAIN = (
             "flows are split equally",
             lambda instance: is_equal(instance) and not equal_search.is_small(instance),
         ),
-        wins_on="ring_equal_parts",
+        wins_on="all_to_all_equal_parts",
     ),
     Method(
         name="equal_search",
@@ -178,8 +178,7 @@ _PLAIN = (
         name="routing",
         proves="bounded",
         summary=(
-            "Fat-trees, planes, subflow budgets, pins and unsplittable flows: nested colouring, "
-            "tabu search, flow LP."
+            "Fat-trees, planes, subflow budgets and pins: nested colouring, tabu search, flow LP."
         ),
         entry=f"{_ROOM}.routed.search:solve",
         uses_seed=True,
@@ -217,7 +216,7 @@ _PLAIN = (
     Method(
         name="local_search",
         proves="heuristic",
-        summary="Any number of unsplittable flows: insertion, moves and swaps.",
+        summary="Any number of unsplittable flows: insertion, then tabu search.",
         entry=f"{_ROOM}.search.local_search:solve",
         uses_seed=True,
         is_quick=is_soon_placed,

@@ -58,6 +58,12 @@ def opening(instance: FlowSplitting, run: Run) -> Answer | None:
     Only the bound where flows cannot be listed, and nothing where some have no path.
     """
     view, fabric = instance.view, instance.view.fabric
+    if view.pins is not None:
+        # Dealing would break them. That module imports this one.
+        from planner.solvers.flow_splitting.routed import search as routing
+
+        routing.opening(instance, run)
+        return None
     if fabric is None or cannot_list(instance) is not None or is_infeasible(instance):
         bound_alone(instance, run)
         return None

@@ -28,8 +28,9 @@ from planner.solvers.flow_splitting.answer import (
 from planner.solvers.flow_splitting.baselines.ecmp import whole_option
 from planner.solvers.flow_splitting.baselines.wcmp_limits import GROUP, TABLE
 from planner.solvers.flow_splitting.delegate import as_auto
-from planner.solvers.flow_splitting.routed.moves import deal, hashed, relieve
+from planner.solvers.flow_splitting.routed.moves import deal, hashed
 from planner.solvers.flow_splitting.routed.search import CLOSE, PIECES
+from planner.solvers.flow_splitting.routed.tabu import relieve
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:

@@ -43,8 +43,7 @@ from planner.solvers.flow_splitting.explicit import (
 )
 from planner.solvers.flow_splitting.insertion import insert
 from planner.solvers.flow_splitting.pairs import group_by_pair, pair_rates
-from planner.solvers.flow_splitting.search.improve import improve
-from planner.solvers.flow_splitting.search.placement import Placement
+from planner.solvers.flow_splitting.search.local_search import improved
 
 MOST_PARTS = 5_000_000
 """Parts up to which every flow is spread over all its paths."""
@@ -118,10 +117,10 @@ class State:
         flows = self._flows[number]
         if self._is_open(number) or self._least_parts(number) == len(flows.crosses):
             order = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
-            placement = Placement(self._fabric, flows, insert(self._fabric, flows, order))
-            target, rng = self._claims.least[number], run.rng("local search")
-            improve(placement, target, run, rng, lambda _: None)
-            self._accept(number, placement.parts(), run)
+            whole = insert(self._fabric, flows, order)
+            self._accept(number, whole, run)
+            for parts in improved(self._fabric, flows, whole, self._claims.least[number], run):
+                self._accept(number, parts, run)
         if self._is_open(number) and run.stopping() is None:
             self._claims.raise_by_enumeration(number)
 

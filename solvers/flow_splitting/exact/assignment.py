@@ -108,7 +108,15 @@ def solve_whole(
         return unreachable
     claims = Claims(instance.view, solver)
     run.report("simple bounds", bound=claims.total())
-    start = local_search.solve(instance, run)
+    if instance.view.pins is None:
+        start = local_search.solve(instance, run)
+    else:
+        # Only `routing` has a search and a flow LP that keep pins. Its module imports this one.
+        from planner.solvers.flow_splitting.routed import search as routing
+
+        start = routing.solve(instance, run)
+        for number, proof in enumerate(getattr(start.certificate, "steps", ())):
+            claims.prove(number, proof)
     assert isinstance(start.plan, ExplicitPlan)
     state = _State(instance.view, instance.view.fabric, claims, start.plan)
     if isinstance(run.previous, ExplicitPlan) and (np.diff(run.previous.step) >= 0).all():
@@ -158,7 +166,7 @@ class _State:
 
     def bound_by_lp(self, number: int, run: Run) -> None:
         """Raise the bound of a step to that of the flow LP."""
-        if self._is_open(number) and run.stopping() is None:
+        if self._is_open(number) and run.stopping() is None and self.view.pins is None:
             self.claims.raise_by_lp(number, run)
             self.report(number, run)
 

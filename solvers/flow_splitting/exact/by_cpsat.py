@@ -129,7 +129,7 @@ def build_model(lots: Lots, fabric: Fabric, floor: float) -> WholeModel | None:
         split = lane_block(model, lots, ways, counts, rate[end[ways.lot], ways.spine] > 0)
         capacity_block(model, terms(lots, ways, counts, (end, rate), split), scale, links, time)
         lanes.append(split)
-    twins = twin_spines(fabric)
+    twins = twin_spines(fabric, lots.pinned)
     order_block(model, lots, ways, counts, twins)
     model.minimize(time)
     return WholeModel(model, scale, lots, ways, counts, (lanes[0], lanes[1]), twins)

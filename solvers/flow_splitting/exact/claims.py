@@ -33,19 +33,20 @@ class Claims:
 
     def raise_by_lp(self, number: int, run: Run) -> None:
         """Raise the bound of a step to that of the flow LP."""
-        self._prove(number, FlowLP(self._view, self._view.steps[number]).aim(run).proof)
+        self.prove(number, FlowLP(self._view, self._view.steps[number]).aim(run).proof)
 
     def raise_by_enumeration(self, number: int) -> None:
         """Raise the bound of a small step to its optimum."""
         bound = step_bound(self._view, self._view.steps[number])
         if bound is not None:
-            self._prove(number, EnumerationProof(value=bound))
+            self.prove(number, EnumerationProof(value=bound))
 
     def take_word(self, number: int, bound: float) -> None:
         """Believe the solver that a step needs at least `bound`."""
         self.least[number] = max(self.least[number], bound)
 
-    def _prove(self, number: int, proof: StepProof) -> None:
+    def prove(self, number: int, proof: StepProof) -> None:
+        """Keep the proof of a step if it is the strongest."""
         if proof.value > self.proofs[number].value:
             self.proofs[number] = proof
             self.least[number] = max(self.least[number], proof.value)

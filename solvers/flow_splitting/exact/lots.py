@@ -23,6 +23,8 @@ class Lots:
     count: IntArray
     flow: IntArray
     """The flows, lot after lot."""
+    pinned: IntArray | None = None
+    """The spine that a lot is pinned to, or -1; `None` without pins."""
 
     def __len__(self) -> int:
         return len(self.count)
@@ -50,12 +52,17 @@ def group(flows: Flows, most: int | None = None) -> Lots:
     change |= is_pinned[1:] | is_pinned[:-1]  # A pinned flow is a lot of its own.
     first = np.concatenate([[0], np.flatnonzero(change) + 1])
     count = np.diff(first, append=len(order))
-    return Lots(source[first], target[first], size[first], count, crossing[order])
+    flow = crossing[order]
+    pinned = None if flows.pins is None else flows.pins.spine[flow[first]]
+    return Lots(source[first], target[first], size[first], count, flow, pinned)
 
 
 def choices(lots: Lots, fabric: Fabric) -> Choices:
     """Return the spines each lot can use, by lot."""
     usable = np.minimum(fabric.up_total[lots.source], fabric.down_total[lots.target])
+    if lots.pinned is not None:
+        pinned = lots.pinned[:, None]
+        usable *= (pinned < 0) | (pinned == np.arange(fabric.spines))
     lot, spine = np.nonzero(usable)
     return Choices(lot, spine)
 
@@ -80,10 +87,12 @@ def _ways(fabric: Fabric) -> NDArray[np.float32]:
     return ways
 
 
-def twin_spines(fabric: Fabric) -> list[IntArray]:
-    """Return the groups of at least two spines whose links are all alike."""
+def twin_spines(fabric: Fabric, pinned: IntArray | None = None) -> list[IntArray]:
+    """Return the groups of at least two spines with like links, except for the `pinned` ones."""
     table = np.concatenate([fabric.up, fabric.down]).swapaxes(0, 1).reshape(fabric.spines, -1)
     _, group = np.unique(table, axis=0, return_inverse=True)
+    if pinned is not None:
+        group[pinned[pinned >= 0]] = -1
     members = [np.flatnonzero(group == number) for number in range(int(group.max()) + 1)]
     return [spines for spines in members if len(spines) > 1]
 

@@ -1,9 +1,8 @@
-"""Placing parts without a solver: dealing them out, moving them, pouring them into free room."""
+"""Placing parts without a solver: dealing them out, and pouring them into free room."""
 
 import itertools
 
 import numpy as np
-from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
@@ -15,10 +14,6 @@ from planner.solvers.flow_splitting.edges.shares import halve
 
 FITS = 1 + 1e-9
 """What exceeds a time by this factor keeps it."""
-
-PATIENCE, TRIED, TABU = 400, 24, 4
-"""Moves without a gain until a search ends; parts tried for a move; moves that one then rests."""
-
 
 ROUNDS = 8
 """Rounds of pouring without a gain until it ends."""
@@ -120,60 +115,6 @@ def _drawn(routes: Routes, flow: IntArray, rng: np.random.Generator) -> IntArray
     # Below one leaf the spines are only a way round ports that are down.
     is_local &= routes.width(flow, routes.number(up, 0 * spine, core, up)) > 0
     return routes.number(up, spine * ~is_local, core, np.where(is_local, up, down))
-
-
-def relieve(
-    routes: Routes,
-    parts: Routed,
-    time: float,
-    run: Run,
-    *,
-    movable: NDArray[np.bool_] | None = None,
-    apart: bool = False,
-) -> Routed:
-    """Move parts off links that need longer than `time`; return the fastest plan that was seen.
-
-    Tabu search (Glover 1989) on the squared overloads; moves without a gain follow alternating
-    paths. With `apart` no two parts of a flow come to share a path.
-    """
-    flow, route, rng = parts.flow, parts.route.copy(), run.rng("relieve")
-    links, rests = routes.links(flow, route), np.zeros(len(flow))
-    scale = np.divide(1 / time, routes.rate, out=np.zeros_like(routes.rate), where=routes.rate > 0)
-    use = routes.loads(parts) * scale
-    rests[[] if movable is None else ~movable] = np.inf
-    best, least, found, move, gained = (np.inf, np.inf), np.inf, route.copy(), 0, 0
-    while move - gained < min(PATIENCE, 20 * len(flow)) and run.stopping() is None:
-        over, move = np.flatnonzero(use > FITS), move + 1
-        cost = float(_overload(use[over]).sum())
-        if (score := (round(float(use.max()), 10), cost * FITS)) < best:
-            best, found = (score[0], cost), route.copy()
-        if not len(over):
-            break
-        least, gained = (cost, move) if cost < least * 0.999 else (least, gained)
-        link = over[use[over].argmax() if move % 2 else rng.integers(len(over))]
-        on = np.flatnonzero(links[np.searchsorted(routes.first, link, side="right") - 1] == link)
-        on = rng.permutation(on[rests[on] <= move])[:TRIED]
-        there, here, size = routes.every(flow[on]), links[:, on, None], parts.size[on, None]
-        after = use[there] + size * scale[there]
-        rise = _overload(after) - _overload(use[there])
-        rise += _overload(use[here] - size * scale[here]) - _overload(use[here])
-        change = (rise * (there != here)).sum(axis=0)
-        change += 1e-9 * cost * (after.sum(axis=0) + rng.random(change.shape) / 10)
-        change[((routes.rate[there] == 0) | (there == link)).any(axis=0)] = np.inf
-        for row, part in enumerate(on if apart else ()):
-            change[row, route[slice(*np.searchsorted(flow, flow[part] + np.arange(2)))]] = np.inf
-        if np.isfinite(change.min(initial=np.inf)):
-            row, to = divmod(int(change.argmin()), routes.count)
-            part = on[row]
-            use[links[:, part]] -= parts.size[part] * scale[links[:, part]]
-            route[part], links[:, part] = to, there[:, row, to]
-            use[links[:, part]] += parts.size[part] * scale[links[:, part]]
-            rests[part] = move + 2 + rng.integers(TABU)
-    return parts._replace(route=found)
-
-
-def _overload(use: FloatArray) -> FloatArray:
-    return np.square(np.maximum(use - 1, 0.0))
 
 
 def repour(

@@ -23,13 +23,13 @@ from planner.solvers.flow_splitting.routed.moves import (
     FITS,
     hashed,
     joined,
-    relieve,
     repour,
     serves_every_flow,
 )
 from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance
 from planner.solvers.flow_splitting.routed.search import CLOSE, within
+from planner.solvers.flow_splitting.routed.tabu import relieve
 
 CHOICES = 10_000
 """Flows times paths that the integer programme chooses among; other flows stay as they are."""

@@ -1,4 +1,4 @@
-"""Plans on fat-trees and planes, and on any fabric with budgets of parts, pins or whole flows.
+"""Plans on fat-trees and planes, and on any fabric with budgets of parts or pins.
 
 Each step is dealt out, which on intact fabrics reaches the bound as a rule. For as long as a gap is
 left follow tabu search, cuts, the flow LP, and on small steps an integer programme.
@@ -39,12 +39,12 @@ from planner.solvers.flow_splitting.routed.moves import (
     draw,
     hashed,
     joined,
-    relieve,
     repour,
     serves_every_flow,
 )
 from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance, resize
+from planner.solvers.flow_splitting.routed.tabu import balance, relieve
 
 SMALL, SECONDS = 2_000, 10.0
 """Flows times paths of an integer programme, and the time of all of them without a time limit."""
@@ -135,7 +135,9 @@ class _Search:
         self._offer(start := hashed(self.routes, self.dealt, self.rng))
         if self.is_open:
             least = best_simple_proof(replace(self.view, splitting="whole"), self.step).value
-            self._offer(relieve(self.routes, start, max(least, self.goal), self.run))
+            is_whole = self.view.splitting == "whole"
+            time = max(least, self.goal)
+            self._offer(relieve(self.routes, start, time, self.run, whole=is_whole))
         self.uncut = self.poured = self.best
 
     def cut(self) -> None:
@@ -175,7 +177,10 @@ class _Search:
         self.poured = repour(self.routes, self.dealt, self.goal, run) or self.poured
         self._freely(self.goal, run)
         self.was_cut_short |= run.stopping() is not None
-        if self.is_open and self.goal > before:
+        if self.is_open and self.view.splitting == "whole":
+            for parts in balance(self.routes, self.best, self.goal, self.run):
+                self._offer(parts)
+        elif self.is_open and self.goal > before:
             self._offer(relieve(self.routes, self.best, self.goal, self.run, apart=True))
 
     def sparingly(self) -> None:
@@ -190,12 +195,13 @@ class _Search:
         """Solve the integer programme of a small step."""
         if len(self.routes.routed) * self.routes.count > SMALL:
             return
-        if not self.view.has_route_lengths and self.view.limits is None:
-            return  # `exact` does this better, and `auto` continues with it.
         if self.view.pins is not None and (least := step_bound(self.view, self.step)) is not None:
             self._prove(EnumerationProof(value=least))
             if not self.is_open:
                 return
+        is_plain = not self.routes.fabric.is_tiered and self.view.limits is None
+        if is_plain and self.view.splitting == "whole":
+            return  # `exact` does this better, and `auto` continues with it.
         run, nothing = (
             within(self.run, 1 / len(self.view.steps), SECONDS),
             self.best.take(np.arange(0)),

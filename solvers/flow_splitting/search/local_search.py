@@ -1,19 +1,19 @@
 """Whole flows of any sizes by local search: good plans fast, a bound beside them, no proof.
 
 The best of three placements (dealt round robin; longest first; an edge colouring of flows ranked
-by size) is improved by moving single flows, exchanging two, pushing a third out of the way, and by
-chains of flows that change places between two spines, until the busiest link meets the bound or
-nothing helps any more.
+by size) is improved by tabu search, until the busiest link meets the bound or nothing helps any
+more.
 """
 
 import functools
+from collections.abc import Iterator
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.routes import Routed, Routes
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run, StopReason
@@ -32,8 +32,7 @@ from planner.solvers.flow_splitting.explicit import (
 )
 from planner.solvers.flow_splitting.insertion import insert
 from planner.solvers.flow_splitting.round_robin import deal
-from planner.solvers.flow_splitting.search.improve import improve
-from planner.solvers.flow_splitting.search.placement import Placement
+from planner.solvers.flow_splitting.routed.tabu import balance
 from planner.solvers.flow_splitting.search.ranked_colouring import ranked_colouring
 
 REPORT_EVERY = 0.5
@@ -82,24 +81,14 @@ class _Search:
                     self._fabric, flows, self._parts[step], proof.value, order
                 )
         self._report()
-        stopped_by = self._run.stopping()
-        rng = self._run.rng("local_search")
-        for step, proof in enumerate(self._proofs):
-            if not len(self._parts[step]) or stopped_by is not None:
-                continue
-            placement = Placement(self._fabric, self._flows[step], self._parts[step])
+        for step, (flows, proof) in enumerate(zip(self._flows, self._proofs, strict=True)):
             # A link that needs no longer than the bound, NICs included, is as good as idle.
             target = proof.value * (1 + self._run.budget.gap)
-            on_better = functools.partial(self._keep, step)
-            stopped_by = improve(placement, target, self._run, rng, on_better)
-            self._parts[step] = placement.parts()
-        return self._answer(stopped_by)
-
-    def _keep(self, step: int, placement: Placement) -> None:
-        """Take over a better placement of a step, and report it if the last report is old."""
-        if self._run.elapsed() >= self._next_report:
-            self._parts[step] = placement.parts()
-            self._report()
+            for parts in improved(self._fabric, flows, self._parts[step], target, self._run):
+                self._parts[step] = parts
+                if self._run.elapsed() >= self._next_report:
+                    self._report()
+        return self._answer(self._run.stopping())
 
     def _report(self) -> None:
         start = self._run.elapsed()
@@ -130,10 +119,21 @@ def in_haste(
     # In random order flows of one size are placed many at a time.
     order = _longest_first(flows, rng.permutation(crosses))
     busiest = max(int(np.bincount(end[crosses]).max()) for end in (flows.source, flows.target))
-    first = _first_placement(fabric, flows, dealt, bound, order if busiest <= BUSY else None)
-    placement, target = Placement(fabric, flows, first), bound * (1 + COMBINATORIAL)
-    improve(placement, target, run.part(seconds=seconds), rng, lambda better: None)
-    return placement.parts()
+    best = _first_placement(fabric, flows, dealt, bound, order if busiest <= BUSY else None)
+    for parts in improved(fabric, flows, best, bound, run.part(seconds=seconds)):
+        best = parts
+    return best
+
+
+def improved(
+    fabric: Fabric, flows: Flows, parts: StepParts, target: float, run: Run
+) -> Iterator[StepParts]:
+    """Yield ever faster placements of whole flows, until no link needs longer than `target`."""
+    routes = Routes(fabric, flows)
+    route = routes.number(parts.up_lane, parts.spine, np.zeros_like(parts.spine), parts.down_lane)
+    for found in balance(routes, Routed(parts.flow, route, parts.size), target, run):
+        up_lane, spine, _, down_lane = routes.choices(found.route)
+        yield StepParts(parts.flow, spine, parts.size, up_lane, down_lane)
 
 
 def _longest_first(flows: Flows, flow: IntArray) -> IntArray:

@@ -23,9 +23,9 @@ def test_auto_takes_the_method_where_it_wins(method):
 def test_tabu_search_comes_before_cp_sat():
     """It reaches the bound of 17, so CP-SAT is not needed."""
     instance = pl.load(INSTANCES / "whole_flows_eight_spines.yaml")
-    assert stages(instance) == ["routing", "exact"]
     result = pl.solve(instance)
-    assert (result.method, result.status, result.value) == ("routing", "optimal", 17)
+    assert (result.status, result.value) == ("optimal", 17)
+    assert "ortools" not in result.provenance.backends
 
 
 def stages(instance):

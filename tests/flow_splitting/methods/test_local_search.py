@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
+from planner.models.flow_splitting.routes import Routes
 from planner.solvers.contract import Budget, Run
-from planner.solvers.flow_splitting.explicit import busiest_time, listed
-from planner.solvers.flow_splitting.insertion import insert
+from planner.solvers.flow_splitting.routed import tabu
+from planner.solvers.flow_splitting.routed.moves import draw
 from planner.solvers.flow_splitting.search import local_search
-from planner.solvers.flow_splitting.search.placement import Placement
 from planner.solvers.flow_splitting.search.ranked_colouring import ranked_colouring
 
 GAP = [
@@ -48,7 +48,7 @@ def test_gap_of_whole_flows(on_fabric, judge):
     assert found.objective.value == 1.5
 
 
-def test_chains_solve_what_moves_do_not(on_fabric, judge):
+def test_two_failures_leave_a_link_for_every_flow(on_fabric, judge):
     """After two failures 15 whole flows per leaf still fit on one link each, on 15 or 16 spines."""
     failed = [{"leaf": f"leaf{number}", "spine": f"spine{number}"} for number in range(2)]
     instance = on_fabric(
@@ -59,7 +59,7 @@ def test_chains_solve_what_moves_do_not(on_fabric, judge):
     assert bound.bounds["completion_time"] == pytest.approx(1.0, rel=1e-9)
 
 
-def test_chains_end_where_nothing_can_follow(on_fabric, judge):
+def test_slow_link_stays_empty(on_fabric, judge):
     """A flow that alone overloads its far link pushes nobody out; it stays where it was."""
     slow = [{"leaf": "leaf1", "spine": "spine1", "down_rate": 0.25}]
     flows = [("leaf0", "leaf1", 1)] * 2
@@ -112,19 +112,25 @@ def test_ranked_colouring_is_within_one_flow_of_even(random_flows):
             assert all(len(set(block.tolist())) == len(block) for block in blocks)
 
 
-def test_placement_keeps_count(random_flows):
-    """Link times after many moves equal those computed afresh, and a snapshot brings all back."""
-    instance = random_flows(60, leaves=4, spines=3)
-    fabric, flows = instance.view.fabric, listed(instance.view.steps[0])
-    placement = Placement(fabric, flows, insert(fabric, flows, flows.crosses))
-    before, start = placement.snapshot(), placement.busiest().time
-    rng = np.random.default_rng(0)
-    for flow in range(len(placement.size)):
-        placement.move(flow, int(rng.integers(3)), 0, 0)
-    moved = busiest_time(fabric, flows, placement.parts())
-    assert placement.busiest().time == pytest.approx(moved, rel=1e-12)
-    placement.restore(before)
-    assert placement.busiest().time == pytest.approx(start, rel=1e-12)
+def test_swaps_are_priced_as_they_turn_out(random_flows):
+    """The predicted change of the squared overloads is that of loads computed afresh."""
+    instance = random_flows(40, leaves=3, spines=2, parallel_links=2)
+    routes = Routes(instance.view.fabric, instance.view.steps[0].flows)
+    parts, time = draw(routes, np.random.default_rng(0)), 10.0
+
+    def cost(route):
+        times = routes.times(routes.loads(parts._replace(route=route)))
+        return np.square(np.maximum(times / time - 1, 0)).sum()
+
+    state = tabu._Placement(routes, parts, time)
+    on, beside = state.around(int(state.use.argmax()))
+    change = state.swapping(on, beside)
+    assert (np.isfinite(change) == (parts.size[on, None] > parts.size[beside])).all()
+    assert change.min() < 0
+    for row, column in np.argwhere(np.isfinite(change)):
+        route, pair = parts.route.copy(), [on[row], beside[column]]
+        route[pair] = route[pair[::-1]]
+        assert change[row, column] == pytest.approx(cost(route) - cost(parts.route))
 
 
 def test_stops_at_the_time_limit_with_a_plan(random_flows, judge):

@@ -11,8 +11,12 @@ import planner as pl
 from planner.models.flow_splitting import check_certificate, evaluate, explain
 from planner.models.flow_splitting.enumeration import optimum
 from planner.models.flow_splitting.symmetry import canonical
-from planner.solvers.contract import Run, first_fit
+from planner.solvers.contract import Budget, Run, first_fit
+from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.flow_splitting import METHODS
+from planner.solvers.flow_splitting.exact import by_cpsat
+from planner.solvers.flow_splitting.exact.lots import group
+from planner.solvers.flow_splitting.explicit import explicit_plan
 from planner.solvers.flow_splitting.routed import replan
 
 FABRIC = {"kind": "leaf_spine", "leaves": 3, "spines": 3, "link_rate": 1}
@@ -133,6 +137,27 @@ def test_optimum_and_certificate(draw, splitting, seed, judge):
     assert optimum(instance) in (None, pytest.approx(best, rel=1e-7))
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_cp_sat_alone_keeps_pins(seed):
+    """Its model gives the brute-force optimum; spines 0 and 1 are alike except for the pins."""
+    instance, best = random_fabric(np.random.default_rng(seed), "whole")
+    fabric, flows = instance.view.fabric, instance.view.steps[0].flows
+    whole = by_cpsat.build_model(group(flows), fabric, 0.0)
+    outcome = solve_cpsat(whole.model, run=Run(Budget(workers=1)))
+    parts = by_cpsat.read_parts(whole, fabric, outcome.values)
+    found = evaluate(instance, explicit_plan(fabric, [parts]))
+    assert found.violations == ()
+    assert found.objective.value == pytest.approx(best)
+
+
+def test_pinned_spines_are_not_ordered():
+    """Ordering like spines by their number of flows would forbid all flows on the last one."""
+    instance = load(FABRIC, PAIR, {"*": "spine2"}, "whole")
+    whole = by_cpsat.build_model(group(instance.view.steps[0].flows), instance.view.fabric, 0.0)
+    assert [spines.tolist() for spines in whole.twins] == [[0, 1]]
+    assert solved(instance, "exact").objective == 6
+
+
 @pytest.mark.parametrize("splitting", ["free", "equal", "whole"])
 def test_pins_are_the_named_bottleneck(splitting, judge):
     """Flows of 3 and 2 share spine1, although three spines could carry all 6 in 2."""
@@ -225,7 +250,7 @@ def test_other_methods_refuse_and_baselines_keep_or_violate():
     """No method ignores a pin silently."""
     fabric = load(FABRIC, PAIR, {"*": "spine2"}, "whole")
     with pytest.raises(pl.CapabilityError, match="does not support `pin`; use `routing`"):
-        pl.solve(fabric, "exact")
+        pl.solve(fabric, "milp")
     assert pl.solve(fabric, "lpt").status == "violates_limits"
     graph = load(SQUARE, ACROSS, {"*": "d"})
     assert pl.solve(graph, "greedy_paths").value == 4
