@@ -20,8 +20,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
     sizes = [(60, 16, "size"), (60, 16, "finish_time"), (500, 64, "size")]
     for layers, ranks, objective in sizes[:1] if quick else sizes:
         instance = pl.load(table(layers, ranks) | {"objective": objective})
-        methods = {"topoplan": "auto", "topoplan, Lagrangian": "prices"}
-        methods |= {"L-GreCo (reimplemented)": "l_greco", "uniform": "uniform"}
+        methods = {"topoplan": "auto", "L-GreCo (reimplemented)": "l_greco", "uniform": "uniform"}
         contenders = {name: partial(_solve, instance, method) for name, method in methods.items()}
         if objective == "size" and layers < 100:
             contenders["HiGHS"] = partial(_highs, instance)

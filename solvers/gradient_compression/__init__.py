@@ -14,10 +14,10 @@ METHODS = (
     ),
     Method(
         name="prices",
-        proves="bounded",
-        summary="Lagrangian relaxation of the error budget by bisection, then single-layer "
-        "changes.",
-        entry=f"{__name__}.prices:solve",
+        proves="exact",
+        summary="An alias of `pareto`.",
+        entry=f"{__name__}.pareto:solve",
+        instead="pareto",
     ),
     Method(
         name="uniform",

@@ -18,11 +18,6 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.prices import best_price, least_price
 
 
-def solve(instance: GradientCompression, run: Run) -> Answer:
-    """Return a plan with the bound of the relaxation."""
-    return infeasible(instance) or answer(instance.view, run, *relax(instance, run))
-
-
 def infeasible(instance: GradientCompression) -> Answer | None:
     """Return the proof that there is no plan, if there is none."""
     proof = BudgetCertificate()

@@ -12,6 +12,8 @@ from planner.models.gradient_compression import certificate, check_certificate, 
 from planner.models.gradient_compression.certificate import BudgetCertificate, PricesCertificate
 from planner.models.gradient_compression.evaluate import ChoicesPlan
 from planner.models.gradient_compression.samples import draw, optimum
+from planner.solvers.contract import Run
+from planner.solvers.gradient_compression.prices import relax
 
 FOLDER = Path(__file__).parents[2] / "instances" / "gradient_compression"
 THREE = FOLDER / "three_layers.yaml"
@@ -53,7 +55,9 @@ def test_bisection_reaches_the_linear_relaxation():
             np.c_[layer == each, 0 * each],
             np.ones(len(each)),
         )
-        assert pl.solve(instance, "prices").bound == pytest.approx(relaxed.fun)
+        _, proof = relax(instance, Run())
+        bound = check_certificate(instance, proof).bounds[instance.objective]
+        assert bound == pytest.approx(relaxed.fun)
 
 
 @pytest.mark.parametrize(
@@ -76,8 +80,8 @@ def test_equal_layers_are_proved():
     ]
     data = draw(np.random.default_rng(0)) | {"choices": rows, "budget": 48, "objective": "size"}
     # Rank 4 everywhere has an error of 50, and each rank 5 saves 0.0528.
-    assert pl.solve(data, "prices").value == 438
-    assert pl.solve(data).status == "optimal"
+    result = pl.solve(data)
+    assert (result.status, result.value) == ("optimal", 438)
 
 
 def test_lists_that_are_too_long_prove_nothing(monkeypatch):
