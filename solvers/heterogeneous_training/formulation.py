@@ -14,14 +14,14 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.line import Lines
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.placements import in_turn
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation
+from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Builder, Formulation
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
 from planner.solvers.heterogeneous_training.methods import not_for_ilp
 
-_ESTIMATE = "the objective is a closed form of 1F1B, which `evaluate` simulates"
 _CEILING = 1e6
 """Times the lower bound: a time above that of every plan, as chains need a finite one."""
 
@@ -37,27 +37,31 @@ def _of_line(view: View, around: PipelinePlan) -> Formulation:
     """Return the program that divides the layers among the stages of a plan."""
     from pulp import lpSum
 
-    from planner.solvers.heterogeneous_training.layouts.programme import formulate
+    from planner.solvers.heterogeneous_training.layouts.programme import Programme
+    from planner.solvers.heterogeneous_training.schedule import FULL
 
     extras = [stage.extra_warmup for stage in around.stages]
-    line = Lines(view).line(Degrees.of(around), places_of(view, around), extras)
+    degrees = Degrees.of(around)
+    if "recompute" in view.search.per_stage:
+        degrees = degrees._replace(recomputes=tuple(view.recomputes))
+    line = Lines(view).line(degrees, places_of(view, around), extras)
     if line is None:
         raise CapabilityError("the stages of `around` are outside the search space")
-    programme = formulate(line)
+    programme = Programme(line, FULL)
     stages = list(enumerate(programme.picks))
     has_layers = {(stage, count): pick for stage, own in stages for count, pick in own.items()}
     layers = {stage: lpSum(count * pick for count, pick in own.items()) for stage, own in stages}
-    is_uniform = not view.prices.kinds.any()
+    scope = "the layers of each stage, for the degrees, GPUs and warm-up of one plan"
+    estimates = list(filter(None, [programme.estimate, programme.schedule.estimate]))
     return Formulation(
         library="pulp",
         model=programme.problem,
-        variables={"layers": layers, **name_variables({"has_layers": has_layers})},
+        variables={"layers": layers, "has_layers": has_layers},
         objective="iteration_time",
         unit="s",
-        scale=programme.unit,
-        accuracy="approximation",
-        scope=f"the layers of each stage, for the degrees and GPUs of one plan; {_ESTIMATE}"
-        + ("" if is_uniform else "; time and memory are those of the mean layer"),
+        scale=programme.schedule.unit,
+        accuracy="approximation" if estimates else "exact",
+        scope="; ".join([scope, *estimates]),
         decode=lambda _: line.plan(np.array(programme.layers())),
     )
 
@@ -67,13 +71,16 @@ def _of_chain(view: View, around: PipelinePlan) -> Formulation:
     from pulp import lpSum
 
     from planner.solvers.heterogeneous_training.ilp import Programme
+    from planner.solvers.heterogeneous_training.schedule import FULL
 
     chain = _chain(view, around)
-    programme = Programme(chain)
+    programme = Programme(chain, [stage.extra_warmup for stage in around.stages], FULL)
+    if not all(programme.picks):
+        raise CapabilityError("no stage fits with the warm-up of `around`; give another plan")
     picks: dict[tuple[Any, ...], Any] = {}
     layers: dict[int, list[Any]] = defaultdict(list)
     hosted: dict[tuple[int, str], list[Any]] = defaultdict(list)
-    for stage, (own, binaries) in enumerate(zip(chain.stages, programme.picks, strict=True)):
+    for stage, (own, binaries) in enumerate(zip(programme.stages, programme.picks, strict=True)):
         for at, binary in enumerate(binaries):
             _, parts = chain.tables.graph.states[own.state[at]].place
             clusters = [view.clusters[part.cluster].name for part in parts]
@@ -83,6 +90,16 @@ def _of_chain(view: View, around: PipelinePlan) -> Formulation:
             for name in clusters:
                 hosted[stage, name].append(binary)
     name_variables({"stage": picks})
+    scope = f"the layers and contiguously placed GPUs of each stage, for {chain.setting}"
+    if view.search.extra_warmup:
+        scope += " and the warm-up of one plan"
+    accuracy: Accuracy = "exact"
+    if not in_turn(view, places_of(view, around)):
+        accuracy = "restriction"
+        scope += "; the given plan places its stages otherwise, and may be faster"
+    if programme.schedule.estimate:
+        accuracy = "approximation"
+        scope += f"; {programme.schedule.estimate}"
     return Formulation(
         library="pulp",
         model=programme.problem,
@@ -96,9 +113,9 @@ def _of_chain(view: View, around: PipelinePlan) -> Formulation:
         },
         objective="iteration_time",
         unit="s",
-        scale=programme.unit,
-        accuracy="approximation",
-        scope=f"the GPUs and layers of each stage, for {chain.setting}; {_ESTIMATE}",
+        scale=programme.schedule.unit,
+        accuracy=accuracy,
+        scope=scope,
         decode=lambda _: chain.plan(programme.trail(), 0),
     )
 

@@ -69,7 +69,7 @@ METHODS = (
     Method(
         name="ilp",
         proves="bounded",
-        summary="Stage assignment as an integer program in PuLP, minimising the 1F1B period.",
+        summary="Stage assignment as an integer program in PuLP, with the 1F1B schedule.",
         entry=f"{_ROOM}.ilp:solve",
         isolated=True,
         refuses=not_for_ilp,

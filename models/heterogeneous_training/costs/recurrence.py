@@ -22,7 +22,7 @@ def usual_depth(stage: Any, stages: int, interleave: int) -> Any:
 
 
 @functools.lru_cache(maxsize=16)
-def _passes(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
+def pass_order(depths: tuple[int, ...], chunks: int, batches: int) -> list[int]:
     """Return all passes, each after those it waits for, as steps on the way down and up again."""
     stages, total = len(depths), batches * chunks
     steps = 2 * stages * chunks
@@ -69,10 +69,10 @@ def finish_times(
     zero = np.zeros((1, plans))
     tables = [np.vstack([forward, backward[::-1]])]
     tables += [np.vstack([each, zero, each[::-1], zero]) for each in (busy, delay)]
-    order = _passes(depths, chunks // stages, batches)
+    order = pass_order(depths, chunks // stages, batches)
     if plans > 4:
         return np.array(
-            _play(
+            play(
                 [list(np.ascontiguousarray(each)) for each in tables],
                 order,
                 stages,
@@ -81,7 +81,7 @@ def finish_times(
             )
         )
     columns = ([each[:, plan].tolist() for each in tables] for plan in range(plans))
-    return np.array([_play(each, order, stages, max, tick) for each in columns]).T
+    return np.array([play(each, order, stages, max, tick) for each in columns]).T
 
 
 def _play_blocking(
@@ -121,9 +121,19 @@ def _play_blocking(
     return np.where(is_cut, np.inf, finish)
 
 
-def _play(
-    tables: list[list[Any]], order: list[int], stages: int, later: Any, tick: Callable[[], None]
+def play(
+    tables: list[list[Any]],
+    order: list[int],
+    stages: int,
+    later: Callable[[Any, Any], Any],
+    tick: Callable[[], None] = lambda: None,
+    may_outlast: Callable[[Any, Any], Any] = lambda transfer, work: np.any(transfer > work),
 ) -> list[Any]:
+    """Return when each stage ends its passes; times are numbers, arrays or a solver's variables.
+
+    `tables` has the work, busy time and delay of each step of `pass_order`. `later` returns the
+    later of two times, and `may_outlast` whether a transfer can take longer than a pass.
+    """
     work, busy, delay = tables
     steps = len(work)
     stage_of = [min(step, steps - 1 - step) % stages for step in range(steps)]
@@ -133,7 +143,7 @@ def _play(
         wire_of[x]
         for x in range(steps)
         for y in range(x % stages, steps, stages)
-        if wire_of[x] == wire_of[y] and np.any(busy[x] > work[y])
+        if wire_of[x] == wire_of[y] and may_outlast(busy[x], work[y])
     }
     is_queued = [wire in queues and (step + 1) % (steps // 2) for step, wire in enumerate(wire_of)]
     whole = [x + y for x, y in zip(busy, delay, strict=True)]

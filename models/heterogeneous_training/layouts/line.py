@@ -151,7 +151,7 @@ class Line:
         boundaries: Sequence[tuple[float, float]],
     ) -> None:
         self.view = lines.view
-        self.kinds_before, self._windows = lines.kinds_before, lines.windows
+        self.kinds_before, self.windows = lines.kinds_before, lines.windows
         self.degrees, self.places = degrees, tuple(places)
         self.stages, self.chunks = len(places), degrees.interleave
         self.extras = tuple(extras) or (0,) * self.stages
@@ -195,13 +195,21 @@ class Line:
         transfer = (self.busy + self.delay)[: self.stages - 1] * self.blocks
         return np.asarray(np.append(transfer, 0) + np.append(0, transfer))
 
+    def chunk_sizes(self, layers: IntArray) -> IntArray:
+        """Return the layers of each chunk, as `[turn, stage, plan]`."""
+        turn = np.arange(self.chunks)[:, None, None]
+        sizes: IntArray = (layers.T + self.chunks - 1 - turn) // self.chunks
+        sizes[:, 0] = np.where(layers[:, 0] < self.chunks, sizes[::-1, 0], sizes[:, 0])
+        return sizes
+
     def price(self, layers: IntArray) -> Priced:
         """Return the costs of plans."""
-        turn = np.arange(self.chunks)[:, None, None]
-        sizes = (layers.T + self.chunks - 1 - turn) // self.chunks
-        sizes[:, 0] = np.where(layers[:, 0] < self.chunks, sizes[::-1, 0], sizes[:, 0])
+        sizes = self.chunk_sizes(layers)
         ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)
-        kinds = self.kinds_before[ends] - self.kinds_before[ends - sizes]
+        return self.price_chunks(self.kinds_before[ends] - self.kinds_before[ends - sizes])
+
+    def price_chunks(self, kinds: FloatArray) -> Priced:
+        """Return the costs of plans whose chunks have these layers: `[turn, stage, plan, kind]`."""
         # `[recomputation, cluster, turn, stage, plan, figure]`
         chunks = kinds @ self.parts[:, :, None, :, :STAGE]
         whole = chunks.sum(axis=2) + self.fixed[:, :, :, None]
@@ -324,7 +332,7 @@ class Line:
         size, larger = np.divmod(count, self.chunks)
         sizes = np.minimum(np.arange(size[-1] + 2), self.view.layers)
         if mix is None:
-            chunk = (self._windows[sizes] @ kinds[:, :, :, None]).min(axis=4)
+            chunk = (self.windows[sizes] @ kinds[:, :, :, None]).min(axis=4)
         else:
             chunk = sizes[:, None] * (mix @ kinds)[:, :, :, None]
         small, large = chunk[:, :, :, size], chunk[:, :, :, size + (larger > 0)]
