@@ -319,7 +319,7 @@ def _supply(slots: FloatArray, price: FloatArray) -> FloatArray:
 
 def _in_order(figures: FloatArray | IntArray, order: IntArray) -> Any:
     """Return the figures of the slots of each setting in an order, as `[slot, setting]`."""
-    return np.take_along_axis(figures.reshape(-1, order.shape[1]), order, axis=0)
+    return figures.take(order * order.shape[1] + np.arange(order.shape[1]))
 
 
 def _least_trip(given: Pipelines, count: Count, limit: FloatArray) -> FloatArray:

@@ -11,6 +11,8 @@ from planner.solvers.heterogeneous_training.layouts.division import Sketch
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 
 _STARTS = 8
+_HOPELESS = 1.5
+"""No climb starts from a plan that is so many times as slow as the fastest."""
 _MOST_REPEATS = 100
 """So many moves in a row that lead nowhere new end a climb."""
 
@@ -21,7 +23,8 @@ def rearrange(search: LayoutSearch, effort: float) -> None:
     by_family: dict[Degrees, tuple[float, Sketch]] = {}
     for time, sketch in sorted(search.timed.values(), key=_time):
         by_family.setdefault(sketch.line.degrees._replace(stages=0), (time, sketch))
-    racing = list(by_family.values())[:_STARTS]
+    starts = list(by_family.values())[:_STARTS]
+    racing = [start for start in starts if _time(start) <= _HOPELESS * _time(starts[0])]
     rounds = len(racing).bit_length()
     for _ in range(rounds):
         share = effort / rounds / len(racing)

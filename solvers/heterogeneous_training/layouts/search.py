@@ -49,7 +49,7 @@ _COARSE = 0.015
 """Precision of the bounds by which settings are ranked."""
 _QUICK_STEPS = 2_000
 """A sketch that is timed with so little effort is timed at once."""
-_FAR_BETTER = 1.1
+_FAR_BETTER = 1.02
 """A sketch so many times as fast as the best plan is timed at once, lest a time limit lose it."""
 _HOPEFUL = 1.05
 """Moves are tried on plans up to so many times as slow as the best."""
@@ -174,9 +174,14 @@ class LayoutSearch:
         for is_interleaved in (False, True):  # Their bounds differ in how tight they are.
             listed, ceiling = Settings.joined([]), highest
             for some in growing(every.take((every.interleave > 1) == is_interleaved), 2 * most):
-                listed = Settings.joined([listed, table.open_at(some, ceiling, self.tick, _COARSE)])
+                batch = table.open_at(some, ceiling, self.tick, _COARSE)
+                listed = Settings.joined([listed, batch])
                 if len(listed.bound) > most and self.plan:
                     ceiling = min(ceiling, np.partition(listed.bound, most)[most] * (1 + _COARSE))
+                    if self.time > ceiling:
+                        # A full list may beat the plan: look now, not after the last batch.
+                        self.explore(batch, 2 * _FIRST_STEPS)
+                        ceiling = min(ceiling, self.time * (1 + FREE_GAIN))
             lists.append(listed.take(listed.bound < ceiling))
             self.unlisted = min(self.unlisted, float(ceiling))
         self.settings = Settings.joined(lists)
