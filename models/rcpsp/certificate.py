@@ -104,6 +104,9 @@ class Lagrangian(Record):
     """Multiplier of each successor relation, then of each `min` and `max` of the time lags."""
     kept: Integers
     """Arcs that are not relaxed. Those that close a cycle, in either direction, are ignored."""
+    rounded: Integers | None = None
+    """Copies of resources with rounded demands; in each period, their multipliers come last.
+    With r renewable resources, c is number c mod r, rounded to shares of 1 / (1 + c // r)."""
 
 
 class OverrunProof(Lagrangian):

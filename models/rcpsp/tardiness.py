@@ -23,6 +23,8 @@ EXACT = 2**51
 """Sums of integers up to this size are exact in floating point, with room for a difference."""
 CELLS = 2_000_000
 """The most periods times modes, where a mode counts once more for each arc that leaves it."""
+ROUNDINGS = 5
+"""Rounded copies that a resource can have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +32,7 @@ class Multipliers:
     """Non-negative prices, in units of the objective."""
 
     periods: FloatArray
-    """(horizon, renewable resources): per unit and period."""
+    """(horizon, renewable resources and their rounded copies): per unit and period."""
     budgets: FloatArray
     """(budgets,): per unit."""
     arcs: FloatArray
@@ -39,7 +41,7 @@ class Multipliers:
     @classmethod
     def of(cls, project: Project, proof: Lagrangian) -> "Multipliers":
         """Return those of a proof that `is_shaped`."""
-        periods = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
+        periods = proof.periods.reshape(proof.horizon, _priced_resources(project, proof))
         return cls(periods / SCALE, proof.budgets / SCALE, proof.arcs / SCALE)
 
 
@@ -59,21 +61,47 @@ def longest_horizon(project: Project) -> int:
     return min(project.horizon, CELLS // rows)
 
 
+def capacities(project: Project, rounded: IntArray | None) -> tuple[IntArray, IntArray]:
+    """Return demands (M, k) and capacities (k,) of the renewable resources and `rounded` copies.
+
+    A copy rounds a share x down to floor((j + 1) x) / j, unless (j + 1) x is whole. Shares that
+    add up to at most 1 still do afterwards (a dual feasible function of Fekete and Schepers).
+    """
+    held, capacity = project.held[:, project.renewable], project.capacity[project.renewable]
+    if rounded is None or not len(rounded):
+        return held, capacity
+    level, resource = np.divmod(rounded, len(capacity))
+    parts = level + 1
+    fitting = np.minimum(held, capacity)[:, resource]
+    whole, rest = np.divmod((parts + 1) * fitting, np.maximum(capacity[resource], 1))
+    return np.c_[held, whole * (parts + (rest > 0))], np.r_[capacity, parts * (parts + 1)]
+
+
+def _priced_resources(project: Project, proof: Lagrangian) -> int:
+    return int(project.renewable.sum()) + (0 if proof.rounded is None else len(proof.rounded))
+
+
 def is_shaped(project: Project, proof: Lagrangian) -> bool:
     """Return whether a proof refers to what exists, within the sizes that are checked exactly."""
     renewable = project.renewable
     parts = (proof.periods, proof.budgets, proof.arcs)
-    sizes = [proof.horizon * int(renewable.sum()), int((~renewable).sum()), len(project.arcs)]
+    resources = _priced_resources(project, proof)
+    sizes = [proof.horizon * resources, int((~renewable).sum()), len(project.arcs)]
     if not 0 <= proof.horizon <= longest_horizon(project) or list(map(len, parts)) != sizes:
         return False
     if any((part < 0).any() for part in (*parts, proof.kept)):
         return False
     if (proof.kept >= len(project.arcs)).any():
         return False
+    copies = [] if proof.rounded is None else proof.rounded.tolist()
+    if len(set(copies) & set(range(ROUNDINGS * int(renewable.sum())))) < len(copies):
+        return False
     branches = proof.branches if isinstance(proof, TardinessProof) else None
     if branches is not None and not tree.is_shaped(project, project.horizon, branches):
         return False
     units = int((project.demand.sum(axis=0) + project.capacity).max(initial=0))
+    if copies:
+        units = max(units, ROUNDINGS * (ROUNDINGS + 1) * (len(project.owner) + 1))
     priced = sum(sum(part.tolist()) for part in parts) * max(units, 2 * proof.horizon)
     # A start at the horizon ends no later than twice the horizon.
     dearest = 2 * project.horizon * len(project.first)
@@ -83,7 +111,7 @@ def is_shaped(project: Project, proof: Lagrangian) -> bool:
 
 
 def _bound(project: Project, proof: Lagrangian) -> float:
-    relaxation = Relaxation(project, proof.horizon, proof.kept)
+    relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
     cost, offset = relaxation.priced(Multipliers.of(project, proof))
     return relaxation.least(cost) + offset
 
@@ -107,8 +135,11 @@ def proved(project: Project, proof: TardinessProof, claimed: float) -> int:
 class Relaxation:
     """Tables (M, horizon + 1) by mode and start; the last column stands for all later starts."""
 
-    def __init__(self, project: Project, horizon: int, kept: IntArray) -> None:
+    def __init__(
+        self, project: Project, horizon: int, kept: IntArray, rounded: IntArray | None
+    ) -> None:
         self._project = project
+        self.held, self.capacity = capacities(project, rounded)
         self._times = np.arange(horizon + 1)
         owner, dates = project.owner, project.dates
         start = np.tile(self._times, (len(owner), 1))
@@ -135,14 +166,14 @@ class Relaxation:
         """Return the cost of each cell, and the constant term of the Lagrangian function."""
         project, renewable = self._project, self._project.renewable
         until = np.pad(prices.periods.cumsum(axis=0), ((1, 0), (0, 0)))
-        held_until = np.einsum("mk,tk->mt", project.held[:, renewable].astype(float), until)
+        held_until = np.einsum("mk,tk->mt", self.held.astype(float), until)
         cost = self._tardiness + (np.take_along_axis(held_until, self.end, axis=1) - held_until)
         cost += (project.demand[:, ~renewable] @ prices.budgets)[:, None]
         for arc in np.flatnonzero(prices.arcs).tolist():
             source, target = project.arcs[arc, :2]
             cost[self._rows[source]] += prices.arcs[arc] * self.reach[arc]
             cost[self._rows[target]] -= prices.arcs[arc] * self._times
-        worth = until[-1] @ project.capacity[renewable]
+        worth = until[-1] @ self.capacity
         worth += prices.budgets @ project.capacity[~renewable]
         return cost, -float(worth)
 
@@ -210,7 +241,7 @@ class Rules(tree.Rules):
         self._most, self._last = most, proof.horizon
         dates, owner = project.dates, project.owner[:, None]
         self._tardiness = dates.weight[owner] * np.maximum(self._end - dates.due[owner], 0)
-        self._relaxation = Relaxation(project, proof.horizon, proof.kept)
+        self._relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
         self._priced, self._offset = self._relaxation.priced(Multipliers.of(project, proof))
 
     def narrowed(self, case: tree.Case) -> tree.Case | None:

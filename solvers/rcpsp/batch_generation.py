@@ -22,9 +22,9 @@ class BatchGenerator:
         self.duration = view.duration
         self._span = max(1, int(view.duration.max()))
         self._periods = longest(view) + 2 * self._span + 3
-        self._words = _packed(view)
+        self._words = packed(view)
         self._runs = np.arange(self._span) < view.duration[:, None]
-        self._before, self._lag = _predecessors(view)
+        self._before, self._lag = predecessors(view)
         self._arcs = np.bincount(view.arcs[:, 1], minlength=view.activities)
         depth = np.zeros(view.activities, np.int64)
         while (late := depth[view.arcs[:, 0]] >= depth[view.arcs[:, 1]]).any():
@@ -71,23 +71,28 @@ class BatchGenerator:
 
 
 def _first_run(fits: NDArray[np.bool_], ready: IntArray, length: IntArray) -> IntArray:
-    """Return per row the first column from `ready` on at which `length` are true in a row.
-
-    The last column is given up to keep the rows apart.
-    """
-    fits[:, -1] = False
-    flat, width = fits.ravel(), fits.shape[1]
-    turns = flat.copy()
-    turns[1:] ^= flat[:-1]
-    edges = turns.nonzero()[0]
-    first, row = np.arange(0, len(flat), width), edges[::2] // width
+    """Return per row the first column from `ready` on at which `length` are true in a row."""
+    edges, width = run_edges(fits), fits.shape[1]
+    first, row = np.arange(0, fits.size, width), edges[::2] // width
     begins = np.maximum(edges[::2], (first + ready)[row])
     begins = begins[begins + length[row] <= edges[1::2]]
     found: IntArray = begins[begins.searchsorted(first)] - first
     return found
 
 
-def _predecessors(view: View) -> tuple[IntArray, IntArray]:
+def run_edges(fits: NDArray[np.bool_]) -> IntArray:
+    """Return the flat places where runs of true values begin and end, in turns.
+
+    The last column is given up to keep the rows apart.
+    """
+    fits[:, -1] = False
+    flat = fits.ravel()
+    turns = flat.copy()
+    turns[1:] ^= flat[:-1]
+    return turns.nonzero()[0]
+
+
+def predecessors(view: View) -> tuple[IntArray, IntArray]:
     """Return sources and weights (n, k) of the arcs into each activity.
 
     Each row is filled up, at least once, with n: an activity that starts at 0.
@@ -100,7 +105,7 @@ def _predecessors(view: View) -> tuple[IntArray, IntArray]:
     return before, lag
 
 
-def _packed(view: View) -> list[tuple[Any, Any, NDArray[Any]]]:
+def packed(view: View) -> list[tuple[Any, Any, NDArray[Any]]]:
     """Return for each word: capacities with their guard bits, these alone, and demands (n,)."""
     demand = np.where(view.duration[:, None] > 0, view.demand, 0)
     words: list[tuple[int, int, IntArray]] = []

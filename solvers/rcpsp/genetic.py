@@ -100,13 +100,7 @@ class Evolution:
     def _survivors(self, start: IntArray, share: float) -> IntArray:
         """Return the schedules by makespan, but those that are near a better one last."""
         start = start[self._ends(start).argsort(kind="stable")]
-        points = (start - start[0]).astype(np.float32)
-        # Unlike `@`, this wakes no threads of BLAS, which would spin on the solver's core.
-        products = np.einsum("ik,jk->ij", points, points)
-        squares = products.diagonal()
-        least = start.shape[1] * (share * _DISTANCE * self._duration.mean()) ** 2
-        is_near = np.tril(squares[:, None] + squares - 2 * products <= least, -1).any(axis=1)
-        return start[np.argsort(is_near, kind="stable")]
+        return start[spread_out(start, share * _DISTANCE * self._duration.mean())]
 
     def _best(self, start: IntArray, side: int) -> IntArray:
         """Return the shortest schedule, forwards and in the periods of the instance."""
@@ -116,3 +110,14 @@ class Evolution:
             return best * self._unit
         forward = network(view)
         return justify(view, forward, mirrored(view), serial(forward, best + self._duration / 1e6))
+
+
+def spread_out(start: IntArray, distance: float) -> IntArray:
+    """Return an order (p,) of starts (p, n) with those within `distance` of an earlier row last."""
+    points = (start - start[0]).astype(np.float32)
+    # Unlike `@`, this wakes no threads of BLAS, which would spin on the solver's core.
+    products = np.einsum("ik,jk->ij", points, points)
+    squares = products.diagonal()
+    least = start.shape[1] * distance**2
+    is_near = np.tril(squares[:, None] + squares - 2 * products <= least, -1).any(axis=1)
+    return np.argsort(is_near, kind="stable")

@@ -79,7 +79,7 @@ def test_no_multipliers_exceed_the_optimum(seed):
     # Aiming too high, with any horizon, drives the multipliers to wherever the bound is unsound.
     for horizon in (3, project.horizon):
         late = np.full(len(project.first), horizon)
-        value, proof = lagrangian(project, late + 9, 40, lambda: False)
+        (value, proof), _ = lagrangian(project, late + 9, 40, lambda: False)
         assert value <= best
         for branches in ([], [[1, 0, 0]]):
             tree = proof.model_copy(update={"branches": np.array(branches, int).reshape(-1, 3)})

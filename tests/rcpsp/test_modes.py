@@ -86,7 +86,9 @@ def test_no_prices_and_no_tree_exclude_the_optimum(seed):
     trees = Trees(project, prices, lambda: False)
     assert trees.refute(best, tree.WORK) is None
     assert tree.Rules(project, best - 1, prices).refutes(trees.refute(best - 1, tree.WORK).branches)
-    for proof in overruns(project, 0, best + 3, 30, lambda: False):
+    for proof, _ in overruns(project, 0, best + 3, 30, lambda: False):
+        if proof is None:
+            continue
         certificate = BoundsCertificate(value=proof.horizon + 1, proof=proof)
         assert check_certificate(instance, certificate).bounds["makespan"] <= best
         later = proof.model_copy(

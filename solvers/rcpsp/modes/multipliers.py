@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -19,8 +20,20 @@ _MEMORY = 0.7
 """Share of the last direction in the next one; it damps the zigzag of subgradients."""
 _PATIENCE = 15
 """Steps without a better bound after which the step length shrinks."""
+_RECENT = 50
+"""Steps over which the solutions of the relaxation are averaged."""
 _CLEAR = 0.1
 """A bound that stays positive when the multipliers are rounded."""
+
+
+@dataclass(frozen=True, slots=True)
+class Guide:
+    """A fractional schedule, near which good plans are likely."""
+
+    share: FloatArray
+    """(M,): the weight of each mode within its activity."""
+    start: FloatArray
+    """(n,): mean starts."""
 
 
 def without_resources(project: Project) -> Proved:
@@ -36,31 +49,36 @@ def without_resources(project: Project) -> Proved:
     return tardiness.proved(project, proof, 0), proof
 
 
-def lagrangian(project: Project, end: IntArray, steps: int, stop: Callable[[], bool]) -> Proved:
+def lagrangian(
+    project: Project, end: IntArray, steps: int, stop: Callable[[], bool]
+) -> tuple[Proved, Guide]:
     """Return the best bound within some `steps`, which aim at a plan with the ends `end` (n,)."""
     target = project.value(end)
     horizon = min(int(end.max()), tardiness.longest_horizon(project))
-    proof = TardinessProof(**dict(_ascend(project, horizon, target, target - 0.9, steps, stop)))
+    found, guide = _ascend(project, horizon, target, target - 0.9, steps, stop)
+    proof = TardinessProof(**dict(found))
     if not tardiness.is_shaped(project, proof):
-        return without_resources(project)
-    return tardiness.proved(project, proof, 0), proof
+        return without_resources(project), guide
+    return (tardiness.proved(project, proof, 0), proof), guide
 
 
 def overruns(
     project: Project, floor: int, ceiling: int, steps: int, stop: Callable[[], bool]
-) -> Iterator[OverrunProof]:
-    """Yield refutations of ever later horizons from `floor` on and below `ceiling`."""
+) -> Iterator[tuple[OverrunProof | None, Guide]]:
+    """Try horizons from `floor` on and below `ceiling`; each refutation is of a later one."""
     ceiling = min(ceiling, tardiness.longest_horizon(project) + 1)
     target = 0.6 * project.duration.mean()
     while floor < ceiling and not stop():
         # A success ends early and a failure does not, so that small steps are cheaper.
         horizon = (3 * floor + ceiling) // 4
-        proof = OverrunProof(**dict(_ascend(project, horizon, target, _CLEAR, steps, stop)))
+        found, guide = _ascend(project, horizon, target, _CLEAR, steps, stop)
+        proof = OverrunProof(**dict(found))
         if tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof):
             floor = horizon + 1
-            yield proof
+            yield proof, guide
         else:
             ceiling = horizon
+            yield None, guide
 
 
 def _ascend(
@@ -70,24 +88,25 @@ def _ascend(
     enough: float,
     steps: int,
     stop: Callable[[], bool],
-) -> Lagrangian:
+) -> tuple[Lagrangian, Guide]:
     """Return the best multipliers of some steps towards the bound `target` (Polyak's rule)."""
     kept = _tightest_forest(project)
-    relaxation = Relaxation(project, horizon, kept)
-    capacity = np.maximum(project.capacity, 1)
-    renewable = project.renewable
+    rounded = _roundings(project)
+    relaxation = Relaxation(project, horizon, kept, rounded)
+    resources = len(relaxation.capacity)
     # Each constraint is divided by a typical violation, so that one step length suits all.
     size = np.r_[
-        np.tile(capacity[renewable], horizon),
-        capacity[~renewable] / math.sqrt(len(project.first)),
+        np.tile(np.maximum(relaxation.capacity, 1), horizon),
+        np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(len(project.first)),
         np.full(len(project.arcs), 2 * project.duration.mean() + 1),
     ]
-    cuts = [horizon * int(renewable.sum()), len(size) - len(project.arcs)]
+    cuts = [horizon * resources, len(size) - len(project.arcs)]
     prices = best_prices = direction = np.zeros(len(size))
     best, length, stalled = -math.inf, 0.5, 0
-    for _ in range(steps):
+    guide = Guide(np.zeros(len(project.owner)), project.early.astype(float))
+    for done in range(1, steps + 1):
         periods, budgets, arcs = np.split(prices, cuts)
-        by_period = periods.reshape(horizon, int(renewable.sum()))
+        by_period = periods.reshape(horizon, resources)
         cost, offset = relaxation.priced(Multipliers(by_period, budgets, arcs))
         value = relaxation.least(cost) + offset
         stalled += 1
@@ -97,7 +116,11 @@ def _ascend(
             length *= 0.6
         if best > enough or length < 1e-3 or stop():
             break
-        excess = _excess(project, relaxation, cost, horizon) / size
+        own_mode, start = relaxation.cheapest(cost)
+        is_chosen = np.bincount(project.first + own_mode, minlength=len(project.owner))
+        guide.share[:] += (is_chosen - guide.share) / min(done, _RECENT)
+        guide.start[:] += (start - guide.start) / min(done, _RECENT)
+        excess = _excess(project, relaxation, own_mode, start, horizon) / size
         direction = _MEMORY * direction + (1 - _MEMORY) * excess
         direction[(prices == 0) & (direction < 0)] = 0
         if not direction.any():
@@ -105,9 +128,15 @@ def _ascend(
         step = length * (target - value) / float(np.square(direction).sum())
         prices = np.maximum(prices + (1 - _MEMORY) * step * direction / size, 0)
     on_periods, on_budgets, on_arcs = np.split(np.rint(best_prices * SCALE).astype(np.int64), cuts)
-    return Lagrangian(
-        periods=on_periods, horizon=horizon, budgets=on_budgets, arcs=on_arcs, kept=kept
+    proof = Lagrangian(
+        periods=on_periods,
+        horizon=horizon,
+        budgets=on_budgets,
+        arcs=on_arcs,
+        kept=kept,
+        rounded=rounded,
     )
+    return proof, guide
 
 
 def by_trees(
@@ -132,14 +161,15 @@ def by_trees(
         goal = floor + math.ceil((ceiling - floor) / 3)
 
 
-def _excess(project: Project, relaxation: Relaxation, cost: FloatArray, horizon: int) -> FloatArray:
+def _excess(
+    project: Project, relaxation: Relaxation, own_mode: IntArray, start: IntArray, horizon: int
+) -> FloatArray:
     """Return by how much the relaxation's solution violates each constraint with a multiplier."""
-    own_mode, start = relaxation.cheapest(cost)
     modes = project.first + own_mode
-    change = np.zeros((horizon + 1, len(project.capacity)))
-    np.add.at(change, start, project.held[modes])
-    np.subtract.at(change, relaxation.end[modes, start], project.held[modes])
-    overload = (change.cumsum(axis=0)[:-1] - project.capacity)[:, project.renewable]
+    change = np.zeros((horizon + 1, len(relaxation.capacity)))
+    np.add.at(change, start, relaxation.held[modes])
+    np.subtract.at(change, relaxation.end[modes, start], relaxation.held[modes])
+    overload = change.cumsum(axis=0)[:-1] - relaxation.capacity
     overspent = (project.demand[modes].sum(axis=0) - project.capacity)[~project.renewable]
     too_early = [
         reach[own_mode[source], start[source]] - start[target]
@@ -148,6 +178,20 @@ def _excess(project: Project, relaxation: Relaxation, cost: FloatArray, horizon:
         )
     ]
     return np.concatenate([overload.ravel(), overspent, too_early])
+
+
+def _roundings(project: Project) -> IntArray:
+    """Return the rounded copies of resources in which some share is larger than in the original.
+
+    For the makespan they only slowed the ascent down, so it gets none.
+    """
+    resources = int(project.renewable.sum())
+    numbers = np.arange(tardiness.ROUNDINGS * resources * project.minimises_tardiness)
+    held, capacity = tardiness.capacities(project, numbers)
+    share = held / np.maximum(capacity, 1)
+    is_larger = share[:, resources:] > share[:, numbers % max(resources, 1)]
+    useful: IntArray = numbers[is_larger.any(axis=0)]
+    return useful
 
 
 def _tightest_forest(project: Project) -> IntArray:

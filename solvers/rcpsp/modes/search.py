@@ -1,4 +1,4 @@
-"""Modes, budgets, breaks or tardiness: prices, sampled schedules, CP-SAT, trees.
+"""Modes, budgets, breaks or tardiness: prices, sampled and bred schedules, CP-SAT, trees.
 
 What only CP-SAT proves is its word, unless a tree of cases proves it again.
 """
@@ -21,6 +21,7 @@ from planner.models.rcpsp.certificate import (
     PartCertificate,
     PricesProof,
     Proof,
+    TardinessProof,
 )
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import ModesPlan, RcpspPlan, SchedulePlan
@@ -31,16 +32,17 @@ from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
 from planner.solvers.rcpsp.answers import impossible
 from planner.solvers.rcpsp.cycle_structures import structures
-from planner.solvers.rcpsp.modes import multipliers
+from planner.solvers.rcpsp.modes import genetic, multipliers
 from planner.solvers.rcpsp.modes.generation import improving, left_shifted, path_of_cheapest
 from planner.solvers.rcpsp.modes.model import Programme, breaks_met
+from planner.solvers.rcpsp.modes.multipliers import Guide
 from planner.solvers.rcpsp.modes.proofs import Trees, best_prices, resource_prices
 
 _NAME = "CP-SAT"
 _TREES = 40_000_000
 """Work on trees, in `tree.effort`: about half a second."""
-_WORK_PER_STEP = 100_000
-"""Work on trees for each subgradient step that precedes them."""
+_STEPS = 400
+"""Subgradient steps for one set of multipliers."""
 _WIDE = 1.05
 """Ratio of makespan and verified bound from which multipliers for every period are sought."""
 _SMALL = 15
@@ -110,6 +112,8 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
             return Answer(infeasible=True, solver=_NAME, backends=search.backends)
         return Answer(certificate=ExcludedCertificate(proof=proof), infeasible=True)
     if search.is_closed():
+        if project.minimises_tardiness:
+            search.relax(0.2)
         search.certify(prices, 0.4)
         search.relax(0.1)
     return search.answer()
@@ -118,7 +122,7 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
 def _alternate(
     search: "_Search", project: Project, prices: PricesProof, workers: int | None
 ) -> None:
-    """Run one CP-SAT worker, sampling, the bounds, then all workers, while a gap remains."""
+    """While a gap remains, run one CP-SAT worker, multipliers, breeding, trees, all workers."""
     count = len(project.first)
     search.find_first()
     if count <= _LARGE or search.plan is None:
@@ -127,9 +131,13 @@ def _alternate(
         return
     # The larger the project, the less CP-SAT gains in the same time, for plan and bound alike.
     size = min(1.0, count / (2 * _MEDIUM))
-    search.sample(10 * count, max(0.2, 0.4 * size))
+    if search.can_breed():
+        search.relax(0.3)
+        search.breed(count**2 // 10, min(0.85, 1.25 * size))
+    else:
+        search.sample(10 * count, max(0.2, 0.4 * size))
+        search.relax(0.3 * size)
     search.certify(prices, 0.25 if project.minimises_tardiness else 0.06)
-    search.relax(0.3 * size)
     workers = workers or min(8, max(2, os.cpu_count() or 2))
     few: dict[str, Any] = (
         {"subsolvers": ["no_lp"], "linearization_level": 0} if workers <= 2 else {}
@@ -188,6 +196,7 @@ class _Search:
         )
         self.floor, self._ceiling = self._proved[0], project.worst + 1
         self._cost: FloatArray = project.duration.astype(float)
+        self._guide: Guide | None = None
         self.deterministic = True
         self.backends: dict[str, str] = {}
         if isinstance(run.previous, SchedulePlan | ModesPlan):
@@ -240,6 +249,28 @@ class _Search:
             if self.is_closed():
                 return
 
+    def can_breed(self) -> bool:
+        """Return whether there is a plan that the genetic search can improve."""
+        return self.plan is not None and genetic.fits(self._project, self.plan)
+
+    def breed(self, generations: int, share: float) -> None:
+        """Improve the plan by a genetic search that starts near the relaxation's solution."""
+        if self.plan is None or self.is_closed() or self._run.stopping() is not None:
+            return
+        project = self._project
+        begun = self._run.elapsed()
+        seconds = max(self._seconds(share), 1e-9)
+        is_chosen = np.bincount(project.chosen(self.plan), minlength=len(project.owner))
+        guide = self._guide or Guide(is_chosen.astype(float), self.plan.start.astype(float))
+        population = genetic.Population(project, self.plan, guide, self._run.rng("breeding"))
+        for progress in np.linspace(0, 1, generations + 1)[1:].tolist():
+            spent = (self._run.elapsed() - begun) / seconds
+            self.deterministic &= spent <= progress
+            if spent >= 1 or self.is_closed() or self._run.stopping() is not None:
+                return
+            if (plan := population.breed(max(progress, spent), self._ceiling)) is not None:
+                self._take("genetic search", plan)
+
     def find_first(self) -> None:
         """Without a plan, let CP-SAT try short horizons: the one that always suffices is slow."""
         project = self._project
@@ -283,7 +314,12 @@ class _Search:
             return
         is_over = self.until(share)
         if self._project.minimises_tardiness:
-            self._certify_tardiness(self._project.ends(self.plan), work, is_over)
+            value, known = self._proved
+            assert isinstance(known, TardinessProof)
+            for proved in multipliers.by_trees(
+                self._project, (value, known), self._ceiling, work, is_over
+            ):
+                self.prove(*proved)
             return
         trees = Trees(self._project, prices, is_over)
         for proof in trees.raised(self._proved[0], self._ceiling, work, self.is_closed()):
@@ -292,21 +328,23 @@ class _Search:
             self.prove(*best_bound(self._project.anchored, self._ceiling))
 
     def relax(self, share: float) -> None:
-        """Raise the bound on the makespan by multipliers for every period."""
-        floor = self._proved[0]
-        if self.plan is None or self._project.minimises_tardiness or self._ceiling < _WIDE * floor:
+        """Raise the bound by multipliers for every period, unless that has been tried."""
+        project, floor, is_over = self._project, self._proved[0], self.until(share)
+        if self.plan is None or self._guide is not None or floor >= self._ceiling:
             return
-        steps, is_over = _TREES // _WORK_PER_STEP, self.until(share)
-        for proof in multipliers.overruns(self._project, floor, self._ceiling, steps, is_over):
-            self.prove(proof.horizon + 1, proof)
-
-    def _certify_tardiness(self, end: IntArray, work: int, is_over: Callable[[], bool]) -> None:
-        if self._proved[0] >= self._ceiling:
-            return
-        known = multipliers.lagrangian(self._project, end, work // _WORK_PER_STEP, is_over)
-        self.prove(*known)
-        for proved in multipliers.by_trees(self._project, known, self._ceiling, work, is_over):
+        if project.minimises_tardiness:
+            end = project.ends(self.plan)
+            proved, self._guide = multipliers.lagrangian(project, end, _STEPS, is_over)
             self.prove(*proved)
+        elif self._ceiling >= _WIDE * floor:
+            for proof, guide in multipliers.overruns(
+                project, floor, self._ceiling, _STEPS, is_over
+            ):
+                # An ascent that was cut short has a poor schedule.
+                if self._guide is None or not is_over():
+                    self._guide = guide
+                if proof is not None:
+                    self.prove(proof.horizon + 1, proof)
 
     def prove(self, value: int, proof: Proof) -> None:
         """Keep a proof if it is the strongest."""

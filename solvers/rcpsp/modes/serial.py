@@ -45,16 +45,16 @@ class Serial:
     def __init__(self, project: Project, *, backwards: bool = False) -> None:
         self._project = project.without_breaks() if backwards else project
         arcs = project.arcs[:, [1, 0, 2, 3]] if backwards else project.arcs
-        closes_cycle = _closes_cycle(project)
+        is_closing = closes_cycle(project)
         self.is_reversible = not (
-            closes_cycle.any() or project.dates.has_windows or project.minimises_tardiness
+            is_closing.any() or project.dates.has_windows or project.minimises_tardiness
         )
         """Whether a schedule can be pushed to its end and back without harm."""
         self._entering: list[list[list[int]]] = [[] for _ in project.first]
         self._closing: list[list[list[int]]] = [[] for _ in project.first]
         self._before: list[list[int]] = [[] for _ in project.first]
         self._after: list[list[int]] = [[] for _ in project.first]
-        for (source, target, *lag), closes in zip(arcs.tolist(), closes_cycle, strict=True):
+        for (source, target, *lag), closes in zip(arcs.tolist(), is_closing, strict=True):
             self._entering[target].append([source, *lag])
             if closes:
                 self._closing[source].append([target, *lag])
@@ -140,7 +140,7 @@ class Serial:
         return found.intersection(placed)
 
 
-def _closes_cycle(project: Project) -> IntArray:
+def closes_cycle(project: Project) -> IntArray:
     """Return whether each arc leads back within a cycle structure; the others form no cycle."""
     view = project.relaxed
     structure = np.zeros(view.activities, np.int64)

@@ -1,0 +1,200 @@
+"""A genetic search over modes and orders, for lag graphs without cycles.
+
+It works as `rcpsp.genetic` does, but a child inherits modes together with their places, and breaks
+are looked up in tables. Schedules may exceed budgets and deadlines at a price that adapts.
+"""
+
+from dataclasses import replace
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.rcpsp.plan import RcpspPlan
+from planner.models.rcpsp.project import Project
+from planner.solvers.rcpsp.batch_generation import BatchGenerator, packed, predecessors, run_edges
+from planner.solvers.rcpsp.genetic import spread_out
+from planner.solvers.rcpsp.modes.multipliers import Guide
+from planner.solvers.rcpsp.modes.serial import closes_cycle
+
+_SIZE = 64
+_CELLS = 1_000_000
+"""The most periods times modes, and times schedules: tables have these sizes."""
+_NEW_MODES, _MOVE = 2, 5.0
+"""Mutation: modes drawn anew, and the standard deviation of the places that one activity moves."""
+_RARE = 0.02
+"""Weight added to every mode, so that those which the guide leaves out are tried too."""
+_PENALTY = 0.1
+"""First price of a unit of excess: a delay of the whole project by so many mean durations."""
+_FEASIBLE = 0.2
+"""Share of the population that should keep budgets and deadlines."""
+
+
+def fits(project: Project, plan: RcpspPlan) -> bool:
+    """Return whether lags form no cycle, and the tables for improving a plan are small enough."""
+    cells = max(len(project.owner), _SIZE) * int(project.ends(plan).max())
+    return cells <= _CELLS and not closes_cycle(project).any()
+
+
+class Population:
+    """Schedules as modes, starts and ends (3, p, n): a `known` plan, and others near a guide."""
+
+    def __init__(
+        self, project: Project, known: RcpspPlan, guide: Guide, rng: np.random.Generator
+    ) -> None:
+        self._project, self._rng = project, rng
+        self._makespan = int(project.ends(known).max())
+        self._limit = 3 * self._makespan // 2 + 1
+        self._forward = _Generator(project, self._limit)
+        is_justified = not (project.minimises_tardiness or project.dates.has_deadlines)
+        self._backward = _Generator(project, self._limit, self._makespan) if is_justified else None
+        self._weight = np.cumsum(np.r_[0, (guide.share + _RARE) * project.usable])
+        self._spending = project.demand[:, ~project.renewable]
+        self._budget_unit = np.maximum(self._spending.std(axis=0), 1)
+        period = project.dates.weight.sum() if project.minimises_tardiness else 1
+        self._penalty = _PENALTY * float(period * project.duration.mean())
+        modes = self._drawn(np.tile(np.arange(len(project.first)), (_SIZE, 1)))
+        start = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
+        order = start + project.duration[modes] * is_justified
+        self._rows = self._scheduled(modes, order, np.full(_SIZE, self._makespan))
+        self._rows[:, 0] = project.chosen(known), known.start, project.ends(known)
+
+    def breed(self, progress: float, ceiling: int) -> RcpspPlan | None:
+        """Replace one generation; return a plan below `ceiling`, if any. `progress` is 0 to 1."""
+        rows = np.concatenate([self._children(), self._rows], axis=1)
+        value, excess = self._rated(rows)
+        ranked = (value + self._penalty * excess).argsort(kind="stable")
+        distance = (1 - progress) * self._project.duration.mean()
+        survivors = ranked[spread_out(rows[1, ranked], distance)[:_SIZE]]
+        self._rows = rows[:, survivors]
+        is_lax = (excess[survivors] == 0).mean() < _FEASIBLE
+        self._penalty = float(np.clip(self._penalty * (1.1 if is_lax else 0.9), 1e-9, 1e15))
+        best = np.lexsort((value, excess))[0]
+        modes, start, _ = rows[:, best]
+        return None if excess[best] or value[best] >= ceiling else self._project.plan(start, modes)
+
+    def _rated(self, rows: IntArray) -> tuple[FloatArray, FloatArray]:
+        """Return the objective (p,), and the excess (p,) over budgets, deadlines and the tables."""
+        project, (modes, _, end) = self._project, rows
+        overspent = self._spending[modes].sum(axis=1) - project.capacity[~project.renewable]
+        excess = (np.maximum(overspent, 0) / self._budget_unit).sum(axis=1)
+        excess += np.maximum(end - project.dates.latest_end, 0).sum(axis=1)
+        excess += (end == self._limit).sum(axis=1)
+        value = end.max(axis=1)
+        if project.minimises_tardiness:
+            value = project.dates.tardiness(end) @ project.dates.weight
+        return value.astype(float), excess
+
+    def _children(self) -> IntArray:
+        """Return one child of each father; mothers win a tournament of two."""
+        rng, (modes, start, end) = self._rng, self._rows
+        value, excess = self._rated(self._rows)
+        score, makespan = value + self._penalty * excess, end.max(axis=1)
+        one, other = rng.integers(_SIZE, size=(2, _SIZE))
+        mother = np.where(score[one] <= score[other], one, other)
+        width = rng.uniform(0.2, 0.7, (_SIZE, 1)) * makespan[:, None]
+        begin = rng.uniform(-0.2, 1.2, (_SIZE, 1)).clip(0, 1) * (makespan[:, None] - width)
+        time = start if self._backward is None else end
+        third = (time > begin).astype(np.int64) + (time > begin + width)
+        key = np.where(third == 1, time, time[mother]) + third * (self._limit + 1)
+        place = (key + rng.random(key.shape)).argsort().argsort().astype(float)
+        moved = rng.integers(key.shape[1], size=_SIZE)
+        place[np.arange(_SIZE), moved] += rng.normal(0, _MOVE, _SIZE)
+        modes = np.where(third == 1, modes, modes[mother])
+        mutated = np.nonzero(rng.random(key.shape) < _NEW_MODES / key.shape[1])
+        modes[mutated] = self._drawn(mutated[1])
+        return self._scheduled(modes, place, np.minimum(makespan, makespan[mother]))
+
+    def _drawn(self, activities: IntArray) -> IntArray:
+        """Return a random usable mode for each of some activities."""
+        first = self._project.first[activities]
+        low, high = self._weight[first], self._weight[first + self._project.count[activities]]
+        point = low + (high - low) * self._rng.uniform(1e-6, 1 - 1e-6, activities.shape)
+        return self._weight.searchsorted(point) - 1
+
+    def _scheduled(self, modes: IntArray, order: FloatArray, makespan: IntArray) -> IntArray:
+        """Return schedules (3, p, n); where allowed, built back from a `makespan` (p,) first."""
+        if self._backward is not None:
+            since = np.maximum(self._makespan - makespan, 0)
+            order = self._rng.random(order.shape) - self._backward.serial(modes, -order, since)[1]
+        return np.array([modes, *self._forward.serial(modes, order, 0 * makespan)])
+
+
+class _Generator:
+    """Serial generation of many schedules at once, as in `BatchGenerator`.
+
+    An activity that cannot end before `limit` starts and ends there. With a `mirror`, time runs
+    back from that period; lags between starts are then inexact, so it only gives an order.
+    """
+
+    def __init__(self, project: Project, limit: int, mirror: int | None = None) -> None:
+        count, self._limit = len(project.first), limit
+        tables = [_placements(project, mode, limit, mirror) for mode in range(len(project.owner))]
+        self._start, self._end = np.hstack(tables)
+        self._span = np.arange(max(1, (self._end - self._start).max()))
+        arcs = project.arcs.copy() if mirror is None else project.arcs[:, [1, 0, 2, 3]]
+        self._lists = BatchGenerator(replace(project.relaxed, arcs=arcs[:, :3].copy())).lists
+        # Rows of times: the starts, then 0, then the ends.
+        arcs[:, 0] += arcs[:, 3] * (count + 1)
+        self._before, self._lag = predecessors(replace(project.relaxed, arcs=arcs[:, :3]))
+        self._lag[:, -1] = project.dates.earliest_start * (mirror is None)
+        held = (project.held * project.usable[:, None])[:, project.renewable]
+        capacity = project.capacity[project.renewable]
+        by_mode = replace(
+            project.relaxed, duration=project.duration, demand=held, capacity=capacity
+        )
+        self._words = packed(by_mode)
+
+    def serial(
+        self, modes: IntArray, priority: FloatArray, since: IntArray
+    ) -> tuple[IntArray, IntArray]:
+        """Return starts and ends (p, n) of modes (p, n), by rising priority from `since` (p,)."""
+        (size, count), limit = modes.shape, self._limit
+        rows, periods = np.arange(size), limit + len(self._span) + 2
+        times = np.zeros((2 * count + 1, size), np.int64)
+        times[count] = since
+        before, lag = self._before.T * size, self._lag.T.copy()
+        tables = []
+        for full, guard, need in self._words:
+            free = np.full((size, periods), full)
+            spans = sliding_window_view(free.ravel(), len(self._span), writeable=True)
+            tables.append((free, guard, need[:, None], spans))
+        last = 0
+        for placed in self._lists(priority).T.copy():
+            mode = modes[rows, placed]
+            ready = (times.take(before.take(placed, 1) + rows) + lag.take(placed, 1)).max(axis=0)
+            ready, cells = np.minimum(ready, limit), mode * (limit + 1)
+            # From `last` on nothing is held, so that every row has room before `end`.
+            begin, end = int(ready.min()), int(self._end[cells + np.maximum(ready, last)].max()) + 2
+            has_room = np.ones((size, end - begin), np.bool_)
+            for free, guard, need, _ in tables:
+                has_room &= (free[:, begin:end] - need.take(mode, 0)) & guard == guard
+            edges = run_edges(has_room)
+            row = edges[::2] // (end - begin)
+            to_period = begin - row * (end - begin)
+            tried = cells[row] + np.maximum(edges[::2] + to_period, ready[row])
+            is_enough = self._end[tried] <= edges[1::2] + to_period
+            found = tried[is_enough][row[is_enough].searchsorted(rows)]
+            starts, ends = self._start[found], self._end[found]
+            is_held = self._span < (ends - starts)[:, None]
+            for _, _, need, spans in tables:
+                spans[rows * periods + starts] -= need.take(mode, 0) * is_held
+            times[placed, rows] = starts
+            times[count + 1 + placed, rows] = ends
+            last = max(last, int(ends.max()))
+        return times[:count].T, times[count + 1 :].T
+
+
+def _placements(project: Project, mode: int, limit: int, mirror: int | None) -> IntArray:
+    """Return the first start and its end (2, limit + 1) that breaks allow from each period on."""
+    times = np.arange(limit + 1)
+    start = times[project.missed(mode, times) == 0]
+    end = project.end(mode, start)
+    if mirror is not None:
+        # Before period 0 there are no breaks.
+        earlier = np.arange(mirror - limit, 0)
+        start, end = np.r_[earlier, start], np.r_[earlier + project.duration[mode], end]
+        start, end = mirror - end[::-1], mirror - start[::-1]
+    is_inside = (start >= 0) & (end < limit)
+    options = np.c_[np.array([start, end])[:, is_inside], [limit, limit]]
+    return options[:, options[0].searchsorted(times)]

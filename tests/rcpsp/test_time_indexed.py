@@ -1,0 +1,129 @@
+"""Multipliers for every period, and the genetic search that starts from their schedule."""
+
+import itertools
+
+import numpy as np
+import pytest
+from repeats import repeated
+
+import planner as pl
+from benchmarks.rcpsp_modes import draw
+from planner.models.rcpsp import check_certificate, evaluate, tardiness
+from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, TardinessProof
+from planner.models.rcpsp.enumeration import optimum
+from planner.models.rcpsp.samples import draw_modes, with_dates
+from planner.solvers.rcpsp.modes import genetic
+from planner.solvers.rcpsp.modes.generation import improving
+from planner.solvers.rcpsp.modes.multipliers import Guide, lagrangian, overruns
+
+
+def never():
+    return False
+
+
+def one_crew(capacity, demands):
+    rows = [
+        {"name": f"a{at}", "duration": 2, "demand": {"crew": units}, "due": 2}
+        for at, units in enumerate(demands)
+    ]
+    resources = [{"name": "crew", "capacity": capacity}]
+    head = {"problem": "rcpsp", "objective": "weighted_tardiness"}
+    return pl.load({**head, "resources": resources, "activities": rows})
+
+
+def feasible(rng):
+    """Return a small instance, with dates every other time, and its optimum."""
+    while True:
+        data = draw_modes(rng)
+        instance = pl.load(with_dates(data, rng) if rng.random() < 0.5 else data)
+        if len(data["activities"]) <= 5 and (best := optimum(instance)) is not None:
+            return instance, int(best)
+
+
+@pytest.mark.parametrize("capacity", [1, 6, 7, 12])
+def test_demands_that_fit_together_still_fit_when_rounded(capacity):
+    demands = np.arange(1, capacity + 1)
+    project = one_crew(capacity, demands.tolist()).project
+    held, limits = tardiness.capacities(project, np.arange(tardiness.ROUNDINGS))
+    most = np.zeros((capacity + 1, len(limits)), int)
+    for room, units in itertools.product(demands, demands):
+        if units <= room:
+            most[room] = np.maximum(most[room], most[room - units] + held[units - 1])
+    assert most[capacity].tolist() == limits.tolist()
+
+
+def test_rounded_demands_show_that_large_activities_run_one_by_one():
+    instance = one_crew(10, [6, 6, 6, 6])
+    (value, proof), _ = lagrangian(instance.project, np.array([2, 4, 6, 8]), 400, never)
+    checked = check_certificate(instance, BoundsCertificate(value=value, proof=proof))
+    assert checked.bounds == {"weighted_tardiness": 0 + 2 + 4 + 6}
+
+
+@repeated("seed", range(100), quick=8)
+def test_no_multipliers_of_rounded_resources_exceed_the_optimum(seed):
+    rng = np.random.default_rng([4, seed])
+    instance, best = feasible(rng)
+    project = instance.project
+    horizon = int(rng.integers(project.horizon + 1)) if project.minimises_tardiness else best
+    resources = int(project.renewable.sum())
+    for density in (0.02, 0.1, 0.5):
+        rounded = rng.permutation(tardiness.ROUNDINGS * resources)[:2]
+        periods = rng.random(horizon * (resources + len(rounded))) < density
+        multipliers = {
+            "periods": 4096 * periods,
+            "horizon": horizon,
+            "budgets": 0 * project.capacity[~project.renewable],
+            "arcs": 0 * project.arcs[:, 0],
+            "kept": rng.permutation(len(project.arcs))[:1],
+            "rounded": rounded,
+        }
+        if project.minimises_tardiness:
+            assert tardiness.proved(project, TardinessProof(**multipliers), 0) <= best
+        else:
+            assert not tardiness.overruns(project, OverrunProof(**multipliers))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"rounded": [5]},
+        {"rounded": [-1]},
+        {"rounded": [0, 0], "periods": [0] * 3},
+    ],
+)
+def test_multipliers_of_what_does_not_exist_are_refused(change):
+    instance = one_crew(10, [6, 6])
+    valid = {"periods": [0, 0], "horizon": 1, "budgets": [], "arcs": [], "kept": [], "rounded": [0]}
+    for fields, codes in ((valid, []), (valid | change, ["certificate-shape"])):
+        certificate = BoundsCertificate(value=0, proof=TardinessProof(**fields))
+        assert [each.code for each in check_certificate(instance, certificate).violations] == codes
+
+
+@repeated("seed", range(100), quick=8)
+def test_bred_plans_are_valid_and_no_worse_than_the_first(seed):
+    rng = np.random.default_rng([5, seed])
+    while True:
+        instance, best = feasible(rng)
+        project = instance.project
+        plans = list(improving(project, rng.random(len(project.owner)), rng, 1, never))
+        if plans and genetic.fits(project, plans[0]):
+            break
+    guide = Guide(np.ones(len(project.owner)), np.zeros(len(project.first)))
+    population = genetic.Population(project, plans[0], guide, rng)
+    for progress in np.linspace(0, 1, 10):
+        evaluation = evaluate(instance, population.breed(progress, project.worst + 1) or plans[0])
+        assert not evaluation.violations
+    assert best <= evaluation.objective.value <= project.value(project.ends(plans[0]))
+
+
+def test_the_relaxation_guides_the_search_to_shorter_plans():
+    instance = pl.load(draw(40, 3, breaks=True, seed=1))
+    project, rng = instance.project, np.random.default_rng(0)
+    *_, plan = improving(project, project.load.sum(axis=1).astype(float), rng, 30, never)
+    sampled = project.value(project.ends(plan))
+    tried = list(overruns(project, sampled // 2, sampled, 100, never))
+    population = genetic.Population(project, plan, tried[-1][1], rng)
+    bred = [population.breed(progress, sampled) for progress in np.linspace(0, 1, 20)]
+    evaluation = evaluate(instance, bred[-1])
+    assert not evaluation.violations
+    assert max(proof.horizon for proof, _ in tried if proof) < evaluation.objective.value < sampled
