@@ -110,7 +110,8 @@ class Population:
         first = self._project.first[activities]
         low, high = self._weight[first], self._weight[first + self._project.count[activities]]
         point = low + (high - low) * self._rng.uniform(1e-6, 1 - 1e-6, activities.shape)
-        return self._weight.searchsorted(point) - 1
+        modes: IntArray = self._weight.searchsorted(point) - 1
+        return modes
 
     def _scheduled(self, modes: IntArray, order: FloatArray, makespan: IntArray) -> IntArray:
         """Return schedules (3, p, n); where allowed, built back from a `makespan` (p,) first."""
@@ -197,4 +198,5 @@ def _placements(project: Project, mode: int, limit: int, mirror: int | None) -> 
         start, end = mirror - end[::-1], mirror - start[::-1]
     is_inside = (start >= 0) & (end < limit)
     options = np.c_[np.array([start, end])[:, is_inside], [limit, limit]]
-    return options[:, options[0].searchsorted(times)]
+    first: IntArray = options[:, options[0].searchsorted(times)]
+    return first
