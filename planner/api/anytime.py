@@ -12,7 +12,9 @@ from planner.api.stages import Stage, best_of, sign_of, weakness
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import BackendError, CapabilityError
 from planner.models.base.instance import Instance
+from planner.results.figures import CLOSED, relative_gap
 from planner.results.recheck import Findings, recheck
+from planner.results.shown import percent
 from planner.solvers.contract import Answer, Budget, Method, Progress, Run, StopReason, TracePoint
 
 CUTOFF = 60.0
@@ -40,6 +42,16 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
         and method.refuses(instance) is None
         and method.follows(instance)
     ]
+
+
+def _better_plan(before: Stage, after: Stage) -> str:
+    """Return `a plan 3.1 % better`, or less where the gain cannot be given as a share."""
+    if before.feasible is None or after.feasible is None:
+        return "a plan"
+    gain = relative_gap(after.feasible.objective.value, before.feasible.objective.value)
+    if gain is None or gain <= CLOSED:
+        return "a better plan"
+    return f"a plan {percent(gain)} better" if gain < 1 else f"a plan {1 + gain:.1f}x better"
 
 
 class Stages:
@@ -126,8 +138,11 @@ class Stages:
         if after.answer.infeasible:
             gain = "that there is no plan"
         elif after.beats(before):
-            gain = "a better plan"
-        self._notes.append(f"auto continued with `{method.name}`, which found {gain}.")
+            gain = _better_plan(before, after)
+        if self._done[-1].stopped_by == "interrupt":
+            gain += " before it was interrupted"
+        step = "continued with" if seed is None else "gave the time left to a new run of"
+        self._notes.append(f"auto {step} `{method.name}`, which found {gain}.")
 
     def _run(
         self, method: Method, warm: Plan | None, *, shares: bool, seed: int | None = None
@@ -138,8 +153,9 @@ class Stages:
         if left is not None and budget.time_limit is not None:
             spared = 0.0
             if self._done and warm is not None:
-                # There is a plan already, and the time of its verification is known.
-                method = replace(method, opening=None)
+                if self._best().answer.certificate is not None:
+                    method = replace(method, opening=None)  # Its first plan and bound are known.
+                # The time that a verification takes is known by now.
                 spared = min(self._done[-1].verifying, RECHECK * left)
             if shares and (1 - FIRST_SHARE) * left >= 2 * SHORTEST:
                 spared = (1 - FIRST_SHARE) * left

@@ -8,6 +8,7 @@ from planner.catalog import Problem
 from planner.models.base.artefacts import Plan
 from planner.models.base.evaluation import Evaluation
 from planner.models.base.instance import Instance
+from planner.results import shown
 from planner.results.figures import relative_gap
 from planner.results.recheck import Findings
 from planner.solvers.contract import Answer
@@ -30,8 +31,10 @@ class Previous:
     def note(self) -> str:
         """What the plan is worth, for the notes of the result."""
         if self.holds:
-            first = self.evaluation.objective
-            return f"The previous plan is still feasible, with {first.name} {first.value!r}."
+            problem, first = self.instance.problem, self.evaluation.objective
+            value = shown.brief(first.value, problem, first, self.evaluation.metrics)
+            label = shown.label_in(problem, first.name)
+            return f"The previous plan is still feasible, with {label} {value}."
         codes = ", ".join(dict.fromkeys(found.code for found in self.evaluation.violations))
         return f"The previous plan is no longer feasible ({codes})."
 

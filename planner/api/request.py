@@ -116,7 +116,7 @@ def find_method(problem: Problem, name: str) -> Method:
     raise refuse("method-unknown", message, suggest(name, known, "methods"), path="method")
 
 
-def check_options(method: Method, options: Mapping[str, Any]) -> None:
+def check_options(problem: Problem, method: Method, options: Mapping[str, Any]) -> None:
     """Refuse options that a method does not read, and a back end that it cannot use.
 
     Raises `InputError` (`option-unknown`), and what `check_backend` raises.
@@ -125,7 +125,11 @@ def check_options(method: Method, options: Mapping[str, Any]) -> None:
     if unknown:
         message = f"the method `{method.name}` has no option `{unknown[0]}`"
         known = ", ".join(f"`{name}`" for name in method.options) or "none"
-        raise _bad("option-unknown", message, f"Its options: {known}.", unknown[0])
+        fix = f"Its options: {known}."
+        methods: tuple[Method, ...] = problem.solver_room().METHODS
+        if owners := [f"`{each.name}`" for each in methods if unknown[0] in each.options]:
+            fix += f" To use `{unknown[0]}`, choose the method {' or '.join(owners)}."
+        raise _bad("option-unknown", message, fix, unknown[0])
     check_backend(method, options)
 
 

@@ -124,7 +124,7 @@ def solve_loaded(
     start = time.perf_counter() - (load or 0.0)
     problem = problem_of(instance)
     chosen, choice = picked or choose_method(problem, instance, method)
-    check_options(chosen, asked.options)
+    check_options(problem, chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
     notes = [choice] if choice is not None else []
     continues = method == AUTO and may_continue

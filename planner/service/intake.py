@@ -219,7 +219,8 @@ def _batch(
         options=body.options,
         progress=None,
     )
-    check_options(choose_method(get(instance.problem), instance, body.method)[0], body.options)
+    problem = get(instance.problem)
+    check_options(problem, choose_method(problem, instance, body.method)[0], body.options)
     task = Task(id=identity, changes=tuple(changes_of(body)), method=body.method, seed=body.seed)
     return Batch(instance.problem, (base,), asked.budget, asked.options, (task,))
 

@@ -1,5 +1,6 @@
 """Constraint programmes to CP-SAT."""
 
+import signal
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -164,8 +165,7 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
         "absolute_gap_limit": 0.0,
         "log_search_progress": True,
         "log_to_stdout": False,
-        # CP-SAT leaves Ctrl-C without a handler, and only the main thread can put one back.
-        "catch_sigint_signal": threading.current_thread() is threading.main_thread(),
+        "catch_sigint_signal": _gets_ctrl_c(),
     }
     if workers == 1:
         # A single worker proves assignments only with the full relaxation.
@@ -180,6 +180,13 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
                 setattr(parameters, name, value)
         except (AttributeError, TypeError) as error:
             raise BackendError(f"CP-SAT rejects the parameter {name} = {value!r}") from error
+
+
+def _gets_ctrl_c() -> bool:
+    """Return whether CP-SAT is to handle Ctrl-C, which a worker leaves to its parent."""
+    # CP-SAT leaves Ctrl-C without a handler, and only the main thread can put one back.
+    is_main = threading.current_thread() is threading.main_thread()
+    return is_main and signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
 
 
 def _outcome(response: Any, status: Status, relay: _Relay, ended: Outcome, run: Run) -> Outcome:
@@ -205,6 +212,8 @@ def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
     reason = run.stopping()
     if reason is not None:
         return reason
+    if not parameters.catch_sigint_signal:
+        return "time"  # It also gives up well before its limit if its steps are long.
     # CP-SAT leaves off a little before its limit, which may be shorter than that of the run.
     is_late = response.wall_time >= 0.9 * parameters.max_time_in_seconds - 0.05
     is_spent = response.deterministic_time >= 0.9 * parameters.max_deterministic_time

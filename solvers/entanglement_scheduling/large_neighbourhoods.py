@@ -23,11 +23,12 @@ from planner.solvers.entanglement_scheduling.insertion import Room, by_density, 
 from planner.solvers.entanglement_scheduling.model.jobs import Job, Jobs, jobs_of
 from planner.solvers.entanglement_scheduling.model.programme import Busy, Starts, build
 from planner.solvers.entanglement_scheduling.model.scarce_pools import Pool, scarce_pools
+from planner.solvers.entanglement_scheduling.sizes import ROUND
 
 SECONDS = 10.0
 """Longest search of one round."""
-FIRST, LEAST, MOST = 12, 6, 60
-"""Demands freed in the first round, and limits of later ones."""
+LEAST, MOST = 6, 60
+"""Limits of the number of demands freed in a round."""
 PATIENCE = 30
 """Rounds without a better schedule after which a run without a time limit ends."""
 INTERVALS = 100_000
@@ -66,7 +67,7 @@ class Search:
         self.jobs = jobs_of(view)
         self.room = Room(view)
         self.pools = scarce_pools(self.jobs)
-        self.size = FIRST
+        self.size = ROUND
         self.exhausted = False
         self.backends: dict[str, str] = {}
         self._rng = run.rng("lns")

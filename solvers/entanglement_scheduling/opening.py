@@ -22,7 +22,9 @@ REPETITION = 3e-5
 LEAST, MOST = 0.05, 0.3
 """Shares of a time limit that are kept back at least and at most."""
 SEARCH = 0.65
-"""Share of the time in which protocols are searched for; the rest is for inserting."""
+"""Share of the time in which protocols are searched for before the first insertion."""
+MARGIN = 3.0
+"""Time kept for the second insertion, in multiples of that of the first."""
 NOTE = "Demands are inserted greedily, one by one."
 
 
@@ -34,11 +36,14 @@ def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
     recheck = min(max(REPETITION * repetitions, LEAST * limit), MOST * limit)
     part = run.part(seconds=max(0.0, limit - recheck - run.elapsed()) if limit else None)
     complete = view.is_rigid or _search(view, part.part(SEARCH))
-    found = view if complete else view.as_searched()
-    starts = first_schedule(found, by_density(jobs_of(found).jobs), lambda: bool(part.stopping()))
-    answer = answer_for(found, starts, NOTHING, notes=(NOTE,))
-    if answer.plan is not None:
-        run.report("insertion", answer=answer)
+    begun = run.elapsed()
+    answer = _inserted(view if complete else view.as_searched(), part, run)
+    spare = (part.remaining() or 0.0) - MARGIN * (run.elapsed() - begun)
+    if not complete and spare > 0:
+        # Now that the time of inserting is known, the search gets the rest.
+        complete = _search(view, part.part(seconds=spare))
+        longer = _inserted(view if complete else view.as_searched(), part, run)
+        answer = answer if part.stopping() and not complete else longer
     if complete:
         return None
     known, wanted = len(view.known_offers), len(view.demands)
@@ -46,6 +51,15 @@ def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
+
+
+def _inserted(view: View, part: Run, run: Run) -> Answer:
+    """Return the demands that are inserted in the time of `part`; report them if all are tried."""
+    starts = first_schedule(view, by_density(jobs_of(view).jobs), part.stopping)
+    answer = answer_for(view, starts, NOTHING, notes=(NOTE,))
+    if answer.plan is not None and not (run.has_plan and part.stopping()):
+        run.report("insertion", answer=answer)
+    return answer
 
 
 def _search(view: View, run: Run) -> bool:

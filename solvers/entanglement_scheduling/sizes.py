@@ -13,6 +13,8 @@ FEW = 40_000
 """Intervals up to which the model with windows is the first choice."""
 CROWD, CROWDED = 25, 10_000
 """Demands, and their intervals, from which on a local search finds better plans than one model."""
+ROUND = 12
+"""Demands that the first round of the local search plans again."""
 PAIRS = 1_000_000
 """Most pairs of alternatives that are compared phase by phase."""
 _SEGMENTS = 12
@@ -84,11 +86,11 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 
 def has_many_demands(instance: EntanglementScheduling) -> bool:
     """Return whether a local search may improve on what one model has found."""
-    return len(instance.view.demands) >= CROWD
+    return len(instance.view.demands) > ROUND
 
 
 def _is_crowded(instance: EntanglementScheduling) -> bool:
-    is_large = has_many_demands(instance) and intervals(instance) >= CROWDED
+    is_large = len(instance.view.demands) >= CROWD and intervals(instance) >= CROWDED
     return is_large and holds_table(instance.view)
 
 

@@ -9,13 +9,14 @@ from planner.models.gossip_rates.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.evaluation.violations import busy_times
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.plan import RatesPlan
+from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
 from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import NO_LIMIT, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.durations import recheck_seconds
 from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import even_plan, forbidden, to_limits
+from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.refusals import left_out_note
 
 QUICK_EDGES, QUICK_NODES = 300, 200
@@ -31,17 +32,15 @@ def is_quick(instance: GossipRates) -> bool:
 def opening(instance: GossipRates, run: Run) -> Answer | None:
     """Report equal rates and the bound of distances; return them where no time is left for more.
 
-    What needs rounds or weights of any sign gets the bound alone; workers with clocks call all
-    their peers equally often.
+    Weights of any sign, and rounds with minimum rates, get the bound alone; workers with clocks
+    call all their peers equally often.
     """
     if (nothing := infeasible(instance)) is not None:
         return nothing
     view = instance.view
     proof = first_proof(view)
     answer = Answer(certificate=proof)
-    if not (view.is_matching or view.objective in NO_RATES):
-        plan = RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
-        plan = plan if view.clock is None else even_plan(view)
+    if (plan := _equal_plan(view)) is not None:
         notes = ("This is the initial plan: equal rates, without search.", *left_out_note(view))
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
@@ -53,6 +52,16 @@ def opening(instance: GossipRates, run: Run) -> Answer | None:
 
 
 NO_RATES = (*SYNCHRONOUS, "edge_selection")
+
+
+def _equal_plan(view: View) -> GossipPlan | None:
+    if view.objective in NO_RATES:
+        return None
+    if view.is_matching:
+        return None if view.least.any() else equal_rounds(view)
+    if view.clock is not None:
+        return even_plan(view)
+    return RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
 
 
 def equal_rates(view: View) -> FloatArray:

@@ -15,6 +15,11 @@ def test_unknown_option_is_2(planner, instance, method: str) -> None:
     assert known in done.stderr
 
 
+def test_option_of_another_method_names_it(planner, instance) -> None:
+    done = planner("solve", instance, "--option", "steps=3")
+    assert "To use `steps`, choose the method `stroll`." in " ".join(done.stderr.split())
+
+
 def test_comparison_gives_each_method_its_own(planner, instance) -> None:
     """An option that one of the methods knows goes to that one; one that none knows is refused."""
     words = ["compare", instance, "--methods", "sort,stroll", "--json"]

@@ -1,5 +1,6 @@
 """Constraint programmes to CP-SAT, and minimal conflicting sets."""
 
+import signal
 import subprocess
 import sys
 import threading
@@ -186,3 +187,15 @@ def test_series_still_work() -> None:
         "assert isinstance(series, pandas.Series)"
     )
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_giving_up_early_is_no_interrupt_where_ctrl_c_is_ignored() -> None:
+    """As in a worker. CP-SAT may end far before its time limit; here a conflict limit does that."""
+    options = {"max_number_of_conflicts": 10, "max_time_in_seconds": 100.0}
+    before = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        model = to_cpsat(market_split(6, 50))
+        outcome = solve_cpsat(model, run=Run(Budget(workers=1)), options=options)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert outcome.stopped_by == "time"

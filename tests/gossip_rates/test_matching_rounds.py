@@ -8,7 +8,10 @@ import pytest
 import planner as pl
 from planner.models.gossip_rates.evaluation.figures import matching_rates
 from planner.models.gossip_rates.proofs.check import check_certificate
+from planner.solvers.contract import Run
+from planner.solvers.gossip_rates.matchings import matching_rounds
 from planner.solvers.gossip_rates.matchings.odd_sets import violated_sets
+from planner.solvers.gossip_rates.matchings.peeling import peel
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 ROUNDS = {"budget": {"matching": True}, "objective": "fastest_mixing"}
@@ -116,3 +119,34 @@ def test_sets_are_found_where_free_time_is_only_rounding():
     assert sets
     inside = np.isin(view.ends, sets[0]).all(axis=1)
     assert used[inside].sum() > (len(sets[0]) - 1) / 2
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_peeling_a_bipartite_graph_takes_the_load_of_the_busiest_node(seed):
+    """König's theorem; greedy matchings also make up the rates, in at most twice that time."""
+    rng = np.random.default_rng(seed)
+    pairs = [
+        (a, b) for a in range(4) for b in range(4, 9) if a == 0 or b == 4 or rng.random() < 0.6
+    ]
+    view = pl.load(graph(pairs, 9, **ROUNDS)).view
+    used = rng.random(view.edges)
+    busiest = max(used[(view.ends == node).any(axis=1)].sum() for node in range(9))
+    for run, most in ((Run(), 1 + 1e-6), (None, 2)):
+        served = np.zeros(view.edges)
+        found = peel(view, used, rng, run)
+        for matching, share in zip(*found, strict=True):
+            assert len(set(view.ends[matching].ravel())) == 2 * len(matching)
+            served[matching] += share
+        assert served == pytest.approx(used)
+        assert busiest * (1 - 1e-9) <= sum(found.shares) <= busiest * most
+
+
+def test_a_stop_before_the_decomposition_keeps_most_of_the_rates():
+    """Greedy matchings take over, and the plan is still better than equal rates."""
+    pairs = nx.random_geometric_graph(24, 0.4, seed=1).edges
+    instance = pl.load(graph(pairs, 24, **ROUNDS))
+    run = Run(listener=lambda progress, _: progress.phase == "matchings" and run.stop())
+    answer = matching_rounds.solve(instance, run)
+    result = pl.evaluate(instance, answer.plan)
+    assert (answer.stopped_by, result.violations) == ("interrupt", ())
+    assert result.value > max(0.75 * answer.certificate.value, pl.solve(instance, "uniform").value)

@@ -9,10 +9,17 @@ from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
+from planner.solvers.gossip_rates.matchings.peeling import heaviest, node_loads, peel
 
 MOST_ROUNDS = 2_000
 CLOSE = 1e-9
 """How much longer than its share a round may last before another matching is sought."""
+
+PEEL_EVERY = 20
+"""Generated columns after which a whole decomposition is added. Single columns gain little on large
+networks, but only they prove that the total is the least."""
+POLISHED = 1e-6
+"""Excess of the total share over 1 up to which it counts as rounding."""
 
 MOST_ENTRIES = 60_000
 """Entries of a table of edges by matchings up to which it is solved with all matchings known."""
@@ -20,26 +27,39 @@ FIRM = 1e4
 """Weight of what must not be missed."""
 
 
-def rounds(view: View, used: FloatArray, run: Run) -> MatchingPlan:
+def rounds(view: View, used: FloatArray, run: Run, enough: float = 0.0) -> MatchingPlan:
     """Return matchings whose shares come to `used`, the exchanges per round of each edge.
 
-    The least total share is the fractional chromatic index of `used`, which rounding, or odd sets
-    that are not known, may leave above 1.
+    The search ends at a total share of `enough`, or at the least one: the fractional chromatic
+    index of `used`. Rounding, odd sets that are not known, or a stop may leave the total above 1.
     """
     place = np.flatnonzero(used > 0)
-    # Single edges make sure that there is a solution.
-    colours = [*(np.array([edge]) for edge in place.tolist()), *_greedy(view, place, used)]
-    share = np.zeros(0)
-    for _ in range(MOST_ROUNDS):
-        share, price = _shares(colours, place, used[place], run)
+    rng = run.rng("rounds")
+    first = peel(view, used, rng, None)
+    colours = [*(np.array([edge]) for edge in place.tolist()), *first.matchings]
+    share = np.append(np.zeros(len(place)), first.shares)
+    enough = max(enough, float(node_loads(view, used).max()))
+    for turn in range(MOST_ROUNDS):
+        if share.sum() <= enough * (1 + CLOSE) or run.stopping() is not None:
+            break
+        if turn % PEEL_EVERY == 0:
+            more = peel(view, used, rng, run)
+            if sum(more.shares) < share.sum():
+                share = np.append(np.zeros(len(colours)), more.shares)
+            colours += more.matchings
+        if (solved := _shares(colours, place, used[place], run)) is None:
+            break
+        share, price = solved
         weight = np.zeros(view.edges)
         weight[place] = price
         best = heaviest(view, weight)
-        if weight[best].sum() <= 1 + CLOSE or run.stopping() is not None:
+        if weight[best].sum() <= 1 + CLOSE:
             break
         colours.append(best)
+    share = np.pad(share, (0, len(colours) - len(share)))
     least = (view.least * view.duration)[place]
-    share = _polished(colours, share, place, used[place], least)
+    if share.sum() <= 1 + POLISHED:
+        share = _polished(colours, share, place, used[place], least)
     # Rounding must not leave an edge short: the colours begin with the single edges.
     short = least - _table(colours, place) @ share
     share[: len(place)] += np.maximum(short, 0.0)
@@ -94,51 +114,18 @@ def _polished(
     return found
 
 
-def heaviest(view: View, weight: FloatArray) -> IntArray:
-    """Return the edges of a matching of the largest weight."""
-    import networkx as nx
-
-    graph, number = nx.Graph(), {}
-    for edge in np.flatnonzero(weight > 0).tolist():
-        i, j = view.ends[edge].tolist()
-        graph.add_edge(i, j, weight=float(weight[edge]))
-        number[i, j] = edge
-    pairs = nx.max_weight_matching(graph)
-    return np.array(sorted(number[min(pair), max(pair)] for pair in pairs), dtype=np.int64)
-
-
-def _greedy(view: View, place: IntArray, used: FloatArray) -> list[IntArray]:
-    """Return matchings that together cover every edge, busiest edges first."""
-    left: list[int] = place[np.argsort(-used[place], kind="stable")].tolist()
-    found = []
-    while left:
-        busy: set[int] = set()
-        chosen: list[int] = []
-        rest: list[int] = []
-        for edge in left:
-            ends = set(view.ends[edge].tolist())
-            if busy & ends:
-                rest.append(edge)
-            else:
-                chosen.append(edge)
-                busy |= ends
-        found.append(np.array(sorted(chosen), dtype=np.int64))
-        left = rest
-    return found
-
-
 def _shares(
     colours: list[IntArray], place: IntArray, used: FloatArray, run: Run
-) -> tuple[FloatArray, FloatArray]:
-    """Return the least shares of known matchings that make up the rates, and each edge's price."""
+) -> tuple[FloatArray, FloatArray] | None:
+    """Return the least shares of known matchings that make up the rates, and each edge's price.
+
+    `None` if the solver was stopped.
+    """
     count, table = len(colours), _table(colours, place)
     limits = (np.zeros(count), np.full(count, np.inf))
     found = solve_lp(np.ones(count), table, used, used, *limits, run=run.part())
     if found.values is None or found.duals is None:
-        # Single edges, one after the other, always make up the rates.
-        single = np.zeros(count)
-        single[: len(place)] = used
-        return single, np.zeros(len(place))
+        return None
     return np.maximum(found.values, 0.0), found.duals
 
 

@@ -7,16 +7,19 @@ left. Then maximum-weight matchings are generated until their shares come to the
 from dataclasses import replace
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.evaluation.figures import matching_rates
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import limit_rows
 from planner.solvers.gossip_rates.matchings.decomposition import blended, rounds
+from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.matchings.odd_sets import violated_sets
 from planner.solvers.gossip_rates.newton import newton
 from planner.solvers.gossip_rates.newton.programmes import scaled
@@ -25,8 +28,10 @@ MOST_EDGES = 1_000
 MOST_NODES = 120
 MOST_SETS = 200
 """Odd sets after which the rates are taken as they are."""
-TINY = 1e-9
-"""Share of the largest rate below which an edge is left out of the rounds."""
+DUST = (1e-6, 1e-9)
+"""Shares of the largest rate below which an edge is left out of the rounds, the larger if that
+costs less than `HARMLESS` of the algebraic connectivity."""
+HARMLESS = 1e-7
 
 ROUNDING = 1e-10
 """Excess over a limit that is left alone."""
@@ -47,6 +52,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     if (nothing := infeasible(instance)) is not None:
         return nothing
+    if not (run.has_plan or view.least.any()):
+        run.report("first plan", answer=Answer(plan=equal_rounds(view)))
     sets: tuple[IntArray, ...] = ()
     while True:
         model = scaled(view, sets)
@@ -63,7 +70,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         if not more or run.stopping() is not None:
             break
         sets = (*sets, *more)
-    plan = _within(view, rounds(view, used, run), run)
+    plan = _within(view, rounds(view, used, run, enough=1.0), run)
     answer = Answer(plan=plan, certificate=found.proof, stopped_by=run.stopping())
     count = f"{len(plan.share)} matchings; {len(sets)} odd sets were needed."
     return replace(answer, notes=(count,))
@@ -99,5 +106,13 @@ def _loads(view: View, plan: MatchingPlan) -> FloatArray:
 def _used(view: View, rate: FloatArray) -> FloatArray:
     """Return the exchanges per round, rates that are only rounding left out."""
     used = rate * view.duration
-    used[(used < TINY * used.max()) & (view.least <= 0)] = 0.0
-    return np.asarray(used)
+    coarse, fine = ((used >= share * used.max()) | (view.least > 0) for share in DUST)
+    if (coarse != fine).any():
+        with_dust, without = (_connectivity(view, rate, kept) for kept in (fine, coarse))
+        if without >= with_dust * (1 - HARMLESS):
+            return np.asarray(used * coarse)
+    return np.asarray(used * fine)
+
+
+def _connectivity(view: View, rate: FloatArray, kept: NDArray[np.bool_]) -> float:
+    return float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, rate * kept))[1])

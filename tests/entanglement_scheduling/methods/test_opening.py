@@ -38,6 +38,7 @@ def test_plan_of_what_is_known_in_time(instance, monkeypatch):
     """Demands whose protocols were not found in time are left out, and the check needs none."""
     instance.view.offers_to(1)
     monkeypatch.setattr("planner.solvers.entanglement_scheduling.opening.SEARCH", 0.0)
+    monkeypatch.setattr("planner.solvers.entanglement_scheduling.opening.MARGIN", 1e12)
     answer = opening(instance, Run(Budget(time_limit=60)))
     assert answer is not None
     assert answer.stopped_by == "time"
@@ -46,6 +47,13 @@ def test_plan_of_what_is_known_in_time(instance, monkeypatch):
     assert found.violations == ()
     assert found.metrics["demands"] == ["demand1"]
     assert instance.view.known_offers.keys() == {1}
+
+
+def test_the_search_goes_on_after_the_first_insertion(instance, monkeypatch):
+    monkeypatch.setattr("planner.solvers.entanglement_scheduling.opening.SEARCH", 0.0)
+    run = Run(Budget(time_limit=60))
+    assert opening(instance, run) is None
+    assert len(run.incumbent.plan.demand) == 3
 
 
 def test_time_is_kept_back_for_the_check(instance):
