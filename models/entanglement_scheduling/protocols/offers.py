@@ -128,10 +128,11 @@ def _protocols_on(
         quality = assess(own, protocol, 0, chain.hops)
         if not isinstance(quality, Quality):
             continue
-        shape = shape_of(own, protocol, 0, chain.hops)
         value = quality.decohered if enforce == "decohered" else quality.fidelity
-        fits = bool((most_used(shape, len(capacity)) <= capacity).all())
-        if fits and reaches(value, min_fidelity):
+        if not reaches(value, min_fidelity):
+            continue
+        shape = shape_of(own, protocol, 0, chain.hops)
+        if (most_used(shape, len(capacity)) <= capacity).all():
             kept.append(_ChainOffer(protocol, shape, quality, scheme))
     return tuple(kept)
 

@@ -1,7 +1,7 @@
 """Trees of generations, swaps and distillations on a path: what is done, before where and when."""
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 Kind = Literal["link", "swap", "distil"]
 Scheme = Literal["bbpssw", "dejmps", "epl"]
@@ -29,8 +29,7 @@ class Tree:
     """Of a distillation."""
 
 
-@dataclass(frozen=True, slots=True)
-class Task:
+class Task(NamedTuple):
     """One operation of a tree that was laid on a path, with its ends as places of nodes on it."""
 
     kind: Kind

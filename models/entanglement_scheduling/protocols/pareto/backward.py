@@ -4,10 +4,10 @@ Going backwards, when a generation is placed it is known until when each of its 
 Time is counted here in slots before the end of the protocol.
 """
 
-from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from planner.models.entanglement_scheduling.protocols.chain import Chain, Placing
+from planner.models.entanglement_scheduling.protocols.time_limit import check_patience
 from planner.models.entanglement_scheduling.protocols.tree import Task, Tree, lay_out
 
 Order = Literal["short", "long", "left", "right"]
@@ -22,8 +22,7 @@ MOST_TASKS = 150
 """Operations of a tree that is mapped at all; it is walked by recursion."""
 
 
-@dataclass(frozen=True, slots=True)
-class Use:
+class Use(NamedTuple):
     """When the half of a pair is used."""
 
     free: int
@@ -32,8 +31,10 @@ class Use:
     """Slot before the end at which it must be ready: the start of what acts on it next."""
 
 
-def place_backward(chain: Chain, tree: Tree, order: Order, *, store: bool) -> Placing | None:
-    """Return the operations of a tree on slots, `None` where it is too large to try.
+def place_backward(chain: Chain, tree: Tree) -> list[Placing]:
+    """Return the operations of a tree on slots, once for each order of its inputs that fits.
+
+    Halves go to storage where there is room; if no order fits then, only those that have to wait.
 
     Parameters
     ----------
@@ -41,21 +42,22 @@ def place_backward(chain: Chain, tree: Tree, order: Order, *, store: bool) -> Pl
         The part of a network that the tree is laid on.
     tree
         What to map.
-    order
-        Which of two inputs comes last in time.
-    store
-        Whether halves go to storage where there is room; otherwise only those that have to wait.
 
     """
     tasks = lay_out(tree)
     if len(tasks) > MOST_TASKS:
-        return None
-    return _Backward(chain, tasks, order, store=store).run()
+        return []
+    orders = _distinct_orders(tasks)
+    for store in (True, False):
+        check_patience()
+        placings = [_Backward(chain, tasks, order, store=store).run() for order in orders]
+        if found := [placing for placing in placings if placing is not None]:
+            return found
+    return []
 
 
-def distinct_orders(tree: Tree) -> list[Order]:
+def _distinct_orders(tasks: list[Task]) -> list[Order]:
     """Return `ORDERS` without those that arrange all inputs of a tree as an earlier one does."""
-    tasks = lay_out(tree)
     pairs = [_inputs(tasks, task) for task in tasks if task.kind != "link"]
     found: dict[tuple[bool, ...], Order] = {}
     for order in ORDERS:
@@ -86,9 +88,11 @@ def _comes_last(tasks: list[Task], order: Order, first: int, second: int) -> boo
 
 
 def _stacked(spans: list[tuple[int, int]], most: int) -> list[tuple[int, int]]:
-    """Return the intervals in which at least so many of some half-open ones meet."""
+    """Return, in order, where `most` half-open intervals meet; more of them never do."""
     if len(spans) < most:
         return []
+    if most == 1:
+        return sorted(spans)
     found, level, since = list[tuple[int, int]](), 0, 0
     for slot, step in sorted([(a, 1) for a, _ in spans] + [(b, -1) for _, b in spans]):
         level += step
@@ -110,8 +114,10 @@ class _Backward:
         ]
         self.used: list[list[tuple[int, int]]] = [[] for _ in self.capacity]
         """Per pool, the slots before the end that were taken, in the order of `taken`."""
-        self.taken: list[int] = []
-        """Pools of what was taken, in order, to be given back."""
+        self.full: list[list[tuple[int, int]]] = [[] for _ in self.capacity]
+        """Per pool, the intervals in which all its qubits are taken, in ascending order."""
+        self.taken: list[tuple[int, list[tuple[int, int]]]] = []
+        """Pools of what was taken, in order, and where they were full before; to be given back."""
         self.at = [0] * len(tasks)
         """Slot before the end at which each task ends."""
         self.stored = [(True, True)] * len(tasks)
@@ -210,6 +216,7 @@ class _Backward:
             if self.place_both((first, left, inner), (second, inner, right)):
                 return True
             until += 1
+            self.give_up_if_blocked(task, (left, right), until + duration)
         return False
 
     def place_distil(self, number: int, left: Use, right: Use) -> bool:
@@ -224,7 +231,19 @@ class _Backward:
             if self.place_both((first, *kept), (second, spent, spent)):
                 return True
             until += 1
+            self.give_up_if_blocked(task, (left, right), until + duration)
         return False
+
+    def give_up_if_blocked(self, task: Task, uses: tuple[Use, Use], start: int) -> None:
+        """Spend all trials if a task can start neither at slot `start` nor further back.
+
+        Each half of its pair is held in one pool from before its start until the use. Moving the
+        task back only lengthens that time, so its retries would use up the trials in vain.
+        """
+        for node, use in zip((task.begin, task.end), uses, strict=True):
+            pools = [pool for pool in (2 * node, 2 * node + 1) if self.capacity[pool]]
+            if all(self.full_from(pool, use.free) <= start for pool in pools):
+                self.trials = 0
 
     def place_both(self, first: tuple[int, Use, Use], second: tuple[int, Use, Use]) -> bool:
         """Place two inputs, the one that is to come last in time before the other."""
@@ -238,34 +257,28 @@ class _Backward:
 
     def full_from(self, pool: int, begin: int) -> int:
         """Return the first slot from `begin` back in which a pool is full; far back if none is."""
-        used, most = self.used[pool], self.capacity[pool]
-        if len(used) < most:
-            return FAR
-        spans = [(a if a > begin else begin, b) for a, b in used if b > begin]
-        if most > 1:
-            spans = _stacked(spans, most)
-        return min(spans)[0] if spans else FAR
+        for first, end in self.full[pool]:
+            if end > begin:
+                return first if first > begin else begin
+        return FAR
 
     def clash(self, pool: int, begin: int, end: int) -> int:
         """Return the slot furthest back, of some, in which a pool is full; -1 if none is."""
-        used, most = self.used[pool], self.capacity[pool]
-        if len(used) < most:
-            return -1
-        ends = [b for a, b in used if a < end and b > begin]
-        if len(ends) < most:
-            return -1
-        if most > 1:
-            spans = _stacked([each for each in used if each[0] < end and each[1] > begin], most)
-            ends = [b for a, b in spans if a < end and b > begin]
-        return min(max(ends), end) - 1 if ends else -1
+        for first, after in reversed(self.full[pool]):
+            if first < end:
+                return min(after, end) - 1 if after > begin else -1
+        return -1
 
     def take(self, pool: int, begin: int, end: int) -> None:
+        self.taken.append((pool, self.full[pool]))
         self.used[pool].append((begin, end))
-        self.taken.append(pool)
+        self.full[pool] = _stacked(self.used[pool], self.capacity[pool])
 
     def give_back(self, mark: int) -> None:
         while len(self.taken) > mark:
-            self.used[self.taken.pop()].pop()
+            pool, full = self.taken.pop()
+            self.used[pool].pop()
+            self.full[pool] = full
 
     def pulled_back(self) -> list[int]:
         """Return starts, counted from the end (negative), of swaps and distillations at once.

@@ -2,9 +2,9 @@
 
 A dynamic programme over the parts of the chain keeps the ways that none beats in fidelity and load
 of the busiest node, or in fidelity and time of generation; parts are joined by swaps and improved
-by distilling. What it finds for the whole chain is mapped to slots and judged. Without distillation
-the fastest protocol is found exactly besides; where swaps alone do not reach the fidelity, the tree
-of the published search is one more candidate.
+by distilling. What it finds for the whole chain is mapped to slots. Without distillation the
+fastest protocol is found exactly besides; where swaps alone do not reach the fidelity, the tree of
+the published search is one more candidate.
 """
 
 from contextlib import suppress
@@ -14,11 +14,8 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.protocols.chain import Chain, network_of
-from planner.models.entanglement_scheduling.protocols.pareto.backward import (
-    distinct_orders,
-    place_backward,
-)
+from planner.models.entanglement_scheduling.protocols.chain import Chain
+from planner.models.entanglement_scheduling.protocols.pareto.backward import place_backward
 from planner.models.entanglement_scheduling.protocols.pareto.swap_chain import (
     place_swap_chain,
     swap_chain,
@@ -31,7 +28,6 @@ from planner.models.entanglement_scheduling.protocols.pareto.ways import (
     joined,
     stacked,
 )
-from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.published.mapping import (
     Unmappable,
     map_tree,
@@ -41,7 +37,6 @@ from planner.models.entanglement_scheduling.protocols.published.search import (
     MIN_RATE,
     published_tree,
 )
-from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
 from planner.models.entanglement_scheduling.protocols.time_limit import check_patience
 from planner.models.entanglement_scheduling.protocols.tree import Scheme, Tree
 from planner.models.entanglement_scheduling.protocols.validity import length_of
@@ -57,7 +52,9 @@ MARGINS = (0.0, 0.01, 0.02, 0.04, 0.07, 0.1, 0.15, 0.2)
 def pareto_on(
     chain: Chain, min_fidelity: float, distillation: tuple[Scheme, ...], enforce: str
 ) -> list[Protocol]:
-    """Return protocols of a chain, in its own network, that keep a fidelity.
+    """Return protocols of a chain, in its own network, that may keep a fidelity.
+
+    They are chosen by their fidelity without waiting; the caller assesses what they deliver.
 
     Parameters
     ----------
@@ -86,7 +83,7 @@ def pareto_on(
         tree = published_tree(chain, min_fidelity, MIN_RATE)
         protocol = None if tree is None else _mapped(chain, tree)
         found += [] if protocol is None else [protocol]
-    return [each for each in dict.fromkeys(found) if _keeps(chain, each, min_fidelity, enforce)]
+    return list(dict.fromkeys(found))
 
 
 @lru_cache(maxsize=4096)
@@ -161,21 +158,8 @@ def _front(labels: Labels, order: IntArray) -> list[int]:
 @lru_cache(maxsize=65536)
 def _mapped(chain: Chain, tree: Tree) -> Protocol | None:
     """Return the shortest protocol that the mappings make of a tree, `None` if none fits."""
-    found: list[Protocol] = []
-    orders = distinct_orders(tree)
-    for store in (True, False):
-        check_patience()
-        placings = [place_backward(chain, tree, order, store=store) for order in orders]
-        found += [placing.protocol for placing in placings if placing is not None]
-        if found:
-            break
+    check_patience()
+    found = [placing.protocol for placing in place_backward(chain, tree)]
     with suppress(Unmappable):
         found.append(protocol_of(chain, map_tree(chain, tree)))
     return min(found, key=length_of, default=None)
-
-
-def _keeps(chain: Chain, protocol: Protocol, min_fidelity: float, enforce: str) -> bool:
-    quality = assess(network_of(chain), protocol, 0, chain.hops)
-    if not isinstance(quality, Quality):
-        return False
-    return reaches(quality.decohered if enforce == "decohered" else quality.fidelity, min_fidelity)

@@ -5,11 +5,12 @@ name there is entanglement swap scheme search.
 """
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 
 from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.link_settings import Setting
+from planner.models.entanglement_scheduling.network import Physics
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.chain import Chain
@@ -38,6 +39,8 @@ MOST_LEVELS = 8
 """Levels of nested distillation of one link, each of which doubles its generations."""
 MAPPED_CANDIDATES = 5
 """Candidates over two links that are mapped before the fastest is chosen."""
+KEPT_TREES = 16_384
+"""Trees of each kind that later searches can reuse."""
 
 
 @lru_cache(maxsize=1024)
@@ -69,33 +72,14 @@ def published_tree(chain: Chain, min_fidelity: float, min_rate: float) -> Tree |
 
     Its work doubles with every link and target; after `MOST_PARTS` parts it is given up.
     """
-    room = tuple(
-        _Room(communication, storage)
-        for communication, storage in zip(chain.communication, chain.storage, strict=True)
-    )
     try:
-        return _Search(chain).find(0, chain.hops, room, min_fidelity, min_rate)
+        return _Search(chain).find(0, chain.hops, chain.storage, min_fidelity, min_rate)
     except SpentError:
         return None
 
 
-@dataclass(frozen=True, slots=True)
-class _Room:
-    """What the search may still use at a node."""
-
-    communication: int
-    storage: int
-
-    @property
-    def total(self) -> int:
-        return self.communication + self.storage
-
-    def less(self) -> "_Room":
-        return _Room(self.communication, self.storage - 1)
-
-
-_Rooms = tuple[_Room, ...]
-"""Per node of the whole chain."""
+_Rooms = tuple[int, ...]
+"""Storage qubits that the search may still use, per node of the whole chain."""
 
 
 class _Search:
@@ -107,8 +91,6 @@ class _Search:
         self.kind = tuple(kinds[settings] for settings in chain.settings)
         """Per link, a number that equal links share."""
         self.known: dict[tuple[object, ...], Tree | None] = {}
-        self.made: dict[tuple[object, ...], Tree] = {}
-        """Trees by how they are made: other targets come to the same ones again and again."""
 
     def find(self, begin: int, end: int, room: _Rooms, fidelity: float, rate: float) -> Tree | None:
         """Return the fastest tree found for the links from node `begin` to node `end`."""
@@ -142,7 +124,8 @@ class _Search:
             else:
                 low += 1
         best = _last_fastest(found)
-        return None if best is None else self.mapped(begin, best)
+        # Over two links, `split` has mapped its candidates already.
+        return best if best is None or end - begin == 2 else self.mapped(begin, best)
 
     def split(
         self, begin: int, pivot: int, end: int, room: _Rooms, fidelity: float, rate: float
@@ -155,9 +138,9 @@ class _Search:
             spread = at_pivot
             side_rate = rate
             if rounds:
-                side_rate = rate * (rounds + 1) / at_pivot[pivot].communication / 2
+                side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
                 spread = _without(_without(at_pivot, begin), end)
-            if min(spread[begin].storage, spread[end].storage) < 0:
+            if min(spread[begin], spread[end]) < 0:
                 return None, 0.0, 0.0
             if end - begin > 2 and self.is_slower(begin, pivot, end, rounds, found):
                 break
@@ -165,7 +148,7 @@ class _Search:
             left = self.find(begin, pivot, spread, side, side_rate)
             right = self.find(pivot, end, spread, side, side_rate)
             if left is not None and right is not None:
-                tree = self.joined(left, right, rounds)
+                tree = _joined(self.chain.physics, left, right, rounds)
                 found.append((tree, left.rate, right.rate))
             rounds += 1
         if end - begin == 2:
@@ -198,43 +181,18 @@ class _Search:
         slots = max(min(setting.slots for setting in settings) for settings in links)
         return 1.0 / ((slots + self.chain.physics.swap_slots) * self.chain.physics.slot)
 
-    def joined(self, left: Tree, right: Tree, rounds: int) -> Tree:
-        """Return a tree that swaps two and distils that with `rounds` more of its kind."""
-        key = "joined", left, right, rounds
-        if key not in self.made:
-            self.made[key] = self.pumped(_joined(self.chain, left, right), rounds)
-        return self.made[key]
-
-    def pumped(self, pair: Tree, rounds: int) -> Tree:
-        """Return a tree that distils a pair with `rounds` more of its kind, one by one."""
-        tree = pair
-        for count in range(rounds):
-            tree = _distilled(self.chain, tree, pair, pair.rate / (count + 2))
-        return tree
-
     def mapped(self, begin: int, tree: Tree) -> Tree:
-        """Return a tree with the rate that its mapping reaches."""
-        end = begin + tree.hops
-        nodes = slice(begin, end + 1)
-        lines = self.chain.communication[nodes], self.chain.storage[nodes]
-        key = "mapped", tree, self.kind[begin:end], lines
-        if key not in self.made:
-            check_patience()
-            try:
-                slots = latency(map_tree(self.chain.part(begin, end), tree))
-                rate = 1.0 / (slots * self.chain.physics.slot)
-            except Unmappable:
-                rate = 0.0
-            self.made[key] = replace(tree, rate=rate)
-        return self.made[key]
+        """Return a tree from node `begin` on, with the rate that its mapping reaches."""
+        return _mapped(self.chain.part(begin, begin + tree.hops), tree)
 
     def find_link(
         self, begin: int, end: int, room: _Rooms, fidelity: float, rate: float
     ) -> Tree | None:
         """Return the fastest way to a pair over one link: plain, pumped or nested."""
         settings = self.chain.settings[begin]
-        total = min(room[begin].total, room[end].total)
-        lines = min(room[begin].communication, room[end].communication)
+        communication = self.chain.communication
+        total = min(communication[begin] + room[begin], communication[end] + room[end])
+        lines = min(communication[begin], communication[end])
         if total < 1:
             return None
         usable = [(i, setting) for i, setting in enumerate(settings) if setting.rate >= rate]
@@ -263,15 +221,7 @@ class _Search:
         rounds = pump_rounds(setting.fidelity, fidelity)
         if rounds is None:
             return None
-        key = "pumped", place, setting, lines, rounds
-        if key not in self.made:
-            made = math.ceil(rounds / lines) / setting.rate
-            rate = 1.0 / (made + rounds * self.chain.physics.distil_slots * self.chain.physics.slot)
-            pair = tree = _raw(place, setting)
-            for _ in range(rounds):
-                tree = _distilled(self.chain, tree, pair, rate)
-            self.made[key] = tree
-        return self.made[key]
+        return _pumped_link(self.chain.physics, place, setting, lines, rounds)
 
     def nest_link(
         self, place: int, setting: Setting, lines: int, total: int, fidelity: float
@@ -279,14 +229,7 @@ class _Search:
         levels = nest_levels(setting.fidelity, fidelity, min(total - 1, MOST_LEVELS))
         if levels is None:
             return None
-        key = "nested", place, setting, lines, total, levels
-        if key not in self.made:
-            tree = _raw(place, setting)
-            for _ in range(levels):
-                tree = _distilled(self.chain, tree, tree, setting.rate)
-            rate = setting.rate / generation_rounds(2**levels, lines, total)
-            self.made[key] = replace(tree, rate=rate)
-        return self.made[key]
+        return _nested_link(self.chain.physics, place, setting, lines, total, levels)
 
 
 def _fastest(tree: Tree) -> tuple[float, float]:
@@ -299,17 +242,65 @@ def _last_fastest(trees: list[Tree]) -> Tree | None:
 
 
 def _without(room: _Rooms, node: int) -> _Rooms:
-    return (*room[:node], room[node].less(), *room[node + 1 :])
+    return (*room[:node], room[node] - 1, *room[node + 1 :])
 
 
+# Other targets, and other chains with equal parts, come to the same trees again and again. Trees
+# are compared by identity, so each is built once: then it is also mapped only once.
+
+
+@lru_cache(maxsize=KEPT_TREES)
+def _mapped(part: Chain, tree: Tree) -> Tree:
+    """Return a tree with the rate that its mapping to a part of a chain reaches."""
+    check_patience()
+    try:
+        rate = 1.0 / (latency(map_tree(part, tree)) * part.physics.slot)
+    except Unmappable:
+        rate = 0.0
+    return replace(tree, rate=rate)
+
+
+@lru_cache(maxsize=KEPT_TREES)
 def _raw(place: int, setting: Setting) -> Tree:
     return Tree("link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=place)
 
 
-def _joined(chain: Chain, left: Tree, right: Tree) -> Tree:
+@lru_cache(maxsize=KEPT_TREES)
+def _pumped_link(times: Physics, place: int, setting: Setting, lines: int, rounds: int) -> Tree:
+    """Return the tree that distils a fresh pair with `rounds` more, one by one."""
+    made = math.ceil(rounds / lines) / setting.rate
+    rate = 1.0 / (made + rounds * times.distil_slots * times.slot)
+    pair = tree = _raw(place, setting)
+    for _ in range(rounds):
+        tree = _distilled(times, tree, pair, rate)
+    return tree
+
+
+@lru_cache(maxsize=KEPT_TREES)
+def _nested_link(
+    times: Physics, place: int, setting: Setting, lines: int, total: int, levels: int
+) -> Tree:
+    """Return the tree that distils equal pairs, from fresh ones on, over `levels` levels."""
+    tree = _raw(place, setting)
+    for _ in range(levels):
+        tree = _distilled(times, tree, tree, setting.rate)
+    return replace(tree, rate=setting.rate / generation_rounds(2**levels, lines, total))
+
+
+@lru_cache(maxsize=KEPT_TREES)
+def _joined(times: Physics, left: Tree, right: Tree, rounds: int) -> Tree:
+    """Return the tree that swaps two and distils that with `rounds` more of its kind."""
+    if rounds == 0:
+        return _swapped(times, left, right)
+    pair = _joined(times, left, right, 0)
+    so_far = _joined(times, left, right, rounds - 1)
+    return _distilled(times, so_far, pair, pair.rate / (rounds + 1))
+
+
+def _swapped(times: Physics, left: Tree, right: Tree) -> Tree:
     """Return the tree that swaps two, the slower one first."""
     inputs = sorted(((left, 0), (right, left.hops)), key=lambda item: item[0].rate)
-    time = chain.physics.swap_slots * chain.physics.slot
+    time = times.swap_slots * times.slot
     return Tree(
         "swap",
         left.hops + right.hops,
@@ -320,11 +311,11 @@ def _joined(chain: Chain, left: Tree, right: Tree) -> Tree:
     )
 
 
-def _distilled(chain: Chain, first: Tree, second: Tree, rate: float) -> Tree:
+def _distilled(times: Physics, first: Tree, second: Tree, rate: float) -> Tree:
     """Return the tree that distils two, the slower one first."""
     inputs = sorted(((first, 0), (second, 0)), key=lambda item: item[0].rate)
     state, _ = physics.bbpssw(physics.werner(first.fidelity), physics.werner(second.fidelity))
-    time = chain.physics.distil_slots * chain.physics.slot
+    time = times.distil_slots * times.slot
     return Tree(
         "distil",
         first.hops,
