@@ -135,9 +135,10 @@ class _Search:
         self._offer(start := hashed(self.routes, self.dealt, self.rng))
         if self.is_open:
             least = best_simple_proof(replace(self.view, splitting="whole"), self.step).value
-            is_whole = self.view.splitting == "whole"
+            # Pins often put this bound out of reach, so the slower swaps wait for that of the LP.
+            swaps = self.view.splitting == "whole" and self.view.pins is None
             time = max(least, self.goal)
-            self._offer(relieve(self.routes, start, time, self.run, whole=is_whole))
+            self._offer(relieve(self.routes, start, time, self.run, whole=swaps))
         self.uncut = self.poured = self.best
 
     def cut(self) -> None:

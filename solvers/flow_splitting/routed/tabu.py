@@ -20,8 +20,12 @@ NEUTRAL = 1e-7
 """Share of the cost by which a move of whole flows may raise it: more than what breaks ties."""
 TABU = 4
 """A part that was moved rests for up to so many moves."""
-AIMS = (1.0, 0.3, 0.05)
+AIMS = (1.0, 0.1)
 """Shares of the gap that `balance` tries to close in one search."""
+CROWDED = 6
+"""Parts on a late link from which two swaps at once are tried first."""
+STUCK = 3
+"""Steps without a move of whole flows after which the least harmful one is made."""
 
 
 def balance(routes: Routes, parts: Routed, floor: float, run: Run) -> Iterator[Routed]:
@@ -31,12 +35,17 @@ def balance(routes: Routes, parts: Routed, floor: float, run: Run) -> Iterator[R
     lowering the highest. So the later searches aim closer to the best time found.
     """
     time = routes.time(parts)
+    # The least time that a move or a swap takes off a link.
+    least_size = np.diff(np.unique(parts.size), prepend=0.0).min(initial=np.inf)
+    grain = least_size / max(tier.max() for tier in routes.tiers)
     for aim in AIMS:
         while time > floor * FITS and run.stopping() is None:
-            target = time - aim * (time - floor)
-            found = relieve(routes, parts, target, run, whole=True)
+            gain = aim * (time - floor)
+            found = relieve(routes, parts, time - gain, run, whole=True)
             reached = routes.time(found)
             if reached * FITS >= time:
+                if gain <= grain * FITS:
+                    return  # A closer aim would ask for the same placements.
                 break
             parts = found
             time = reached
@@ -65,16 +74,17 @@ def relieve(
         No two parts of a flow come to share a path. The parts must be sorted by flow.
     whole
         The parts are unsplittable flows. Each may also swap routes with a smaller one, and takes
-        no route on which it alone is late. Where every move harms, none is made, and the weight of
-        the late link rises instead.
+        no route on which it alone is late. Where every move harms, the weight of the late link
+        rises, and a move is made only after `STUCK` such steps.
     """
     state, rng = _Placement(routes, parts, time), run.rng("relieve")
     flow, route, use = parts.flow, state.route, state.use
     rests = np.zeros(len(flow))
     rests[[] if movable is None else ~movable] = np.inf
     best, least, found, move, gained = (np.inf, np.inf), np.inf, route.copy(), 0, 0
+    moved = 0
     # A step that also tries swaps sees more of a small instance.
-    patience = min(PATIENCE, (5 if whole else 20) * len(flow))
+    patience = min(PATIENCE, (2 if whole else 20) * len(flow))
     while move - gained < patience and run.stopping() is None:
         over, move = np.flatnonzero(use > FITS), move + 1
         cost = float(_overload(use[over]).sum())
@@ -86,6 +96,10 @@ def relieve(
         link = over[use[over].argmax() if move % 2 else rng.integers(len(over))]
         on, beside = state.around(link)
         on = rng.permutation(on[rests[on] <= move])[:TRIED]
+        beside = beside[rests[beside] <= move]
+        if whole and len(on) >= CROWDED and state.swap_twice(link, on, beside, rng):
+            moved = move
+            continue
         change, crowding = state.moving(on, link)
         change += 1e-9 * cost * (crowding + rng.random(change.shape) / 10)
         for row, part in enumerate(on if apart else ()):
@@ -93,25 +107,28 @@ def relieve(
         if whole:
             is_late = state.is_late_alone(on)
             change[is_late] = np.inf
-            beside = rng.permutation(beside[rests[beside] <= move])[:PARTNERS]
-            swapping = state.swapping(on, beside)
-            swapping[is_late[:, route[beside]]] = np.inf
+            is_smaller = parts.size[beside] < parts.size[on].max(initial=0.0)
+            smaller = rng.permutation(beside[is_smaller])[:PARTNERS]
+            swapping = state.swapping(on, smaller).sum(axis=0)
+            swapping[parts.size[on, None] <= parts.size[smaller]] = np.inf
+            swapping[is_late[:, route[smaller]]] = np.inf
             swapping += 1e-9 * cost * (len(routes.tiers) + rng.random(swapping.shape))
             change = np.hstack([change, swapping])
         lowest = change.min(initial=np.inf)
         if whole and lowest >= 0:
             # With fixed weights the search circles among the links that are cheap to overload.
             state.weight[link] += PENALTY
-        if np.isinf(lowest) or (whole and lowest > NEUTRAL * cost):
+        if np.isinf(lowest) or (whole and lowest > NEUTRAL * cost and move - moved < STUCK):
             continue
+        moved = move
         row, column = divmod(int(change.argmin()), change.shape[1])
-        new_routes = {on[row]: column}
-        if column >= routes.count:
-            partner = beside[column - routes.count]
-            new_routes = {on[row]: route[partner], partner: route[on[row]]}
-        for part, new_route in new_routes.items():
-            state.move(part, new_route)
-            rests[part] = move + 2 + rng.integers(TABU)
+        rests[on[row]] = move + 2 + rng.integers(TABU)
+        if column < routes.count:
+            state.move(on[row], column)
+        else:
+            partner = smaller[column - routes.count]
+            rests[partner] = move + 2 + rng.integers(TABU)
+            state.swap(on[row], partner)
     return parts._replace(route=found)
 
 
@@ -131,7 +148,7 @@ class _Placement:
 
     def around(self, link: int) -> tuple[IntArray, IntArray]:
         """Return the parts on a link, and those on the other links of its leaf, pod or host."""
-        tier = np.searchsorted(self._routes.first, link, side="right") - 1
+        tier = self._tier(link)
         width, links = self._routes.tiers[tier][0].size, self._links[tier]
         first = link - (link - self._routes.first[tier]) % width
         near = np.flatnonzero((links >= first) & (links < first + width))
@@ -141,36 +158,80 @@ class _Placement:
         """Return change[part, route] if parts leave their link, and the use of the new links."""
         here, size = self._links[:, parts, None], self._size[parts, None]
         there = self._routes.every(self._flow[parts])
-        change = self._shift(here, there, size)
+        change = self._shift(here, there, size).sum(axis=0)
         change[(there == link).any(axis=0)] = np.inf
         return change, (self.use[there] + size * self._scale[there]).sum(axis=0)
 
     def swapping(self, parts: IntArray, partners: IntArray) -> FloatArray:
-        """Return change[part, partner] if the two swap routes; only smaller partners help."""
+        """Return change[tier, part, partner] if the two swap routes."""
         part, partner = parts[:, None], partners[None, :]
         there = self._routes.links(self._flow[part], self.route[partner])
         back = self._routes.links(self._flow[partner], self.route[part])
         # Where the two trade links, only the difference of their sizes moves.
         is_traded = there == self._links[:, partner]
-        size, smaller = self._size[part], self._size[partner]
-        change = self._shift(self._links[:, part], there, size - smaller * is_traded)
-        change += self._shift(self._links[:, partner], back, smaller * ~is_traded)
-        change[size <= smaller] = np.inf
+        size, other = self._size[part], self._size[partner]
+        change = self._shift(self._links[:, part], there, size - other * is_traded)
+        change += self._shift(self._links[:, partner], back, other * ~is_traded)
         return change
+
+    def swap_twice(
+        self, link: int, parts: IntArray, beside: IntArray, rng: np.random.Generator
+    ) -> bool:
+        """Even out a late link and an emptier one beside it by two swaps; say whether any helped.
+
+        One swap shifts the difference of two sizes, which is too coarse for the last millionths.
+        Sums of two differences lie much closer. `parts` are on the link, and `beside` on the other
+        links of its leaf, pod or host.
+        """
+        use, scale, tier = self.use, self._scale, self._tier(link)
+        links = self._links[tier, beside]
+        emptier = np.unique(links[use[links] * FITS < use[link]])
+        if not len(emptier):
+            return False
+        # The emptiest link gains most; the others get their turn in case no swaps fit that one.
+        other = emptier[use[emptier].argmin()] if rng.integers(2) else rng.choice(emptier)
+        partners = beside[links == other][:PARTNERS]
+        change = self.swapping(parts, partners)
+        # Judged one at a time, the swaps must overload no link of another tier.
+        is_harmless = (np.delete(change, tier, axis=0) <= 0).all(axis=0)
+        row, column = np.nonzero(is_harmless & np.isfinite(change[tier]))
+        if len(row) < 2:
+            return False
+        shift = self._size[parts[row]] - self._size[partners[column]]
+        even = (use[link] - use[other]) / (scale[link] + scale[other])
+        # Pair each swap with the smallest one that brings the sum of their shifts up to `even`.
+        order = np.argsort(shift)
+        second = order[np.searchsorted(shift[order], even - shift).clip(max=len(order) - 1)]
+        miss = np.abs(shift + shift[second] - even)
+        miss[(row == row[second]) | (column == column[second])] = np.inf
+        first = int(miss.argmin())
+        if miss[first] >= even:
+            return False
+        for swap in (first, second[first]):
+            self.swap(parts[row[swap]], partners[column[swap]])
+        return True
 
     def is_late_alone(self, parts: IntArray) -> NDArray[np.bool_]:
         """Return by [part, route] whether the part overloads the route even if that is empty."""
         slowest = self._scale[self._routes.every(self._flow[parts])].max(axis=0)
         return np.asarray(self._size[parts, None] * slowest > FITS)
 
+    def _tier(self, link: int) -> int:
+        return int(np.searchsorted(self._routes.first, link, side="right")) - 1
+
     def _shift(self, here: IntArray, there: IntArray, size: FloatArray) -> FloatArray:
-        """Return the change if sizes move between links[tier, ...]; infinite without a path."""
+        """Return change[tier, ...] if sizes move between links[tier, ...]; infinite if down."""
         use, scale = self.use, self._scale
         entering = _overload(use[there] + size * scale[there]) - _overload(use[there])
         leaving = _overload(use[here] - size * scale[here]) - _overload(use[here])
         rise = self.weight[there] * entering + self.weight[here] * leaving
-        has_path = self._routes.rate[there].all(axis=0)
-        return np.where(has_path, (rise * (there != here)).sum(axis=0), np.inf)
+        return np.where(self._routes.rate[there] > 0, rise * (there != here), np.inf)
+
+    def swap(self, part: int, partner: int) -> None:
+        """Give each of two parts the route of the other."""
+        route = self.route[part]
+        self.move(part, self.route[partner])
+        self.move(partner, route)
 
     def move(self, part: int, route: int) -> None:
         """Put a part on another route."""

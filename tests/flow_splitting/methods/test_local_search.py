@@ -68,11 +68,12 @@ def test_slow_link_stays_empty(on_fabric, judge):
     assert found.objective.value == 2.0
 
 
-def test_many_flows_come_close_to_the_bound(random_flows, judge):
-    """Thousands of flows of random sizes end within 0.2 % of the bound."""
-    instance = random_flows(6_000, leaves=16, spines=12, splitting="whole")
-    found, bound = judge(instance, local_search.solve(instance, Run(Budget(gap=1e-3))))
-    assert found.objective.value <= bound.bounds["completion_time"] * 1.002
+@pytest.mark.parametrize(("flows", "leaves", "spines"), [(500, 4, 4), (6_000, 16, 12)])
+def test_many_flows_meet_the_bound(random_flows, judge, flows, leaves, spines):
+    """Flows of random sizes end within a millionth of the bound, which counts as optimal."""
+    instance = random_flows(flows, leaves=leaves, spines=spines, splitting="whole")
+    found, bound = judge(instance, local_search.solve(instance, Run()))
+    assert found.objective.value <= bound.bounds["completion_time"] * (1 + 1e-6)
 
 
 def test_failed_and_parallel_links(random_flows, judge):
@@ -124,10 +125,9 @@ def test_swaps_are_priced_as_they_turn_out(random_flows):
 
     state = tabu._Placement(routes, parts, time)
     on, beside = state.around(int(state.use.argmax()))
-    change = state.swapping(on, beside)
-    assert (np.isfinite(change) == (parts.size[on, None] > parts.size[beside])).all()
+    change = state.swapping(on, beside).sum(axis=0)
     assert change.min() < 0
-    for row, column in np.argwhere(np.isfinite(change)):
+    for row, column in np.ndindex(change.shape):
         route, pair = parts.route.copy(), [on[row], beside[column]]
         route[pair] = route[pair[::-1]]
         assert change[row, column] == pytest.approx(cost(route) - cost(parts.route))
