@@ -33,6 +33,10 @@ from planner.solvers.flow_splitting.graphs import (
 Solve = Callable[[FlowSplitting, Run], Answer | None]
 Refuses = Callable[[FlowSplitting], str | None]
 
+INSTANT, PER_FLOW = 200_000, 40
+"""Flows times arcs that are placed longest first in about a tenth of a second, and the arcs that
+cost as much as taking up a flow."""
+
 
 def in_any_step(refuses: Refuses) -> Refuses:
     """Return the `refuses` of a method for all steps, from that for one."""
@@ -48,11 +52,29 @@ def in_any_step(refuses: Refuses) -> Refuses:
 
 def opening(instance: FlowSplitting, run: Run) -> Answer | None:
     """Report a first plan of whole flows, and return it if it meets the bound of every step."""
+    run = _unhurried(instance, run)
     if instance.view.hosts is None or is_infeasible(instance):
         return greedy_paths.opening(instance, run)
     steps = _Steps(instance, run)
     steps.start(greedy_paths.opening)
     return None if steps.unproved() else steps.answer(is_final=True)
+
+
+def _unhurried(instance: FlowSplitting, run: Run) -> Run:
+    """Return the run, without its time limit if placing all flows longest first takes no time.
+
+    Loading may use up a short limit, and the fastest paths alone can be twice as utilised.
+    """
+    view = instance.view
+    if view.network is None or run.remaining() is None:
+        return run
+    flows = sum(len(step.traffic) for step in view.steps)
+    if flows * (len(view.network.rate) + PER_FLOW) > INSTANT:
+        return run
+    budget = replace(run.budget, time_limit=None)
+    return Run(
+        budget, seed=run.seed, listener=run.relay, elapsed=run.elapsed(), stop=run.stop_event
+    )
 
 
 def _by_step(solve: Solve, refuses: Refuses) -> Solve:
@@ -85,7 +107,11 @@ def _fastest_paths(instance: FlowSplitting, run: Run) -> None:
 solve_free = _by_step(multi_commodity.solve, multi_commodity.refuses)
 solve_whole = _by_step(exact_paths.solve, exact_paths.refuses)
 solve_equal = _by_step(equal_paths.solve, equal_paths.refuses)
-solve_greedily = _by_step(greedy_paths.solve, greedy_paths.refuses)
+
+
+def solve_greedily(instance: FlowSplitting, run: Run) -> Answer | None:
+    """Return the plan of whole flows placed longest first, step by step."""
+    return _by_step(greedy_paths.solve, greedy_paths.refuses)(instance, _unhurried(instance, run))
 
 
 def _alone(instance: FlowSplitting, step: Step) -> FlowSplitting:

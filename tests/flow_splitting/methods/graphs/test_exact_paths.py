@@ -9,6 +9,7 @@ from planner.models.flow_splitting.bounds import arc_metric_bound, counting_boun
 from planner.models.flow_splitting.enumeration import optimum
 from planner.models.flow_splitting.proofs.metric import widest_time
 from planner.solvers.contract import Budget, Run
+from planner.solvers.flow_splitting import graph_steps
 from planner.solvers.flow_splitting.exact.lots import group
 from planner.solvers.flow_splitting.graph_steps import solve_whole
 from planner.solvers.flow_splitting.graphs import exact_paths, greedy_paths
@@ -108,6 +109,17 @@ def test_stopped_run_keeps_the_first_plan(judge):
     first = Run(Budget(time_limit=5.0), elapsed=6.0)
     greedy_paths.opening(instance, first)
     assert found.objective.value == first.incumbent.objective
+
+
+@pytest.mark.parametrize(("instant", "value"), [(graph_steps.INSTANT, 15.0), (0, 27.0)])
+def test_few_flows_are_placed_longest_first_after_the_limit(judge, monkeypatch, instant, value):
+    """If loading used up the limit, few flows still get 5 + 4 + 3 + 3; many, the fastest path."""
+    monkeypatch.setattr(graph_steps, "INSTANT", instant)
+    instance = build(4, SQUARE, [(0, 3, float(size)) for size in (5, 5, 4, 4, 3, 3, 3)])
+    opened, named = (Run(Budget(time_limit=5.0), elapsed=6.0) for _ in range(2))
+    graph_steps.opening(instance, opened)
+    for answer in (opened.incumbent, graph_steps.solve_greedily(instance, named)):
+        assert judge(instance, answer)[0].objective.value == value
 
 
 @pytest.mark.parametrize("method", [exact_paths, greedy_paths])
