@@ -61,9 +61,6 @@ def check(instance: pl.Instance, formulation: pl.Formulation, folder) -> None:
         objective = evaluated.objective
         assert (formulation.objective, formulation.unit) == (objective.name, objective.unit)
         assert not evaluated.violations or accuracy == "relaxation"
-        if accuracy == "approximation":
-            assert value == pytest.approx(evaluated.value, rel=0.25)
-            continue
         assert value == pytest.approx(evaluated.value, rel=GAP, abs=1e-9)
         if result.plan is None:
             assert accuracy == "relaxation"
