@@ -152,6 +152,8 @@ def _gossip_rates(folder: Path) -> Iterator[Drawn]:
         ("random_regular", [780, 4], messages),
         ("random_regular", [1200, 4], resistance),
         ("random_regular", [2600, 4], resistance),
+        ("grid", [34, 34], {"objective": "fdla"}),
+        ("random_regular", [1300, 8], {"objective": "fmmc"}),
         ("random_tree", [1000], mixing),
         ("torus", [10, 15], messages),
         ("torus", [40, 65], messages),

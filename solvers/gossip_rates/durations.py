@@ -1,5 +1,6 @@
 """How long the re-check takes, so that methods leave time for it."""
 
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.fill_in import is_too_wide, is_wide
 from planner.models.gossip_rates.laplacian.matrices import DENSE, DENSE_DEGREE
 from planner.models.gossip_rates.laplacian.symmetries import orbits
@@ -9,6 +10,8 @@ WRITING, EIGENVALUE, RESISTANCES = 4e-6, 5e-6, 7e-6
 """Seconds per node and edge: to load and save, and for each figure of a network of few edges."""
 CUBE, FILLED = 2e-10, 5e-12
 """Seconds per cubic node: for a dense inverse, and for factors that fill up."""
+SPECTRUM = 1e-10
+"""Seconds per node cubed for all eigenvalues of a dense matrix."""
 
 
 def figures_seconds(view: View, *, resistances: bool) -> float:
@@ -45,6 +48,8 @@ def recheck_seconds(view: View) -> float:
         # Most edges are not chosen, and cost no more than a look.
         chosen = min(view.edges, (view.count or 0) + int((view.least > 0).sum()))
         return writing / 4 + (WRITING + EIGENVALUE) * (view.nodes + chosen)
+    if view.objective in SYNCHRONOUS:
+        return writing + SPECTRUM * view.nodes**3
     if view.objective == "total_resistance":
         return writing + EIGENVALUE * (view.nodes + view.edges) + trace_seconds(view)
     needed = view.objective in ("fewest_messages", "gradient_rate")

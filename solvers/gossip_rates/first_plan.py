@@ -18,9 +18,12 @@ from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import even_plan, forbidden, to_limits
 from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.refusals import left_out_note
+from planner.solvers.gossip_rates.synchronous import best_multiple, metropolis_weights
 
 QUICK_EDGES, QUICK_NODES = 300, 200
 """Edges and nodes up to which every step of every method takes some hundredths of a second."""
+SPECTRUM_NODES = 1_500
+"""Nodes up to which all eigenvalues take less than half a second."""
 HALVINGS = 50
 
 
@@ -32,8 +35,8 @@ def is_quick(instance: GossipRates) -> bool:
 def opening(instance: GossipRates, run: Run) -> Answer | None:
     """Report equal rates and the bound of distances; return them where no time is left for more.
 
-    Weights of any sign, and rounds with minimum rates, get the bound alone; workers with clocks
-    call all their peers equally often.
+    Synchronous averaging gets Metropolis weights, and rounds with minimum rates the bound alone;
+    workers with clocks call all their peers equally often.
     """
     if (nothing := infeasible(instance)) is not None:
         return nothing
@@ -41,7 +44,7 @@ def opening(instance: GossipRates, run: Run) -> Answer | None:
     proof = first_proof(view)
     answer = Answer(certificate=proof)
     if (plan := _equal_plan(view)) is not None:
-        notes = ("This is the initial plan: equal rates, without search.", *left_out_note(view))
+        notes = ("This is the initial plan, by a simple rule without search.", *left_out_note(view))
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
     # A worker that has less time than one evaluation finds nothing better.
@@ -51,12 +54,12 @@ def opening(instance: GossipRates, run: Run) -> Answer | None:
     return replace(answer, stopped_by=end.ended_by, deterministic=False)
 
 
-NO_RATES = (*SYNCHRONOUS, "edge_selection")
-
-
 def _equal_plan(view: View) -> GossipPlan | None:
-    if view.objective in NO_RATES:
+    if view.objective == "edge_selection":
         return None
+    if view.objective in SYNCHRONOUS:
+        is_small = view.nodes <= SPECTRUM_NODES
+        return RatesPlan(rate=best_multiple(view, metropolis_weights(view))) if is_small else None
     if view.is_matching:
         return None if view.least.any() else equal_rounds(view)
     if view.clock is not None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.solvers.contract import Answer, Choice, Method, first_fit
 from planner.solvers.gossip_rates import durations, sdp
@@ -29,11 +30,18 @@ def _fits(why: str, above: int = -1) -> Callable[[GossipRates], str | None]:
 
 
 def _fits_unfolding(instance: GossipRates) -> str | None:
-    """Leave total resistance, and limits besides the total cost, to Newton as far as it goes."""
+    """Leave to Newton, as far as it goes, what reweighting does not solve to a small gap."""
     view = instance.view
-    exact = view.objective == "total_resistance" or limited(view) is not None
+    exact = view.objective in ("total_resistance", *SYNCHRONOUS) or limited(view) is not None
     most = newton.MOST_EDGES if exact else newton.SLOW_EDGES
     return f"a large network of {view.edges:,} edges" if view.edges > most else None
+
+
+def _follows_unfolding(instance: GossipRates) -> bool:
+    """Not after `newton` on the largest networks, where that has reweighted to the end first."""
+    edges = instance.view.edges
+    is_slow = edges > newton.SLOW_EDGES and orbits.refuses(instance) is not None
+    return edges > newton.QUICK_EDGES and not is_slow
 
 
 METHODS = (
@@ -87,7 +95,7 @@ METHODS = (
         opening=_OPENING,
         refuses=unfolding.refuses,
         fits=_fits_unfolding,
-        follows=lambda instance: instance.view.edges > newton.QUICK_EDGES,
+        follows=_follows_unfolding,
         wins_on="grid_51x51_busy",
     ),
     Method(
@@ -159,7 +167,6 @@ METHODS = (
         entry=f"{_ROOM}.baselines.rules:best_constant",
         is_quick=is_quick,
         refuses=rules.refuses_weights,
-        fits=_fits("no exact method handles weights on so many edges"),
     ),
     Method(
         name="max_degree",

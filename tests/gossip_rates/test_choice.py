@@ -21,7 +21,6 @@ def test_auto_takes_a_method_where_it_wins(method):
 @pytest.mark.parametrize(
     ("objective", "budget", "method"),
     [
-        ("fdla", {}, "best_constant"),
         ("gradient_rate", {"clock": 1}, "uniform"),
         ("fastest_mixing", {"matching": True}, "uniform"),
     ],

@@ -9,7 +9,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Run
@@ -21,10 +20,13 @@ from planner.solvers.gossip_rates.limits import even_plan, forbidden, to_limits
 from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.newton import newton
 from planner.solvers.gossip_rates.refusals import left_out_note, no_rates, without_clocks
+from planner.solvers.gossip_rates.synchronous import (
+    best_multiple,
+    degrees,
+    metropolis_weights,
+    refuses_size,
+)
 from planner.solvers.gossip_rates.unfolding import unfolding
-
-MOST_NODES = 3_000
-"""Above so many nodes all eigenvalues of the Laplacian take too long."""
 
 NEWTON_EDGES = 1_500
 """Above so many edges points in few dimensions are faster than Newton's method."""
@@ -42,7 +44,7 @@ def refuses_weights(instance: GossipRates) -> str | None:
     if instance.view.objective not in SYNCHRONOUS:
         wrong = no_rates(instance.view.objective)
         return wrong or "a constant weight is equivalent to `uniform` rates"
-    return _refuses_size(instance)
+    return refuses_size(instance.view)
 
 
 def refuses_metropolis(instance: GossipRates) -> str | None:
@@ -50,7 +52,7 @@ def refuses_metropolis(instance: GossipRates) -> str | None:
     if instance.view.is_matching:
         return "rounds of matchings have no Metropolis weights; `matcha` is a baseline for them"
     if instance.view.objective in SYNCHRONOUS:
-        return _refuses_size(instance)
+        return refuses_size(instance.view)
     return no_rates(instance.view.objective) or without_clocks(instance.view)
 
 
@@ -71,7 +73,7 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
 def equal_plan(view: View) -> GossipPlan:
     """Return the plan that treats all edges alike; for synchronous averaging the best such."""
     if view.objective in SYNCHRONOUS:
-        return RatesPlan(rate=_best_constant(view) * view.usable)
+        return RatesPlan(rate=_best_constant(view))
     if view.clock is not None:
         return even_plan(view)
     return equal_rounds(view) if view.is_matching else _rates(view, np.ones(view.edges))
@@ -79,16 +81,19 @@ def equal_plan(view: View) -> GossipPlan:
 
 def metropolis(instance: GossipRates, run: Run) -> Answer:
     """Return 1 / max(d_i, d_j) for every edge (Metropolis weights; Xiao and Boyd 2004)."""
-    return _by(instance, run, lambda view: 1 / _degrees(view)[view.ends].max(axis=1))
+    return _by(instance, run, metropolis_weights)
 
 
 def max_degree(instance: GossipRates, run: Run) -> Answer:
     """Return 1 over the largest degree for every edge."""
-    return _by(instance, run, lambda view: np.full(view.edges, 1 / _degrees(view).max()))
+    return _by(instance, run, lambda view: np.full(view.edges, 1 / degrees(view).max()))
 
 
 def best_constant(instance: GossipRates, run: Run) -> Answer:
-    """Return 2 / (ev_2 + ev_n) for every edge, ev of the Laplacian with unit weights."""
+    """Return 2 / (ev_2 + ev_n) for every edge, ev of the Laplacian with unit weights.
+
+    For a Markov chain it is at most 1 over the largest degree.
+    """
     return _by(instance, run, _best_constant)
 
 
@@ -105,20 +110,8 @@ def _rates(view: View, shape: FloatArray) -> RatesPlan:
     return RatesPlan(rate=to_limits(view, shape), dropped=forbidden(view))
 
 
-def _degrees(view: View) -> FloatArray:
-    """Return how many usable edges each node has, at least 1 so that nothing divides by zero."""
-    used = np.bincount(view.ends[view.usable].ravel(), minlength=view.nodes)
-    return np.maximum(used, 1).astype(np.float64)
-
-
 def _best_constant(view: View) -> FloatArray:
-    values = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, view.usable.astype(float)))
-    return np.full(view.edges, 2 / float(values[1] + values[-1]))
-
-
-def _refuses_size(instance: GossipRates) -> str | None:
-    nodes = instance.view.nodes
-    return f"there are {nodes:,} nodes, more than {MOST_NODES:,}" if nodes > MOST_NODES else None
+    return best_multiple(view, view.usable.astype(float))
 
 
 def refuses_fastest_mixing(instance: GossipRates) -> str | None:

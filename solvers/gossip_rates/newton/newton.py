@@ -82,7 +82,9 @@ def _reweighted(instance: GossipRates, run: Run) -> "Found | None":
     if view.edges <= most or unfolding.refuses(instance) is not None:
         return None
     part = run if view.edges > SLOW_EDGES else run.part(FIRST_SHARE)
-    answer = unfolding.solve(instance, part, FIRST_GAP)
+    # Under a time limit, Newton's steps on so many edges may not get anywhere.
+    is_last = view.edges > SLOW_EDGES and run.remaining() is not None
+    answer = unfolding.solve(instance, part, 0.0 if is_last else FIRST_GAP)
     assert isinstance(answer.plan, RatesPlan), "the instance is feasible"
     rate, proof = answer.plan.rate, answer.certificate
     if (worth := worth_of(view, rate)) is None or not isinstance(proof, Proof):

@@ -5,7 +5,13 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.certificate import MessagesCertificate, ReferenceCertificate
+from planner.models.gossip_rates.certificate import (
+    EmbeddingCertificate,
+    MessagesCertificate,
+    ReferenceCertificate,
+)
+from planner.models.gossip_rates.evaluation.figures import radius
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.fill_in import is_too_wide, is_wide
 from planner.models.gossip_rates.plan import RatesPlan
@@ -13,6 +19,7 @@ from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.engines.threads import blas_threads
+from planner.solvers.gossip_rates import synchronous
 from planner.solvers.gossip_rates.durations import recheck_seconds, trace_seconds
 from planner.solvers.gossip_rates.first_plan import equal_rates, first_proof
 from planner.solvers.gossip_rates.infeasible import infeasible
@@ -39,8 +46,10 @@ NOTE = "The bound is for plans that keep every edge."
 def refuses(instance: GossipRates) -> str | None:
     """Return why reweighting is not for an instance, or `None`."""
     view = instance.view
+    if view.objective in SYNCHRONOUS:
+        return synchronous.refuses_size(view)
     if view.objective not in RATES:
-        return f"it supports {', '.join(f'`{name}`' for name in RATES)}, not `{view.objective}`"
+        return "choosing edges is for `select_edges`"
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
     if view.least.any() and (Allotment(view).spare < 1e-6).any():
@@ -53,7 +62,29 @@ def solve(instance: GossipRates, run: Run, close: float = 0.0) -> Answer:
     if (nothing := infeasible(instance)) is not None:
         return nothing
     with blas_threads(run.budget.workers):
-        return _Search(instance.view, run, max(close, run.budget.gap)).solve()
+        gap = max(close, run.budget.gap)
+        if instance.view.objective in SYNCHRONOUS:
+            return _weights(instance.view, run, gap)
+        return _Search(instance.view, run, gap).solve()
+
+
+def _weights(view: View, run: Run, gap: float) -> Answer:
+    """Return the better of Metropolis weights and the fastest mixing rates, each scaled."""
+    first = synchronous.best_multiple(view, synchronous.metropolis_weights(view))
+    first_radius = radius(view, first)
+    run.report("first plan", answer=Answer(plan=RatesPlan(rate=first), objective=first_radius))
+    # Scaling, comparing and the re-check each take all eigenvalues.
+    part = run.part(recheck=3 * recheck_seconds(view))
+    if part.stopping() is not None:
+        return Answer(plan=RatesPlan(rate=first), stopped_by=part.ended_by, deterministic=False)
+    mixed = _Search(synchronous.as_mixing(view), part, gap).solve()
+    assert isinstance(mixed.plan, RatesPlan)
+    weights = synchronous.best_multiple(view, mixed.plan.rate)
+    proof = None
+    if isinstance(mixed.certificate, EmbeddingCertificate):
+        proof = synchronous.radius_proof(view, mixed.certificate)
+    best = weights if radius(view, weights) < first_radius else first
+    return replace(mixed, plan=RatesPlan(rate=best), certificate=proof)
 
 
 class _Search:
