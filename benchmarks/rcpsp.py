@@ -1,4 +1,4 @@
-"""Project scheduling: makespan against the external tool PyJobShop 0.0.9, at three time limits.
+"""Project scheduling: makespan against the external tool PyJobShop 0.0.9, at two time limits.
 
 Each tool runs once as a whole command, and times are CPU seconds including start-up. Both use
 CP-SAT. Our limit includes loading and verification, PyJobShop's only its search. A tool that has
@@ -27,7 +27,7 @@ from benchmarks.driver import table
 from planner.formats import import_file
 from planner.solvers.warm import cores
 
-LIMITS = (5, 20, 60)
+LIMITS = (5, 20)
 WORKERS = int(os.environ.get("WORKERS", cores()))
 """Of PyJobShop: one per core, which is its default, or `WORKERS` of the environment."""
 _FORMATS = {".sm": "psplib", ".rcp": "patterson", ".sch": "progen-max"}

@@ -9,7 +9,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
+from planner.models.hierarchical_sharding.divisors import Numbers
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import (
     MixedPlan,
@@ -17,11 +19,10 @@ from planner.models.hierarchical_sharding.plan import (
     Sharding,
     ShardingPlan,
     Share,
-    UniformPlan,
 )
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import Builder, Formulation, too_large
+from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation, too_large
 from planner.solvers.hierarchical_sharding.mixing.branches import total_time, unpriced
 from planner.solvers.hierarchical_sharding.mixing.options import (
     class_options,
@@ -30,17 +31,32 @@ from planner.solvers.hierarchical_sharding.mixing.options import (
 )
 from planner.solvers.hierarchical_sharding.mixing.prices import Case, budget
 from planner.solvers.hierarchical_sharding.mixing.programme import Programme, columns
-from planner.solvers.hierarchical_sharding.search.exhaustive import Space, has_uniform_plans, size
+from planner.solvers.hierarchical_sharding.search.exhaustive import (
+    Space,
+    Variant,
+    has_uniform_plans,
+    size,
+)
 from planner.solvers.hierarchical_sharding.search.optimum import NO_UNIFORM
 from planner.solvers.hierarchical_sharding.search.regimes import mixing, regimes
 
 _NO_BUFFERS = Case(0.0, 0.0)
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
+_MOST_COUNTED = 2_000_000
+"""Uniform plans up to which those that fit are counted, which takes under a second."""
+
+
+class _Block(NamedTuple):
+    """Some uniform plans, with their bytes per device and their seconds."""
+
+    plans: Numbers
+    variant: Variant
+    memory: FloatArray
+    seconds: FloatArray
 
 
 class _Costs(NamedTuple):
     memory: float
-    """Bytes per device."""
     seconds: float
 
 
@@ -49,7 +65,10 @@ def _refuses(instance: HierarchicalSharding) -> str | None:
     if not view.mixed:
         if not has_uniform_plans(view):
             return f"{NO_UNIFORM}; set `policy.mixed: true`"
-        return too_large(size(view), "merge levels, or forbid secondary copies")
+        count = size(view)
+        if MOST_VARIABLES < count <= _MOST_COUNTED:
+            count = sum(len(each.plans) for each in _fitting(Space(view)))
+        return too_large(count, "merge levels, or forbid secondary copies")
     if not mixing(view):
         return "the frameworks of the policy shard all layers alike; allow another one"
     if view.memory is not None and all(budget(view, x, _NO_BUFFERS) <= 0 for x in view.schedules):
@@ -63,22 +82,27 @@ def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -
     return _mixed(view, around) if view.mixed else _uniform(view)
 
 
-def _fitting(view: View) -> Iterator[tuple[UniformPlan, _Costs]]:
+def _fitting(space: Space) -> Iterator[_Block]:
     """Yield every uniform plan that the policy allows and that fits in memory."""
-    space = Space(view)
-    most = math.inf if view.memory is None else view.memory * (1 + TIE)
+    most = (space.view.memory or math.inf) * (1 + TIE)
     for _, block in space.blocks():
         for variant in space.variants:
             memory, seconds = space.costs(block, variant)
-            for at in np.flatnonzero(np.isfinite(seconds) & (memory <= most)).tolist():
-                plan = space.plan_of(block.take(slice(at, at + 1)), variant)
-                yield plan, _Costs(float(memory[at]), float(seconds[at]))
+            fits = np.flatnonzero(np.isfinite(seconds) & (memory <= most))
+            yield _Block(block.take(fits), variant, memory[fits], seconds[fits])
 
 
 def _uniform(view: View) -> Formulation:
     from pulp import LpAffineExpression, LpMinimize, LpProblem
 
-    costs = dict(_fitting(view))
+    space = Space(view)
+    costs = {
+        space.plan_of(block.plans.take(slice(at, at + 1)), block.variant): _Costs(*figures)
+        for block in _fitting(space)
+        for at, figures in enumerate(
+            zip(block.memory.tolist(), block.seconds.tolist(), strict=True)
+        )
+    }
     if not costs:
         raise CapabilityError("no plan fits the memory and the policy; `planner solve` says why")
     problem = LpProblem("uniform_sharding", LpMinimize)
