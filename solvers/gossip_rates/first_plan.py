@@ -17,6 +17,7 @@ from planner.solvers.gossip_rates.durations import recheck_seconds
 from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import even_plan, forbidden, to_limits
 from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.matchings.fitting import first_rounds, quick_rounds
 from planner.solvers.gossip_rates.refusals import left_out_note
 from planner.solvers.gossip_rates.synchronous import best_multiple, metropolis_weights
 
@@ -35,8 +36,8 @@ def is_quick(instance: GossipRates) -> bool:
 def opening(instance: GossipRates, run: Run) -> Answer | None:
     """Report equal rates and the bound of distances; return them where no time is left for more.
 
-    Synchronous averaging gets Metropolis weights, and rounds with minimum rates the bound alone;
-    workers with clocks call all their peers equally often.
+    Synchronous averaging gets Metropolis weights; workers with clocks call all their peers equally
+    often.
     """
     if (nothing := infeasible(instance)) is not None:
         return nothing
@@ -61,7 +62,9 @@ def _equal_plan(view: View) -> GossipPlan | None:
         is_small = view.nodes <= SPECTRUM_NODES
         return RatesPlan(rate=best_multiple(view, metropolis_weights(view))) if is_small else None
     if view.is_matching:
-        return None if view.least.any() else equal_rounds(view)
+        if view.least.any():
+            return first_rounds(view, quick_rounds(view, view.least, Run()))
+        return equal_rounds(view)
     if view.clock is not None:
         return even_plan(view)
     return RatesPlan(rate=equal_rates(view), dropped=forbidden(view))

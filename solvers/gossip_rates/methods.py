@@ -34,6 +34,8 @@ def _fits_unfolding(instance: GossipRates) -> str | None:
     view = instance.view
     exact = view.objective in ("total_resistance", *SYNCHRONOUS) or limited(view) is not None
     most = newton.MOST_EDGES if exact else newton.SLOW_EDGES
+    if view.clock is not None:
+        most //= 2  # Newton's method has two variables for each edge.
     return f"a large network of {view.edges:,} edges" if view.edges > most else None
 
 
@@ -58,7 +60,7 @@ METHODS = (
     Method(
         name="matching_rounds",
         proves="exact",
-        summary="Rounds of matchings: odd-set cuts, then column generation.",
+        summary="Rounds of matchings: odd-set cuts and column generation; greedy if large.",
         entry=f"{_ROOM}.matchings.matching_rounds:solve",
         is_quick=is_quick,
         opening=_OPENING,

@@ -3,7 +3,7 @@
 from planner.models.gossip_rates.laplacian.symmetries import within_reach
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
-REFUSAL = "it does not support clocks; use `newton`"
+REFUSAL = "it does not support clocks"
 
 REASON = "its {nodes:,} nodes have no small separator, so sparse factors would fill in"
 NEEDS_FACTORS = ("fewest_messages", "gradient_rate", "total_resistance")

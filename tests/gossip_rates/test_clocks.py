@@ -16,7 +16,9 @@ from planner.models.gossip_rates.proofs.check import check_certificate
 from planner.models.gossip_rates.proofs.prices import Prices, most_worth
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates import sdp
+from planner.solvers.gossip_rates.methods import choose
 from planner.solvers.gossip_rates.newton import newton
+from planner.solvers.gossip_rates.unfolding import unfolding
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 OBJECTIVES = ("fastest_mixing", "gradient_rate", "total_resistance")
@@ -78,6 +80,29 @@ def test_newton_agrees_with_the_semidefinite_programme(objective):
         assert worth[0] == pytest.approx(worth[1], rel=1e-6)
         assert worth[0] == pytest.approx(bounds[0], rel=1e-6)
         assert all(sign * (b - w) >= -1e-8 * b for b in bounds for w in worth)
+
+
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_reweighting_encloses_the_optimum(objective):
+    """Its calls are feasible, and its plan and bound lie close to Newton's on either side."""
+    rng = np.random.default_rng(7)
+    sign = -1 if objective == "total_resistance" else 1
+    for _ in range(3):
+        instance = pl.load(draw(rng, objective))
+        best = newton.solve(instance, Run(Budget(gap=1e-7))).certificate.value
+        answer = unfolding.solve(instance, Run(Budget(gap=0.02)))
+        evaluation = evaluate(instance, answer.plan)
+        checked = check_certificate(instance, answer.certificate)
+        assert evaluation.violations == checked.violations == ()
+        assert -1e-6 <= sign * (1 - evaluation.objective.value / best) <= 0.03
+        assert -1e-6 <= sign * (checked.bounds[objective] / best - 1) <= 0.03
+
+
+def test_auto_reweights_clocks_beyond_the_size_of_newton():
+    """Newton's method has two variables per edge, so it ends at 2,500 edges."""
+    instance = pl.load(family("grid", 37, 37))
+    assert newton.refuses(instance) is not None
+    assert choose(instance).method == "unfolding"
 
 
 @pytest.mark.parametrize(
@@ -157,7 +182,6 @@ def test_even_calls_are_the_baseline():
     for method in (
         "closed_form",
         "orbits",
-        "unfolding",
         "d_optimal",
         "tree",
         "matcha",

@@ -8,10 +8,11 @@ import pytest
 import planner as pl
 from planner.models.gossip_rates.evaluation.figures import matching_rates
 from planner.models.gossip_rates.proofs.check import check_certificate
-from planner.solvers.contract import Run
-from planner.solvers.gossip_rates.matchings import matching_rounds
+from planner.solvers.contract import Budget, Run
+from planner.solvers.gossip_rates.first_plan import opening
+from planner.solvers.gossip_rates.matchings import matching_rounds, relaxed
 from planner.solvers.gossip_rates.matchings.odd_sets import violated_sets
-from planner.solvers.gossip_rates.matchings.peeling import peel
+from planner.solvers.gossip_rates.matchings.peeling import peel, peel_coarsely
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 ROUNDS = {"budget": {"matching": True}, "objective": "fastest_mixing"}
@@ -150,3 +151,42 @@ def test_a_stop_before_the_decomposition_keeps_most_of_the_rates():
     result = pl.evaluate(instance, answer.plan)
     assert (answer.stopped_by, result.violations) == ("interrupt", ())
     assert result.value > max(0.75 * answer.certificate.value, pl.solve(instance, "uniform").value)
+
+
+def large(min_rate):
+    """Return 130 workers, too many for exact rounds; every tenth edge has a minimum rate."""
+    data = graph(nx.random_geometric_graph(130, 0.17, seed=3).edges, 130, **ROUNDS)
+    for edge in data["topology"]["edges"][::10]:
+        edge["min_rate"] = min_rate
+    return pl.load(data)
+
+
+@pytest.mark.parametrize("min_rate", [0.0, 0.05])
+def test_large_networks_get_rounds_close_to_the_bound_of_the_node_limits(min_rate, monkeypatch):
+    """Greedy matchings suffice for that, and for twice the connectivity of equal rounds."""
+    monkeypatch.setattr(relaxed, "EXACT_EDGES", 0)
+    instance = large(min_rate)
+    answer = matching_rounds.solve(instance, Run())
+    result = pl.evaluate(instance, answer.plan)
+    assert result.violations == check_certificate(instance, answer.certificate).violations == ()
+    assert 0.8 * answer.certificate.value < result.value <= answer.certificate.value
+    assert result.value > 2 * pl.solve(large(0.0), "uniform").value
+
+
+@pytest.mark.parametrize("method", [opening, matching_rounds.solve])
+def test_minimum_rates_get_rounds_without_any_time(method):
+    """Equal rounds alone would be below these minimum rates."""
+    instance = large(0.1)
+    answer = method(instance, Run(Budget(time_limit=1e-9)))
+    assert answer.stopped_by == "time"
+    assert pl.evaluate(instance, answer.plan).violations == ()
+
+
+def test_coarse_peeling_serves_faint_edges_and_never_too_much():
+    """Rates over six orders of magnitude take fewer matchings than edges."""
+    view = large(0.0).view
+    used = 10 ** np.random.default_rng(0).uniform(-7, -1, view.edges)
+    plan = peel_coarsely(view, used, 16, Run()).plan()
+    served = matching_rates(view, plan) / used
+    assert 0.997 <= served.min() <= served.max() <= 1 + 1e-12
+    assert len(plan.share) < view.edges

@@ -9,7 +9,7 @@ from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
-from planner.solvers.gossip_rates.matchings.peeling import heaviest, node_loads, peel
+from planner.solvers.gossip_rates.matchings.peeling import Peeled, heaviest, node_loads, peel
 
 MOST_ROUNDS = 2_000
 CLOSE = 1e-9
@@ -64,9 +64,7 @@ def rounds(view: View, used: FloatArray, run: Run, enough: float = 0.0) -> Match
     short = least - _table(colours, place) @ share
     share[: len(place)] += np.maximum(short, 0.0)
     kept = np.flatnonzero(share > 0).tolist()
-    chosen = [colours[k] for k in kept]
-    edge, start = np.concatenate(chosen), np.cumsum([0, *map(len, chosen)])
-    return MatchingPlan(share=share[kept], start=start, edge=edge)
+    return Peeled([colours[k] for k in kept], share[kept].tolist()).plan()
 
 
 def blended(plan: MatchingPlan, other: MatchingPlan, part: float) -> MatchingPlan:

@@ -10,22 +10,25 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.evaluation.figures import matching_rates
+from planner.models.gossip_rates.certificate import Priced
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Run
+from planner.solvers.gossip_rates.first_plan import is_quick
 from planner.solvers.gossip_rates.infeasible import infeasible
-from planner.solvers.gossip_rates.limits import limit_rows
-from planner.solvers.gossip_rates.matchings.decomposition import blended, rounds
+from planner.solvers.gossip_rates.matchings import relaxed
+from planner.solvers.gossip_rates.matchings.decomposition import rounds
 from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.matchings.fitting import ROUNDING, loads, within
 from planner.solvers.gossip_rates.matchings.odd_sets import violated_sets
 from planner.solvers.gossip_rates.newton import newton
 from planner.solvers.gossip_rates.newton.programmes import scaled
 
 MOST_EDGES = 1_000
 MOST_NODES = 120
+"""Size up to which the rounds are exact; larger networks are left to `relaxed`."""
 MOST_SETS = 200
 """Odd sets after which the rates are taken as they are."""
 DUST = (1e-6, 1e-9)
@@ -33,17 +36,11 @@ DUST = (1e-6, 1e-9)
 costs less than `HARMLESS` of the algebraic connectivity."""
 HARMLESS = 1e-7
 
-ROUNDING = 1e-10
-"""Excess over a limit that is left alone."""
-
 
 def refuses(instance: GossipRates) -> str | None:
     """Return why rounds of matchings are not for an instance, or `None`."""
-    view = instance.view
-    if not view.is_matching:
+    if not instance.view.is_matching:
         return "the instance does not use rounds: set `budget.matching`"
-    if view.edges > MOST_EDGES or view.nodes > MOST_NODES:
-        return f"more than {MOST_EDGES:,} edges or {MOST_NODES} nodes"
     return None
 
 
@@ -52,8 +49,27 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     if (nothing := infeasible(instance)) is not None:
         return nothing
-    if not (run.has_plan or view.least.any()):
-        run.report("first plan", answer=Answer(plan=equal_rounds(view)))
+    if view.edges > MOST_EDGES or view.nodes > MOST_NODES:
+        return relaxed.solve(instance, run)
+    if is_quick(instance) or run.remaining() is None:
+        if not (run.has_plan or view.least.any()):
+            run.report("first plan", answer=Answer(plan=equal_rounds(view)))
+        return _exact(view, run)
+    # A time limit may strike before the exact rates are good.
+    first = relaxed.solve(instance, run, is_final=False)
+    if run.stopping() is not None:
+        return first
+    exact = _exact(view, run)
+    if isinstance(exact.plan, MatchingPlan):
+        first = relaxed.better(view, first, exact.plan, run)
+    sign = 1 if view.objective in newton.MAXIMISED else -1
+    proofs = [each.certificate for each in (exact, first) if isinstance(each.certificate, Priced)]
+    proof = min(proofs, key=lambda each: sign * each.value, default=None)
+    notes = exact.notes if first.plan is exact.plan else ()
+    return replace(exact, plan=first.plan, certificate=proof, notes=notes)
+
+
+def _exact(view: View, run: Run) -> Answer:
     sets: tuple[IntArray, ...] = ()
     while True:
         model = scaled(view, sets)
@@ -70,37 +86,14 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         if not more or run.stopping() is not None:
             break
         sets = (*sets, *more)
-    plan = _within(view, rounds(view, used, run, enough=1.0), run)
+    plan = rounds(view, used, run, enough=1.0)
+    needs_least = view.least.any() and loads(view, plan).max() > 1 + ROUNDING
+    plan = within(
+        view, plan, rounds(view, view.least * view.duration, run) if needs_least else None
+    )
     answer = Answer(plan=plan, certificate=found.proof, stopped_by=run.stopping())
     count = f"{len(plan.share)} matchings; {len(sets)} odd sets were needed."
     return replace(answer, notes=(count,))
-
-
-def _within(view: View, plan: MatchingPlan, run: Run) -> MatchingPlan:
-    """Return the plan within the limits, which rounding may exceed.
-
-    Rounds that do no more than the least rates take as large a part as that needs; what they cannot
-    mend is scaled down.
-    """
-    load = _loads(view, plan)
-    over = load > 1 + ROUNDING
-    if over.any() and view.least.any():
-        least = rounds(view, view.least * view.duration, run)
-        room = load - _loads(view, least)
-        mends = over & (room > load - 1)
-        part = np.where(mends, (load - 1) / np.where(mends, room, 1.0), 0.0)
-        plan = blended(plan, least, float(part.max()))
-    most = float(_loads(view, plan).max())
-    return plan if most <= 1 + ROUNDING else plan.model_copy(update={"share": plan.share / most})
-
-
-def _loads(view: View, plan: MatchingPlan) -> FloatArray:
-    """Return how much of each limit a plan uses, 1 being all: of the rounds first."""
-    rate = matching_rates(view, plan)
-    rows = [float(row.weight @ rate) for row in limit_rows(view)]
-    held = np.minimum(view.most, np.finfo(np.float64).max / 4)
-    result: FloatArray = np.concatenate([[plan.share.sum()], rows, rate[held > 0] / held[held > 0]])
-    return result
 
 
 def _used(view: View, rate: FloatArray) -> FloatArray:

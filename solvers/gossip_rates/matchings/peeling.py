@@ -10,11 +10,16 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Run
 
 TIGHT = 1e-7
 """Relative distance from the highest load within which a node counts as one of the busiest."""
+BUSY = 0.9
+"""Share of the highest load from which a node must have an edge to offer to a coarse step."""
+NEGLIGIBLE, ROUNDING = 3e-3, 1e-12
+"""Share of its rate that coarse steps may leave of an edge, and of an edge's minimum rate."""
 
 
 class Peeled(NamedTuple):
@@ -22,6 +27,12 @@ class Peeled(NamedTuple):
 
     matchings: list[IntArray]
     shares: list[float]
+
+    def plan(self) -> MatchingPlan:
+        """Return the matchings as a plan, whatever their total share."""
+        edge = np.concatenate([np.zeros(0, dtype=np.int64), *self.matchings])
+        start = np.cumsum([0, *map(len, self.matchings)])
+        return MatchingPlan(share=np.array(self.shares), start=start, edge=edge)
 
 
 def peel(view: View, used: FloatArray, rng: np.random.Generator, run: Run | None) -> Peeled:
@@ -51,6 +62,37 @@ def peel(view: View, used: FloatArray, rng: np.random.Generator, run: Run | None
         found.matchings.append(matching)
         found.shares.append(float(share))
     return found
+
+
+def peel_coarsely(
+    view: View, used: FloatArray, levels: int, run: Run, exact: Run | None = None
+) -> Peeled:
+    """Return some hundred matchings whose shares come to nearly `used`, (m,), and never to more.
+
+    A step takes about 1 / `levels` of the highest load left. Edges with less than that left wait,
+    so that steps shrink geometrically and faint edges get their turn at the end. Once the run is to
+    stop, only minimum rates are completed. Matchings are greedy unless `exact` has time left.
+    """
+    left, found, rng = used.copy(), Peeled([], []), run.rng("rounds")
+    spare = np.maximum(used - view.least * view.duration, ROUNDING * used)
+    while True:
+        is_stopped = run.stopping() is not None
+        left[left <= (spare if is_stopped else np.minimum(spare, NEGLIGIBLE * used))] = 0.0
+        if not left.any():
+            return found
+        load, largest = node_loads(view, left), np.zeros(view.nodes)
+        np.maximum.at(largest, view.ends.ravel(), np.repeat(left, 2))
+        step = min(load.max() / levels, largest[load >= BUSY * load.max()].min())
+        urgency = (load / load.max()) ** 4
+        preference = rng.uniform(0, 0.1, view.edges)
+        weight = urgency[view.ends].sum(axis=1) + preference * left / left.max()
+        # The last steps are too short to repay an exact matching.
+        is_exact = exact is not None and exact.stopping() is None and load.max() > 1 / levels
+        matching = (heaviest if is_exact else _greedy)(view, np.where(left >= step, weight, 0.0))
+        share = float(left[matching].min())
+        left[matching] -= share
+        found.matchings.append(matching)
+        found.shares.append(share)
 
 
 def node_loads(view: View, used: FloatArray) -> FloatArray:

@@ -90,7 +90,8 @@ def _reweighted(instance: GossipRates, run: Run) -> "Found | None":
     if (worth := worth_of(view, rate)) is None or not isinstance(proof, Proof):
         return None
     run.report("unfolding", answer=answer, objective=worth, bound=proof.value)
-    return Found(rate, worth, proof, stopped_by=answer.stopped_by if part is run else None)
+    stopped_by = answer.stopped_by if part is run else None
+    return Found(rate, worth, proof, answer.plan.calls, stopped_by)
 
 
 def _again(view: View, found: "Found", run: Run) -> "Found":

@@ -33,7 +33,7 @@ from planner.models.gossip_rates.laplacian.resistances import (
 )
 from planner.models.gossip_rates.proofs.prices import most_worth
 from planner.models.gossip_rates.view import View
-from planner.solvers.gossip_rates.limits import room
+from planner.solvers.gossip_rates.limits import room, stretched
 from planner.solvers.gossip_rates.unfolding.allotment import Allotment
 from planner.solvers.gossip_rates.unfolding.embedding import Embedding
 
@@ -64,6 +64,8 @@ class Reweighting(ABC):
     def __init__(self, view: View) -> None:
         self.view, self.limits = view, Allotment(view)
         self.even = self.rate = self.best = self._before = self.limits.even()
+        self.calls = np.zeros(0)
+        """The part of the best rates that the first ends initiate; empty without clocks."""
         self.merit, self.ceiling, self.steps = 0.0, math.inf, 0
         self.proof: Proof | None = None
         """What proves the ceiling; its `value` is left to the check."""
@@ -82,9 +84,15 @@ class Reweighting(ABC):
     def judge(self) -> None:  # noqa: B027
         """Find the merit of recent rates, where a step does not tell it."""
 
-    def _offer(self, rate: FloatArray, merit: float) -> None:
+    def _offer(self, rate: FloatArray, merit: float, calling: FloatArray | None = None) -> None:
+        """Keep better rates; `calling` is that of the limits when the rates were fitted."""
+        calls = self.calls
+        if self.view.clock is not None:
+            calling = self.limits.calling if calling is None else calling
+            scaled, calls = stretched(self.view, rate, calling * rate)
+            rate, merit = scaled, merit * float(scaled.sum() / rate.sum())
         if merit > self.merit:
-            self.best, self.merit = rate, merit
+            self.best, self.calls, self.merit = rate, calls, merit
 
     def _prove(self, merit: float, worth: FloatArray, unit: float) -> dict[str, Any] | None:
         """Return the fields of a better proof, if `merit * worth @ rate` bounds all merits better.
@@ -96,7 +104,10 @@ class Reweighting(ABC):
         if most is None or not merit * most < self.ceiling:
             return None
         self.ceiling = merit * most
-        return {"value": 0.0, "total_price": unit * prices.total, "node_price": unit * prices.node}
+        fields = {"total_price": unit * prices.total, "node_price": unit * prices.node}
+        if prices.clock is not None:
+            fields["clock_price"] = unit * prices.clock
+        return {"value": 0.0, **fields}
 
     def _move(
         self, gain: FloatArray, inertia: FloatArray | float = 1.0, more: FloatArray | float = 0.0
@@ -168,7 +179,7 @@ class Messages(Reweighting):
         super().__init__(view)
         self._embedding = Embedding(view, self.rate)
         self._theta = np.full(view.edges, 1 / view.edges)
-        self._last: tuple[FloatArray, FloatArray] | None = None
+        self._last: tuple[FloatArray, FloatArray, FloatArray] | None = None
 
     def rough_step(self) -> None:
         """Move by resistances guessed from the edges nearby, which takes no inverse.
@@ -202,7 +213,7 @@ class Messages(Reweighting):
             if fields := self._prove(merit, worth, 2 * mixing / tilt):
                 fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
                 self.proof = MessagesCertificate(beta=merit / tilt, inverse="selected", **fields)
-        self._last = rate, resistance
+        self._last = rate, resistance, self.limits.calling
         self._answer(length, square, resistance)
 
     def _answer(self, length: FloatArray, square: FloatArray, resistance: FloatArray) -> None:
@@ -234,12 +245,12 @@ class Messages(Reweighting):
         """
         if self._last is None:
             return
-        view, (rate, resistance) = self.view, self._last
+        view, (rate, resistance, calling) = self.view, self._last
         self._last = None
         mixing, largest = self._mixing(rate), float(resistance.max())
-        self._offer(rate, math.sqrt(mixing / largest))
+        self._offer(rate, math.sqrt(mixing / largest), calling)
         for level in np.quantile(resistance, 1 - np.geomspace(1e-4, 0.9, LEVELS)):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
             scale = room(view, raised)
             if (scale * raised >= view.least).all():
-                self._offer(scale * raised, scale * math.sqrt(mixing / level))
+                self._offer(scale * raised, scale * math.sqrt(mixing / level), calling)

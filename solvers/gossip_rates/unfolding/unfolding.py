@@ -23,8 +23,8 @@ from planner.solvers.gossip_rates import synchronous
 from planner.solvers.gossip_rates.durations import recheck_seconds, trace_seconds
 from planner.solvers.gossip_rates.first_plan import equal_rates, first_proof
 from planner.solvers.gossip_rates.infeasible import infeasible
-from planner.solvers.gossip_rates.limits import forbidden
-from planner.solvers.gossip_rates.refusals import RATES, left_out_note, without_clocks
+from planner.solvers.gossip_rates.limits import even_plan, forbidden
+from planner.solvers.gossip_rates.refusals import RATES, left_out_note
 from planner.solvers.gossip_rates.unfolding.allotment import Allotment
 from planner.solvers.gossip_rates.unfolding.reweighting import (
     Messages,
@@ -54,7 +54,7 @@ def refuses(instance: GossipRates) -> str | None:
         return "rounds of matchings are for `matching_rounds`"
     if view.least.any() and (Allotment(view).spare < 1e-6).any():
         return "minimum rates use up a budget and leave nothing for other edges; use `newton`"
-    return without_clocks(view)
+    return None
 
 
 def solve(instance: GossipRates, run: Run, close: float = 0.0) -> Answer:
@@ -94,6 +94,10 @@ class _Search:
         self.gap = gap
         self.view, self.run, self.end = view, run, run.part(recheck=recheck_seconds(view))
         self.rate, self.notes = equal_rates(view), left_out_note(view)
+        self.calls = np.zeros(0)
+        if view.clock is not None:
+            even = even_plan(view)
+            self.rate, self.calls = even.rate, even.calls
         self.value: float | None = None
         self.proof: Proof | None = first_proof(view)
         self._checked: Proof | None = None
@@ -166,6 +170,8 @@ class _Search:
         state.judge()
         if state.merit > 0:
             self.rate = self._spread(state.best)
+            if view.clock is not None:
+                self.calls = self._spread(state.calls)
             over = {"total_resistance": 1.0, "fewest_messages": view.total}.get(view.objective)
             self.value = state.merit if over is None else over / state.merit
         return self.run.elapsed() - begun
@@ -192,6 +198,6 @@ class _Search:
         self.run.report("unfolding", answer=self._answer(), objective=self.value, bound=bound)
 
     def _answer(self) -> Answer:
-        plan = RatesPlan(rate=self.rate, dropped=forbidden(self.view))
+        plan = RatesPlan(rate=self.rate, calls=self.calls, dropped=forbidden(self.view))
         scope = (NOTE,) if isinstance(self.proof, MessagesCertificate) else ()
         return Answer(plan=plan, certificate=self.proof, notes=(*scope, *self.notes))
