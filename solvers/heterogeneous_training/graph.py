@@ -25,9 +25,12 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.proof import proved
 
 Names = tuple[str, ...]
+Cuts = list[frozenset[str]]
 _MAX_FRONT = 2_000
 _FAR = 1_000
 """Times the floor, from where any plan is looked for."""
+_COARSE = (8, 16, 32)
+"""Blocks of consecutive layers that the first searches keep together."""
 
 
 class _Label(NamedTuple):
@@ -41,7 +44,9 @@ class _Label(NamedTuple):
 
 class _Cuts:
     def __init__(self, given: LayerGraph, run: Run) -> None:
-        self.given, self.run, self.cuts = given, run, given.cuts()
+        self.given = given
+        self.run = run
+        self.all = given.cuts()
         self.tensors = sorted({tensor for _, tensor in given.variants})
         self.work = {x.name: min(y.time * y.tensor for y in x.variants) for x in given.layers}
         self.leanest = {
@@ -50,6 +55,7 @@ class _Cuts:
         }
         """By layer and tensor degree: the least bytes held once, and per micro-batch in flight."""
         self.deepest = functools.lru_cache(200_000)(self._deepest)
+        self.row = functools.lru_cache(20_000)(self._row)
         self.choices = functools.lru_cache(20_000)(self._choices)
         self.fastest = functools.lru_cache(200_000)(self._fastest)
         self.is_exact = True
@@ -58,15 +64,15 @@ class _Cuts:
         self, names: Names, tensor: int
     ) -> tuple[float, list[list[tuple[float, Variant]]]]:
         """Return the least seconds of a stage, and the variants of each layer with theirs."""
-        given, stage = self.given, set(names)
-        rows = [
-            [
-                (layer_seconds(given, name, x, stage), x)
-                for x in given.variants.get((name, tensor), {}).values()
-            ]
-            for name in names
-        ]
-        return sum(min((x[0] for x in row), default=math.inf) for row in rows), rows
+        stage, neighbours = frozenset(names), self.given.neighbours
+        rows = [self.row(name, tensor, stage.intersection(neighbours[name])) for name in names]
+        return sum(row[0][0] if row else math.inf for row in rows), rows
+
+    def _row(self, name: str, tensor: int, beside: frozenset[str]) -> list[tuple[float, Variant]]:
+        """Return a layer's variants, fastest first, if these neighbours are in its stage."""
+        variants = self.given.variants.get((name, tensor), {}).values()
+        row = [(layer_seconds(self.given, name, x, beside), x) for x in variants]
+        return sorted(row, key=itemgetter(0))
 
     def _fastest(self, names: Names, tensor: int, data: int, depth: int) -> tuple[float, Names]:
         """Return the least time of a stage that fits, with its variants."""
@@ -128,13 +134,26 @@ class _Cuts:
                         yield _Label(used, replicas, max(time, old.time), stages)
                         break
 
-    def below(self, ceiling: float, *, is_quick: bool = False) -> _Label | None:
-        """Return a plan whose stages all take less than the ceiling, if there is one.
+    def searches(self) -> Iterator[tuple[Cuts, bool]]:
+        """Yield the cuts of each search and whether it is quick; only the last one is exact.
+
+        The work grows with the cube of the cuts, so a few of them give a plan almost at once.
+        """
+        names = list(self.work)
+        for blocks in _COARSE:
+            if blocks <= len(names) and 2 * blocks <= len(self.all):
+                ends = (len(names) * block // blocks for block in range(blocks + 1))
+                yield [frozenset(names[:end]) for end in ends], True
+        yield self.all, True
+        yield self.all, False
+
+    def below(self, ceiling: float, cuts: Cuts, *, is_quick: bool) -> _Label | None:
+        """Return a plan with stages between `cuts` that all take less than the ceiling, if any.
 
         A quick search keeps three labels per cut, and may miss it.
         """
-        labels = {self.cuts[-1]: [_Label(0, 0, 0.0, ())]}
-        for start in self.cuts[-2::-1]:
+        labels = {cuts[-1]: [_Label(0, 0, 0.0, ())]}
+        for start in cuts[-2::-1]:
             devices = self.given.devices - sum(self.work[x] for x in start) / ceiling + 1e-9
             found, kept = list[_Label](), list[_Label]()
             for end in (x for x in labels if labels[x] and start < x):
@@ -146,7 +165,7 @@ class _Cuts:
                     kept.append(label)
             is_thinned = is_quick and len(kept) > 3
             labels[start] = [kept[0], kept[len(kept) // 2], kept[-1]] if is_thinned else kept
-        return min(labels[self.cuts[0]], key=lambda label: label.time, default=None)
+        return min(labels[cuts[0]], key=lambda label: label.time, default=None)
 
 
 def _plan(label: _Label) -> GraphPlan:
@@ -161,12 +180,12 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the plan whose slowest stage is fastest."""
     given = instance.graph
     assert given is not None
-    cuts = _Cuts(given, run.part(0.7))
+    cuts = _Cuts(given, run)
     bound = floor = graph_bound(given)
     answer, high = Answer(certificate=WorkCertificate(value=floor)), math.inf
     try:
-        for is_quick in (True, False):
-            low, step = floor, 1.0
+        for allowed, is_quick in cuts.searches():
+            low, step = bound, 1.0
             while high > (1.01 if is_quick else 1) * low:
                 if answer.plan is None:
                     # Low ceilings are refuted quickly, and high ones give poor plans slowly.
@@ -175,14 +194,17 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
                     # The quick search leaves little to gain, so the exact one starts at its plan.
                     middle = (low + high) / 2 if high > 1.01 * low else high
                     ceiling = middle if is_quick else max(middle, high / step)
-                if found := cuts.below(ceiling, is_quick=is_quick):
+                # The first ceiling that all cuts refute is low, so it is a cheap early bound.
+                is_early = bound == floor and cuts.is_exact
+                is_full = allowed is cuts.all and (not is_quick or is_early)
+                if found := cuts.below(ceiling, allowed, is_quick=not is_full):
                     answer = replace(answer, plan=_plan(found), objective=found.time)
                     high = found.time / (1 + max(2e-10, run.budget.gap - 1e-6))
                     step *= 1.02
                     run.report("search", answer=answer, bound=floor)
                 else:
                     low = ceiling
-                    bound = ceiling if cuts.is_exact and not is_quick else bound
+                    bound = ceiling if cuts.is_exact and is_full else bound
     except StoppedError:
-        answer = replace(answer, stopped_by=cuts.run.stopping())
+        answer = replace(answer, stopped_by=run.stopping())
     return proved(instance, answer, floor, min(bound, high), run)

@@ -110,3 +110,27 @@ def test_broken_plans(shipped, change, code):
 def test_an_input_must_come_first(shipped):
     with pytest.raises(pl.InputError, match="not an earlier layer"):
         shipped("two_towers", "graph.layers[0].inputs={head: 1 MB}")
+
+
+@pytest.mark.parametrize("memory", [3, 30])
+def test_coarse_plans_come_first_and_do_not_hide_the_optimum(memory):
+    """The heavy layers need their own stages, but blocks have two layers; 3 GB fits no block."""
+    times = [9, *[1] * 14, 9]
+    sizes = [3, *[0.1] * 14, 3]
+    layers = [
+        {
+            "name": f"l{at}",
+            "inputs": {f"l{at - 1}": "0 B"} if at else {},
+            "variants": [{"time": f"{time} s", "memory": f"{size} GB"}],
+        }
+        for at, (time, size) in enumerate(zip(times, sizes, strict=True))
+    ]
+    graph = {"devices": 4, "memory": f"{memory} GB", "bandwidth": "1 GB/s", "micro_batches": 5}
+    values = {"problem": "heterogeneous_training", "schema_version": 1, "name": "chain"}
+    reports = []
+    result = pl.solve(
+        values | {"graph": graph | {"layers": layers}}, progress=lambda x, _: reports.append(x)
+    )
+    assert (result.status, result.value) == ("optimal", 9)
+    first = next(each.objective for each in reports if each.objective)
+    assert memory == 3 or first >= 10
