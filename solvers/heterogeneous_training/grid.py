@@ -2,6 +2,9 @@
 
 import contextlib
 import math
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import count
 
 import numpy as np
 from scipy.optimize import linear_sum_assignment
@@ -17,11 +20,17 @@ from planner.models.heterogeneous_training.grid import (
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.machines import Scattered
 from planner.models.heterogeneous_training.plan import GridPlan
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Part, Run
 from planner.solvers.heterogeneous_training.mixes import least_below
 from planner.solvers.heterogeneous_training.proof import proved
 
 _WALKS = 24
+_SURVIVORS = 4
+"""The best walks, from which all start in the next round."""
+_LAP = 256
+"""Steps between two reports."""
+_SHORTEST = 0.2
+"""Seconds that must be left to start a further round."""
 
 
 def _matching(costs: FloatArray) -> IntArray:
@@ -41,6 +50,7 @@ class _Grids:
     def __init__(self, given: Scattered) -> None:
         self.sync, self.send = pair_costs(given)
         self.own, self.stages, self.width = device_regions(given), given.stages, given.replicas
+        self.names = [region.name for region in given.regions]
         self.size = self.stages * self.width
 
     def times(self, orders: IntArray, soft: float = 0.0) -> FloatArray:
@@ -95,15 +105,24 @@ class _Grids:
             source = (low + high - row) * self.width + column
         return np.take_along_axis(orders, np.where(moves, source, at), 1)
 
-    def anneal(self, orders: IntArray, run: Run) -> IntArray:
-        """Return the best arrangement of each walk; walks differ in temperature."""
-        rng, best = run.rng("annealing"), orders.copy()
+    def anneal(self, best: IntArray, rng: np.random.Generator, run: Part) -> Iterator[None]:
+        """Improve the arrangement of each walk in place, pausing after each lap.
+
+        Walks differ in temperature. They cool faster if time is short, as hot ones are poor.
+        """
+        orders = best.copy()
+        began = run.elapsed()
         steps = min(6 * len(self.own) ** 2, 24_000, 50_000_000 // (self.size * self.width))
         energy, least = self.times(orders, 0.6), self.times(orders)
         heat = least.min() / self.size * np.geomspace(0.03, 0.6, len(orders))
         for step in range(steps):
-            if run.stopping():
+            if step >= steps or run.stopping():
                 break
+            if step and step % _LAP == 0:
+                yield
+                pace = (run.elapsed() - began) / step
+                if run.lacks(pace * (steps - step)):
+                    steps = step + int((run.remaining() or 0) / pace)
             moved = self._moved(orders, step, rng)
             new = self.times(moved, 0.6)
             take = new <= energy + heat * 0.02 ** (step / steps) * rng.exponential(size=len(new))
@@ -111,7 +130,26 @@ class _Grids:
             if step % 16 == 0:
                 now = self.times(orders)
                 best[now < least], least = orders[now < least], np.minimum(now, least)
-        return best
+
+
+class _Incumbent:
+    """The best grid so far, and its time."""
+
+    def __init__(self, grids: _Grids, bound: float, run: Run) -> None:
+        self._grids, self._bound, self._run = grids, bound, run
+        self.answer = Answer(certificate=WorkCertificate(value=bound))
+        self.time = math.inf
+
+    def offer(self, orders: IntArray) -> None:
+        """Keep and report the best of some arrangements, if it is faster."""
+        grids = self._grids
+        order = grids.matched(orders[grids.times(orders).argmin()])
+        if (time := float(grids.times(order[None])[0])) < self.time:
+            rows = order[: grids.size].reshape(grids.stages, -1)
+            plan = GridPlan(regions=tuple(tuple(grids.names[at] for at in row) for row in rows))
+            self.answer = replace(self.answer, plan=plan, objective=time)
+            self.time = time
+            self._run.report("search", answer=self.answer, bound=self._bound)
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
@@ -121,34 +159,33 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     if math.isinf(bound := neighbour_bound(given)):
         return Answer(certificate=WorkCertificate(value=None), infeasible=True)
     grids = _Grids(given)
-    orders = grids.starts(run.rng("starts"))
+    best = _Incumbent(grids, bound, run)
     reached = bound
-    part = run.part(0.6)
-    for is_annealed in (False, True):
-        orders = np.array(
-            [grids.matched(x) for x in (grids.anneal(orders, part) if is_annealed else orders)]
-        )
-        times = grids.times(orders)
-        best = orders[times.argmin()].copy()
-        if times.min() <= bound * (1 + 1e-10):
+    orders, rng = grids.starts(run.rng("starts")), run.rng("annealing")
+    whole = run.part()
+    for round_ in count():
+        before = best.time
+        # Round 0 only matches the starts. What a round leaves goes to the proof, or the next round.
+        part = whole.part(0.6)
+        for _ in grids.anneal(orders, rng, part) if round_ else ():
+            best.offer(orders)
+        orders = np.array([grids.matched(x) for x in orders])
+        best.offer(orders)
+        if best.time <= bound * (1 + 1e-10):
             break
         with contextlib.suppress(StoppedError):
-            part.check()
-            if (
-                found := least_below(given, float(times.min()) * (1 - 1e-10), part.check)
-            ) is not None:
+            whole.check()
+            found = least_below(given, best.time * (1 - 1e-10), whole.part(0.6).check)
+            if found is not None:
                 reached = found[0] * (1 - 1e-10)
-                if found[1] is not None:
-                    best = grids.matched(
-                        np.concatenate([np.repeat(np.arange(len(x)), x) for x in found[1]])
-                    )
+                if (mixes := found[1]) is not None:
+                    order = np.concatenate([np.repeat(np.arange(len(x)), x) for x in mixes])
+                    best.offer(order[None])
                 break
-    rows = best[: grids.size].reshape(grids.stages, -1)
-    plan = GridPlan(regions=tuple(tuple(given.regions[at].name for at in row) for row in rows))
-    answer = Answer(
-        plan=plan,
-        objective=float(grids.times(best[None])[0]),
-        certificate=WorkCertificate(value=bound),
-        stopped_by=part.stopping(),
-    )
-    return proved(instance, answer, bound, reached, run)
+        if round_:
+            is_stale = best.time == before and part.ended_by is None
+            is_close = best.time <= bound * (1 + run.budget.gap)
+            if is_stale or is_close or run.remaining() is None or whole.lacks(_SHORTEST):
+                break
+            orders = orders[np.resize(grids.times(orders).argsort()[:_SURVIVORS], _WALKS)]
+    return proved(instance, replace(best.answer, stopped_by=whole.ended_by), bound, reached, run)

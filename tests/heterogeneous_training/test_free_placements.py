@@ -280,3 +280,25 @@ def test_grid_bound_without_spare_devices(shipped, seed):
     values["scattered"] |= {"regions": regions, "stages": stages, "replicas": replicas}
     instance = pl.load(values)
     assert work_bound(instance) <= faster_grid(instance.scattered, math.inf, Effort()) * (1 + 1e-12)
+
+
+def test_grids_are_reported_and_rounds_end_when_they_gain_nothing(shipped):
+    points = np.random.default_rng(1).random((12, 2))
+    regions = [
+        {
+            "name": f"d{at}",
+            "devices": 1,
+            "latency": [f"{5 + 150 * x} ms" for x in distances],
+            "bandwidth": [f"{2 / (1 + 4 * x)} Gbit/s" for x in distances],
+        }
+        for at, distances in enumerate(np.linalg.norm(points[:, None] - points, axis=2))
+    ]
+    values = shipped("three_regions").model_dump()
+    values["scattered"] |= {"regions": regions, "stages": 4, "replicas": 3}
+    reports = []
+    result = pl.solve(values, time_limit=600, progress=lambda x, _: reports.append(x))
+    reported = [each.objective for each in reports if each.objective]
+    assert reported == sorted(reported, reverse=True)
+    assert reported[0] > reported[-1] == pytest.approx(result.value)
+    assert result.stopped_by is None
+    assert result.value <= pl.solve(values).value
