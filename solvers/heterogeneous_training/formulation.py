@@ -20,10 +20,20 @@ from planner.models.heterogeneous_training.view import Setting, View
 from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Builder, Formulation
 from planner.solvers.heterogeneous_training.chains.chain import Chain, Chains
-from planner.solvers.heterogeneous_training.methods import not_for_ilp
 
 _CEILING = 1e6
 """Times the lower bound: a time above that of every plan, as chains need a finite one."""
+
+
+def _refuses(instance: HeterogeneousTraining) -> str | None:
+    if not instance.clusters:
+        return "`graph` and `scattered` have no integer program; describe the GPUs as `clusters`"
+    if instance.sailor_network:
+        return (
+            "it models the 1F1B schedule, which `sailor_network` replaces by a closed form; "
+            "describe the network by the clusters' `nics` and by `links` instead"
+        )
+    return None
 
 
 def _build(instance: HeterogeneousTraining, around: Plan) -> Formulation:
@@ -147,4 +157,4 @@ def _has_setting(plan: PipelinePlan, setting: Setting) -> bool:
     )
 
 
-LINEAR = Builder(build=_build, refuses=not_for_ilp, needs_plan=lambda instance: True)
+LINEAR = Builder(build=_build, refuses=_refuses, needs_plan=lambda instance: True)

@@ -18,8 +18,7 @@ def _needs_clusters(instance: HeterogeneousTraining) -> str | None:
     return None if instance.clusters else "it needs `clusters`"
 
 
-def not_for_ilp(instance: HeterogeneousTraining) -> str | None:
-    """Return why the integer programs do not support an instance, or `None`."""
+def _not_for_ilp(instance: HeterogeneousTraining) -> str | None:
     if instance.clusters and (instance.sailor_network or instance.view.gpus > 256):
         return "it handles up to 256 GPUs and no `sailor_network`; use `chain`"
     return _needs_clusters(instance)
@@ -72,7 +71,7 @@ METHODS = (
         summary="Stage assignment as an integer program in PuLP, with the 1F1B schedule.",
         entry=f"{_ROOM}.ilp:solve",
         isolated=True,
-        refuses=not_for_ilp,
+        refuses=_not_for_ilp,
     ),
     *(
         Method(

@@ -190,3 +190,22 @@ def test_highs_solves_samples_to_the_planners_optimum(tmp_path):
     for seed in range(40):
         if (instance := pl.load(draw(np.random.default_rng(seed), layers=6))).clusters:
             check_export(instance, tmp_path / f"{seed}.mps")
+
+
+@pytest.mark.parametrize(
+    "layers", [{"model": SHAPE}, {"profiles": profiles()}], ids=["model", "profiles"]
+)
+def test_the_number_of_gpus_is_not_limited(layers):
+    clusters = [x.model_dump() | {"nodes": 128} for x in job(**layers)[0].clusters]
+    instance, around = job(batch=512, clusters=clusters, **layers)
+    around = around.model_copy(update={"data": 128})
+    formulation = pl.formulate(instance, around=around)
+    for stage, cluster in enumerate("abc") if "on_cluster" in formulation.variables else ():
+        formulation.model.add(formulation.variables["on_cluster"][stage, cluster] == 1)
+    expected = min(time for _, time in splits(instance, around))
+    assert optimum(formulation) == pytest.approx(expected, rel=1e-6)
+
+
+def test_a_graph_has_no_program(shipped):
+    with pytest.raises(pl.CapabilityError, match="describe the GPUs as `clusters`"):
+        pl.formulate(shipped("two_towers"))
