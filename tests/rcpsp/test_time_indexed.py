@@ -1,18 +1,21 @@
 """Multipliers for every period, and the genetic search that starts from their schedule."""
 
 import itertools
+from unittest import mock
 
 import numpy as np
 import pytest
 from repeats import repeated
 
 import planner as pl
+from benchmarks._projects import building_site
 from benchmarks.rcpsp_modes import draw
 from planner.models.rcpsp import check_certificate, evaluate, tardiness
 from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, TardinessProof
 from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.samples import draw_modes, with_dates
-from planner.solvers.rcpsp.modes import genetic
+from planner.solvers.contract import Run
+from planner.solvers.rcpsp.modes import genetic, search
 from planner.solvers.rcpsp.modes.generation import improving
 from planner.solvers.rcpsp.modes.multipliers import Guide, lagrangian, overruns
 
@@ -127,3 +130,56 @@ def test_the_relaxation_guides_the_search_to_shorter_plans():
     evaluation = evaluate(instance, bred[-1])
     assert not evaluation.violations
     assert max(proof.horizon for proof, _ in tried if proof) < evaluation.objective.value < sampled
+
+
+def unguided(project, plan):
+    guide = Guide(np.ones(len(project.owner)), np.zeros(len(project.first)))
+    return genetic.Population(project, plan, guide, np.random.default_rng(0))
+
+
+def first_plan(project):
+    cost = project.duration.astype(float)
+    return next(improving(project, cost, np.random.default_rng(0), 30, never))
+
+
+@repeated("seed", range(20), quick=4)
+def test_breeding_reaches_the_optimum_under_maximum_lags(seed):
+    data = building_site(5, seed)
+    data["time_lags"] = [{"from": "a0", "to": "a1", "max": 7}, {"from": "a2", "to": "a4", "max": 4}]
+    data["resources"][-1]["capacity"] = 30
+    instance = pl.load(data)
+    project = instance.project
+    plan = first_plan(project)
+    assert genetic.fits(project, plan)
+    population = unguided(project, plan)
+    for progress in np.linspace(0, 1, 15):
+        evaluation = evaluate(instance, population.breed(progress, project.worst + 1))
+        assert not evaluation.violations
+    assert evaluation.objective.value == optimum(instance)
+
+
+def test_breeding_improves_a_project_with_many_tight_maximum_lags():
+    instance = pl.load(building_site(40, 4))
+    project = instance.project
+    plan = first_plan(project)
+    population = unguided(project, plan)
+    bred = [population.breed(0.5, project.value(project.ends(plan))) for _ in range(25)]
+    assert any(bred)
+    assert not any(evaluate(instance, each).violations for each in bred if each)
+
+
+def test_a_poor_guide_does_not_hide_the_orders_by_urgency():
+    data = one_crew(1, [1] * 40).model_dump(exclude_unset=True)
+    for at, activity in enumerate(data["activities"]):
+        activity["due"] = 2 * (40 - at)
+    project = pl.load(data).project
+    known = project.plan(2 * np.arange(40), project.first)
+    assert project.value(project.ends(unguided(project, known).breed(0, project.worst))) == 0
+
+
+def test_breeding_ends_early_without_feasible_children():
+    project = pl.load(building_site(20, 1)).project
+    found = search._Search(project, Run(previous=first_plan(project)))
+    with mock.patch.object(genetic.Population, "breed", return_value=None) as breed:
+        found.breed(100, 1.0)
+    assert 0 < breed.call_count <= 31

@@ -88,6 +88,14 @@ def path_of_cheapest(project: Project, cost: FloatArray) -> int:
     return int(_tails(project, modes).length.max())
 
 
+def urgent_first(
+    project: Project, modes: IntArray, count: int, rng: np.random.Generator
+) -> IntArray:
+    """Return priorities (count, n) like those of the first samples, for modes (n,) of a plan."""
+    tail = _tails(project, modes).length
+    return np.array([_urgency(project, modes, tail, rng) for _ in range(count)])
+
+
 def _tails(project: Project, modes: IntArray) -> Paths:
     return tails(project.realised(project.plan(0 * modes, modes)))
 

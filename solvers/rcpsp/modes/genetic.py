@@ -1,7 +1,8 @@
-"""A genetic search over modes and orders, for lag graphs without cycles.
+"""A genetic search over modes and orders.
 
 It works as `rcpsp.genetic` does, but a child inherits modes together with their places, and breaks
-are looked up in tables. Schedules may exceed budgets and deadlines at a price that adapts.
+are looked up in tables. Schedules may exceed budgets, deadlines and maximum lags at a price that
+adapts.
 """
 
 from dataclasses import replace
@@ -14,6 +15,7 @@ from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
 from planner.solvers.rcpsp.batch_generation import BatchGenerator, packed, predecessors, run_edges
 from planner.solvers.rcpsp.genetic import spread_out
+from planner.solvers.rcpsp.modes.generation import urgent_first
 from planner.solvers.rcpsp.modes.multipliers import Guide
 from planner.solvers.rcpsp.modes.serial import closes_cycle
 
@@ -26,18 +28,24 @@ _RARE = 0.02
 """Weight added to every mode, so that those which the guide leaves out are tried too."""
 _PENALTY = 0.1
 """First price of a unit of excess: a delay of the whole project by so many mean durations."""
+_REPAIR = 0.5
+"""Probability of each of the two repairs of a maximum lag."""
 _FEASIBLE = 0.2
-"""Share of the population that should keep budgets and deadlines."""
+"""Share of the population that should keep budgets, deadlines and maximum lags."""
 
 
 def fits(project: Project, plan: RcpspPlan) -> bool:
-    """Return whether lags form no cycle, and the tables for improving a plan are small enough."""
+    """Return whether the tables for improving a plan are small enough."""
     cells = max(len(project.owner), _SIZE) * int(project.ends(plan).max())
-    return cells <= _CELLS and not closes_cycle(project).any()
+    return cells <= _CELLS
 
 
 class Population:
-    """Schedules as modes, starts and ends (3, p, n): a `known` plan, and others near a guide."""
+    """Schedules as modes, starts and ends (3, p, n): a `known` plan, and others.
+
+    Half of them start near a guide. The others take urgent activities first in the known modes,
+    because a guide is poor where the relaxation had time for few steps.
+    """
 
     def __init__(
         self, project: Project, known: RcpspPlan, guide: Guide, rng: np.random.Generator
@@ -45,9 +53,14 @@ class Population:
         self._project, self._rng = project, rng
         self._makespan = int(project.ends(known).max())
         self._limit = 3 * self._makespan // 2 + 1
-        self._forward = _Generator(project, self._limit)
+        # Generation keeps the other arcs, by placing each source before its target.
+        is_priced = closes_cycle(project) | (project.arcs[:, 2] <= -self._limit)
+        self._priced, kept = project.arcs[is_priced], project.arcs[~is_priced]
+        self._forward = _Generator(project, kept, self._limit)
         is_justified = not (project.minimises_tardiness or project.dates.has_deadlines)
-        self._backward = _Generator(project, self._limit, self._makespan) if is_justified else None
+        self._backward = (
+            _Generator(project, kept, self._limit, self._makespan) if is_justified else None
+        )
         self._weight = np.cumsum(np.r_[0, (guide.share + _RARE) * project.usable])
         self._spending = project.demand[:, ~project.renewable]
         self._budget_unit = np.maximum(self._spending.std(axis=0), 1)
@@ -56,13 +69,18 @@ class Population:
         modes = self._drawn(np.tile(np.arange(len(project.first)), (_SIZE, 1)))
         start = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
         order = start + project.duration[modes] * is_justified
-        self._rows = self._scheduled(modes, order, np.full(_SIZE, self._makespan))
+        modes[::2] = project.chosen(known)
+        order[::2] = urgent_first(project, modes[0], _SIZE // 2, rng)
+        self._rows = self._scheduled(modes, order, np.full(_SIZE, self._makespan), 0 * modes)
         self._rows[:, 0] = project.chosen(known), known.start, project.ends(known)
+        self.has_feasible_child = False
+        """Whether any child so far was without excess."""
 
     def breed(self, progress: float, ceiling: int) -> RcpspPlan | None:
         """Replace one generation; return a plan below `ceiling`, if any. `progress` is 0 to 1."""
         rows = np.concatenate([self._children(), self._rows], axis=1)
         value, excess = self._rated(rows)
+        self.has_feasible_child |= not excess[:_SIZE].all()
         ranked = (value + self._penalty * excess).argsort(kind="stable")
         distance = (1 - progress) * self._project.duration.mean()
         survivors = ranked[spread_out(rows[1, ranked], distance)[:_SIZE]]
@@ -74,16 +92,39 @@ class Population:
         return None if excess[best] or value[best] >= ceiling else self._project.plan(start, modes)
 
     def _rated(self, rows: IntArray) -> tuple[FloatArray, FloatArray]:
-        """Return the objective (p,), and the excess (p,) over budgets, deadlines and the tables."""
-        project, (modes, _, end) = self._project, rows
+        """Return the objective (p,), and the excess (p,) over budgets, dates, lags and tables."""
+        project = self._project
+        modes, _, end = rows
         overspent = self._spending[modes].sum(axis=1) - project.capacity[~project.renewable]
         excess = (np.maximum(overspent, 0) / self._budget_unit).sum(axis=1)
         excess += np.maximum(end - project.dates.latest_end, 0).sum(axis=1)
         excess += (end == self._limit).sum(axis=1)
+        excess += np.maximum(self._overrun(rows), 0).sum(axis=1) / max(project.duration.mean(), 1)
         value = end.max(axis=1)
         if project.minimises_tardiness:
             value = project.dates.tardiness(end) @ project.dates.weight
         return value.astype(float), excess
+
+    def _overrun(self, rows: IntArray) -> IntArray:
+        """Return the periods (p, k) by which priced arcs are violated; negative for slack."""
+        _, start, end = rows
+        source, target, lag, from_end = self._priced.T
+        needed = np.where(from_end, end[:, source], start[:, source]) + lag
+        overrun: IntArray = needed - start[:, target]
+        return overrun
+
+    def _repairs(self) -> tuple[IntArray, IntArray]:
+        """Return advances in the order, and release times, (p, n) that help to keep maximum lags.
+
+        An activity that is too late comes sooner, and the one from which the lag counts waits.
+        """
+        start, overrun = self._rows[1], self._overrun(self._rows)
+        late, anchor = self._priced[:, :2].T
+        is_advanced, is_delayed = self._rng.random((2, *overrun.shape)) < _REPAIR
+        advance, release = np.zeros((2, *start.shape), np.int64)
+        np.maximum.at(advance.T, late, (overrun * is_advanced).T)
+        np.maximum.at(release.T, anchor, ((start[:, anchor] + overrun) * is_delayed).T)
+        return advance, release
 
     def _children(self) -> IntArray:
         """Return one child of each father; mothers win a tournament of two."""
@@ -94,7 +135,8 @@ class Population:
         mother = np.where(score[one] <= score[other], one, other)
         width = rng.uniform(0.2, 0.7, (_SIZE, 1)) * makespan[:, None]
         begin = rng.uniform(-0.2, 1.2, (_SIZE, 1)).clip(0, 1) * (makespan[:, None] - width)
-        time = start if self._backward is None else end
+        advance, release = self._repairs()
+        time = (start if self._backward is None else end) - advance
         third = (time > begin).astype(np.int64) + (time > begin + width)
         key = np.where(third == 1, time, time[mother]) + third * (self._limit + 1)
         place = (key + rng.random(key.shape)).argsort().argsort().astype(float)
@@ -103,7 +145,8 @@ class Population:
         modes = np.where(third == 1, modes, modes[mother])
         mutated = np.nonzero(rng.random(key.shape) < _NEW_MODES / key.shape[1])
         modes[mutated] = self._drawn(mutated[1])
-        return self._scheduled(modes, place, np.minimum(makespan, makespan[mother]))
+        release = np.where(third == 1, release, release[mother])
+        return self._scheduled(modes, place, np.minimum(makespan, makespan[mother]), release)
 
     def _drawn(self, activities: IntArray) -> IntArray:
         """Return a random usable mode for each of some activities."""
@@ -113,12 +156,14 @@ class Population:
         modes: IntArray = self._weight.searchsorted(point) - 1
         return modes
 
-    def _scheduled(self, modes: IntArray, order: FloatArray, makespan: IntArray) -> IntArray:
+    def _scheduled(
+        self, modes: IntArray, order: FloatArray, makespan: IntArray, release: IntArray
+    ) -> IntArray:
         """Return schedules (3, p, n); where allowed, built back from a `makespan` (p,) first."""
         if self._backward is not None:
-            since = np.maximum(self._makespan - makespan, 0)
+            since = np.broadcast_to(np.maximum(self._makespan - makespan, 0)[:, None], modes.shape)
             order = self._rng.random(order.shape) - self._backward.serial(modes, -order, since)[1]
-        return np.array([modes, *self._forward.serial(modes, order, 0 * makespan)])
+        return np.array([modes, *self._forward.serial(modes, order, release)])
 
 
 class _Generator:
@@ -126,14 +171,17 @@ class _Generator:
 
     An activity that cannot end before `limit` starts and ends there. With a `mirror`, time runs
     back from that period; lags between starts are then inexact, so it only gives an order.
+    `arcs` (k, 4) are those of `Project.arcs` to keep; they form no cycle.
     """
 
-    def __init__(self, project: Project, limit: int, mirror: int | None = None) -> None:
+    def __init__(
+        self, project: Project, arcs: IntArray, limit: int, mirror: int | None = None
+    ) -> None:
         count, self._limit = len(project.first), limit
         tables = [_placements(project, mode, limit, mirror) for mode in range(len(project.owner))]
         self._start, self._end = np.hstack(tables)
         self._span = np.arange(max(1, (self._end - self._start).max()))
-        arcs = project.arcs.copy() if mirror is None else project.arcs[:, [1, 0, 2, 3]]
+        arcs = arcs.copy() if mirror is None else arcs[:, [1, 0, 2, 3]]
         self._lists = BatchGenerator(replace(project.relaxed, arcs=arcs[:, :3].copy())).lists
         # Rows of times: the starts, then 0, then the ends.
         arcs[:, 0] += arcs[:, 3] * (count + 1)
@@ -149,11 +197,10 @@ class _Generator:
     def serial(
         self, modes: IntArray, priority: FloatArray, since: IntArray
     ) -> tuple[IntArray, IntArray]:
-        """Return starts and ends (p, n) of modes (p, n), by rising priority from `since` (p,)."""
+        """Return starts and ends (p, n) of modes (p, n), by rising priority from `since` (p, n)."""
         (size, count), limit = modes.shape, self._limit
         rows, periods = np.arange(size), limit + len(self._span) + 2
         times = np.zeros((2 * count + 1, size), np.int64)
-        times[count] = since
         before, lag = self._before.T * size, self._lag.T.copy()
         tables = []
         for full, guard, need in self._words:
@@ -164,7 +211,8 @@ class _Generator:
         for placed in self._lists(priority).T.copy():
             mode = modes[rows, placed]
             ready = (times.take(before.take(placed, 1) + rows) + lag.take(placed, 1)).max(axis=0)
-            ready, cells = np.minimum(ready, limit), mode * (limit + 1)
+            ready = np.minimum(np.maximum(ready, since[rows, placed]), limit)
+            cells = mode * (limit + 1)
             # From `last` on nothing is held, so that every row has room before `end`.
             begin, end = int(ready.min()), int(self._end[cells + np.maximum(ready, last)].max()) + 2
             has_room = np.ones((size, end - begin), np.bool_)

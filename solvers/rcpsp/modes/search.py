@@ -37,6 +37,7 @@ from planner.solvers.rcpsp.modes.generation import improving, left_shifted, path
 from planner.solvers.rcpsp.modes.model import Programme, breaks_met
 from planner.solvers.rcpsp.modes.multipliers import Guide
 from planner.solvers.rcpsp.modes.proofs import Trees, best_prices, resource_prices
+from planner.solvers.rcpsp.modes.serial import closes_cycle
 
 _NAME = "CP-SAT"
 _TREES = 40_000_000
@@ -55,6 +56,10 @@ _BREAKS = 2_000_000
 """The most `breaks_met` that CP-SAT is given where there is a plan; they grow with n squared."""
 _LAST_SAMPLES = 30
 """Schedules that end a run without CP-SAT and without a time limit."""
+_FIRST_SAMPLES = 30
+"""Schedules before breeding, where there are maximum lags."""
+_TRIAL = 0.3
+"""Progress at which breeding ends if no child has been feasible."""
 _SINGLE = {
     "num_workers": 1,
     "max_number_of_conflicts": 30_000,
@@ -132,6 +137,9 @@ def _alternate(
     # The larger the project, the less CP-SAT gains in the same time, for plan and bound alike.
     size = min(1.0, count / (2 * _MEDIUM))
     if search.can_breed():
+        if closes_cycle(project).any():
+            # Sampling repairs maximum lags at once; breeding needs tens of generations for it.
+            search.sample(_FIRST_SAMPLES, 0.15 * size)
         search.relax(0.3)
         search.breed(count**2 // 10, min(0.85, 1.25 * size))
     else:
@@ -270,6 +278,8 @@ class _Search:
                 return
             if (plan := population.breed(max(progress, spent), self._ceiling)) is not None:
                 self._take("genetic search", plan)
+            if max(progress, spent) > _TRIAL and not population.has_feasible_child:
+                return
 
     def find_first(self) -> None:
         """Without a plan, let CP-SAT try short horizons: the one that always suffices is slow."""
