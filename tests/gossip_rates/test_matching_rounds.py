@@ -1,5 +1,7 @@
 """Rounds of matchings: odd sets, enumeration of all matchings, schedules that realise the rates."""
 
+import itertools
+
 import cvxpy as cp
 import networkx as nx
 import numpy as np
@@ -10,7 +12,7 @@ from planner.models.gossip_rates.evaluation.figures import matching_rates
 from planner.models.gossip_rates.proofs.check import check_certificate
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates.first_plan import opening
-from planner.solvers.gossip_rates.matchings import matching_rounds, relaxed
+from planner.solvers.gossip_rates.matchings import matching_rounds, peeling, relaxed
 from planner.solvers.gossip_rates.matchings.odd_sets import violated_sets
 from planner.solvers.gossip_rates.matchings.peeling import peel, peel_coarsely
 
@@ -190,3 +192,19 @@ def test_coarse_peeling_serves_faint_edges_and_never_too_much():
     served = matching_rates(view, plan) / used
     assert 0.997 <= served.min() <= served.max() <= 1 + 1e-12
     assert len(plan.share) < view.edges
+
+
+def test_a_stop_within_the_peeling_still_beats_equal_rounds(monkeypatch):
+    """The first matchings do not connect the network; equal rounds fill the rest of the time."""
+    instance, run, greedy, steps = large(0.0), Run(), peeling._greedy, itertools.count(1)
+
+    def stopping(view, weight):
+        if next(steps) == 8:
+            run.stop()
+        return greedy(view, weight)
+
+    monkeypatch.setattr(peeling, "_greedy", stopping)
+    answer = matching_rounds.solve(instance, run)
+    result = pl.evaluate(instance, answer.plan)
+    assert (answer.stopped_by, result.violations) == ("interrupt", ())
+    assert result.value > 1.2 * pl.solve(instance, "uniform").value

@@ -30,14 +30,17 @@ def first_rounds(view: View, least: MatchingPlan) -> MatchingPlan | None:
 
     `None` where the minimum rates leave no time, or none for an edge that the network needs.
     """
-    taken = loads(view, least)
     spare = replace(view, most=view.most - view.least)
-    equal = equal_rounds(spare) if spare.usable.any() else least
-    added = loads(view, equal)
+    return topped_up(view, least, equal_rounds(spare) if spare.usable.any() else least)
+
+
+def topped_up(view: View, plan: MatchingPlan, other: MatchingPlan) -> MatchingPlan | None:
+    """Return all of a plan and as much of the other as fits; `None` if that is not feasible."""
+    taken, added = loads(view, plan), loads(view, other)
     part = max(0.0, float(((1 - taken) / np.maximum(added, ROUNDING))[added > 0].min()))
-    plan = blended(least, equal, 0.5)
-    plan = plan.model_copy(update={"share": np.append(least.share, part * equal.share)})
-    return plan if is_feasible(view, plan) else None
+    share = np.append(plan.share, part * other.share)
+    both = blended(plan, other, 0.0).model_copy(update={"share": share})
+    return both if is_feasible(view, both) else None
 
 
 def is_feasible(view: View, plan: MatchingPlan) -> bool:

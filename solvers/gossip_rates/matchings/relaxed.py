@@ -19,6 +19,7 @@ from planner.solvers.gossip_rates.matchings.fitting import (
     first_rounds,
     is_feasible,
     quick_rounds,
+    topped_up,
     within,
 )
 from planner.solvers.gossip_rates.matchings.peeling import peel_coarsely
@@ -49,11 +50,15 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
         least = quick_rounds(view, view.least, end)
         if least.share.sum() > 1 and (view.least > 0).sum() <= EXACT_EDGES:
             least = rounds(view, view.least * view.duration, end.part(RATES_SHARE), enough=1.0)
-        best = better(view, best, first_rounds(view, least), run)
+        if best.plan is None:
+            best = better(view, best, first_rounds(view, least), run)
     rates = _rates(instance, end)
     if isinstance(rates.plan, RatesPlan):
         best = replace(best, certificate=rates.certificate or best.certificate)
         plan = quick_rounds(view, rates.plan.rate, end)
+        if end.stopping() is not None and isinstance(best.plan, MatchingPlan):
+            # A stop may have left out faint edges that the network needs.
+            best = better(view, best, topped_up(view, plan, best.plan), run)
         best = better(view, best, within(view, plan, least), run)
         for is_exact in (False, True) if is_final and view.edges <= EXACT_EDGES else (False,):
             if end.stopping() is None:
