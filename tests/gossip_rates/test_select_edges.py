@@ -9,6 +9,10 @@ import pytest
 
 import planner as pl
 from planner.models.gossip_rates.proofs.spanning_trees import tree_search
+from planner.solvers.contract import Run
+from planner.solvers.gossip_rates.edge_choice import select_edges
+from planner.solvers.gossip_rates.edge_choice.branch_and_bound import Search
+from planner.solvers.gossip_rates.edge_choice.packing import packed_trees
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x", "objective": "edge_selection"}
 
@@ -92,3 +96,48 @@ def test_a_good_tree_of_any_size():
     assert not result.violations
     assert result.value >= max(mixing(star, nodes) for star in stars)
     assert result.value <= result.bound <= 20 * (1 + 1e-9)
+
+
+def geometric(nodes, radius):
+    """Return the edges of a random geometric network with rates from 1 to 10."""
+    rng = np.random.default_rng(0)
+    network = nx.random_geometric_graph(nodes, radius, seed=1)
+    return [(a, b, float(rng.uniform(1, 10))) for a, b in network.edges]
+
+
+@pytest.mark.parametrize(("nodes", "radius"), [(40, 0.35), (120, 0.22)])
+@pytest.mark.parametrize("fixed", [0, 15])
+def test_a_tree_is_reported_first_and_then_grown(nodes, radius, fixed):
+    """Every plan is feasible and every bound holds; the run is stopped at its fourth plan."""
+    edges = geometric(nodes, radius)
+    instance = pl.load(choice(edges, nodes, nodes + 20, {edge[:2] for edge in edges[:fixed]}))
+    reports = []
+
+    def listen(progress, answer):
+        if answer is not None and answer.plan is not None:
+            reports.append((progress, answer.plan))
+        if len(reports) == 4:
+            run.stop()
+
+    run = Run(listener=listen)
+    best = pl.evaluate(instance, select_edges.solve(instance, run).plan).value
+    assert np.count_nonzero(reports[0][1].rate) <= nodes - 1 + fixed
+    assert best > 1.5 * reports[0][0].objective
+    for progress, plan in reports:
+        assert pl.evaluate(instance, plan).value == pytest.approx(progress.objective)
+        assert progress.bound is None or progress.bound >= best
+
+
+def test_growth_matches_a_plain_fiedler_greedy():
+    """The reference adds one edge at a time, with dense eigenvectors."""
+    view = pl.load(choice(geometric(120, 0.22), 120, 140)).view
+    search = Search(view, Run(), lambda found: None)
+    search.grow()
+    taken = next(packed_trees(view, np.random.default_rng(0), lambda: True))
+    incidence = np.eye(120)[view.ends[:, 0]] - np.eye(120)[view.ends[:, 1]]
+    for _ in range(140 - 119):
+        vector = np.linalg.eigh((incidence.T * view.most * taken) @ incidence)[1][:, 1]
+        taken[(view.most * ~taken * (incidence @ vector) ** 2).argmax()] = True
+    reference = np.linalg.eigvalsh((incidence.T * view.most * taken) @ incidence)[1]
+    assert search.best.sum() == 140
+    assert search.mixing >= reference * (1 - 1e-9)

@@ -7,13 +7,13 @@ taken, or left out, without falling behind the best choice known is a case that 
 
 import heapq
 import itertools
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
 from planner.models.gossip_rates.proofs.cases import (
     LEAF,
     NO_POINTS,
@@ -32,6 +32,7 @@ from planner.solvers.gossip_rates.edge_choice.swaps import (
     SMALL,
     around_centres,
     completed,
+    grown,
     mixing,
     rehung,
     swapped,
@@ -47,6 +48,8 @@ TINY, EVERY_START = 12, 30
 """Workers above which trees are packed, and above which no other starts are worth their time."""
 MANY, FEW = 10, 3
 """Starts, the best of all, that are bettered by swaps: in small networks, and in others."""
+STEPS = (16, 128, 1024)
+"""Eigenvectors that successive greedy passes compute at most; a finer pass takes longer."""
 
 
 @dataclass(slots=True)
@@ -71,8 +74,8 @@ class Search:
     mixing: float = 0.0
     improved: bool = False
     """Whether the best choice is a new one, nobody having been told."""
-    top: float = 0.0
-    """Bound of every choice before the search began."""
+    top: float = np.inf
+    """Bound of the choices that are neither queued nor closed."""
     tables: list[FloatArray] = field(default_factory=list)
     worths: list[FloatArray] = field(default_factory=list)
     queue: list[tuple[float, int, Node]] = field(default_factory=list)
@@ -80,46 +83,68 @@ class Search:
     """Largest bound of a case that is closed."""
     number: Iterator[int] = field(default_factory=itertools.count)
 
+    def grow(self) -> None:
+        """Offer a shortest-path tree at once, then the choices that greedy passes grow from it."""
+        view, case = self.view, first_case(self.view)
+        tree = next(packed_trees(view, self.run.rng("grow"), stop=lambda: True))
+        if case.taken.any():
+            joining = components(view.nodes, view.ends[case.taken]).max()
+            tree = completed(view, replace(case, count=int(joining)), tree * view.most)
+        self.offer(tree)
+        spare = case.count - int((tree & case.open).sum())
+        for steps in STEPS if spare > 0 else ():
+            self.offer(grown(view, case, tree, steps, self.is_over))
+            if steps >= spare or self.is_over():
+                break
+
     def begin(self, points: FloatArray, share: FloatArray) -> Node:
-        """Find a good choice, and return the case of all choices with points that bound them.
+        """Improve on `grow`, and return the case of all choices with points that bound them.
 
         `share` says how good each edge seems to be.
         """
         case = first_case(self.view)
         root = Node(case, self._store(points), 0.0)
         root.bound = self.top = self._bound(case, root.points)
-        self.best, self.mixing = self._improved(case, [share * self.view.most, self.worths[0]])
-        self.improved = True
+        if not self.is_over():
+            self._improve(case, [share * self.view.most, self.worths[0]])
         return root
 
     def go(self, root: Node) -> None:
         """Search all cases within the one of all choices."""
         self.top = 0.0
         self._push(root)
-        while self.queue and not self._is_over():
-            self._open(heapq.heappop(self.queue)[2])
+        while self.queue and not self.is_over():
+            # While a case is open, its bound holds for it and for all that are queued.
+            node = heapq.heappop(self.queue)[2]
+            self.top = node.bound
+            self._open(node)
+            self.top = 0.0
             self.report(self)
 
     @property
     def bound(self) -> float:
         """What no choice exceeds."""
-        left = -self.queue[0][0] if self.queue else self.top
-        return max(self.closed, left, self.mixing)
+        left = -self.queue[0][0] if self.queue else 0.0
+        return max(self.closed, self.top, left, self.mixing)
 
     @property
     def cut(self) -> float:
         """Cases that promise no more than this are closed."""
         return self.mixing * (1 + 0.5 * self.run.budget.gap)
 
-    def offer(self, taken: np.ndarray) -> None:
-        """Keep a choice if it is the best."""
-        if (value := mixing(self.view, taken)) > self.mixing:
+    def offer(self, taken: np.ndarray, value: float | None = None) -> float:
+        """Keep and report a choice if it is the best; return its lambda_2, `value` if given."""
+        value = mixing(self.view, taken) if value is None else value
+        if value > self.mixing or not len(self.best):
             self.best, self.mixing, self.improved = taken, value, True
+            self.report(self)
+        return value
 
     def better(self, case: Case, order: FloatArray) -> None:
         """Try one more start, the edges of high `order` first."""
         taken = completed(self.view, case, np.where(self.view.usable, order, 0.0))
-        self.offer(swapped(self.view, case, taken, self._is_over)[0])
+        for found in swapped(self.view, case, taken, self.is_over):
+            self.offer(*found)
 
     def tree(self, root: Node) -> CaseTree | None:
         """Return the tree as a proof, with the points that it needs; `None` if it is too large."""
@@ -145,7 +170,8 @@ class Search:
         points = np.vstack([*whole, np.zeros((0, width))])
         return CaseTree(np.array(branch), np.array(place), points)
 
-    def _is_over(self) -> bool:
+    def is_over(self) -> bool:
+        """Return whether the search has used its share of the time, or should stop."""
         remaining, limit = self.run.remaining(), self.run.budget.time_limit
         late = limit is not None and remaining is not None and remaining < (1 - SHORTLY) * limit
         return late or self.run.stopping() is not None
@@ -179,7 +205,7 @@ class Search:
         if case.count <= 0 or int(case.open.sum()) <= case.count:
             self._single(node)
             return
-        found = relaxed(self.view, case, self.cut)
+        found = relaxed(self.view, case, self.cut, stop=self.is_over)
         if found is not None and found.points is not None:
             number = self._store(found.points)
             bound = self._bound(case, number)
@@ -251,36 +277,35 @@ class Search:
         for child in node.children:
             self._push(child)
 
-    def _improved(self, case: Case, orders: list[FloatArray]) -> tuple[np.ndarray, float]:
-        """Return the best of some choices that swaps do not better, begun in different orders."""
+    def _improve(self, case: Case, orders: list[FloatArray]) -> None:
+        """Offer choices that swaps do not better, begun in different orders."""
         rng = self.run.rng("select")
         is_tree = not case.taken.any() and case.count == self.view.nodes - 1
         packed = []
         if is_tree and self.view.nodes > TINY:
-            trees = packed_trees(self.view, rng, self._is_over)
-            packed = sorted(trees, key=lambda taken: -mixing(self.view, taken))
+            trees = packed_trees(self.view, rng, self.is_over)
+            packed = sorted(trees, key=lambda taken: -self.offer(taken))
         if packed and self.view.nodes > EVERY_START:
-            return self._swapped(case, packed[: FEW if self.view.nodes <= SMALL else 1])
+            self._swap(case, packed[: FEW if self.view.nodes <= SMALL else 1])
+            return
         orders = [*orders, self.view.most]
         orders += [order * rng.random(len(order)) for order in orders for _ in range(SHAKEN)]
-        starts = packed + [
+        starts = (
             completed(self.view, case, np.where(self.view.usable, weight, 0.0))
             for weight in [*around_centres(self.view), *orders]
-        ]
-        return self._swapped(case, starts)
+        )
+        self._swap(case, itertools.chain(packed or [self.best], starts))
 
-    def _swapped(self, case: Case, starts: list[np.ndarray]) -> tuple[np.ndarray, float]:
-        """Return the best that swaps make of some choices, and its lambda_2."""
-        if self.view.nodes <= SMALL:
-            pairs = [rehung(self.view, case, taken, self._is_over) for taken in starts]
-            starts, worth = [taken for taken, _ in pairs], [value for _, value in pairs]
-        else:
-            worth = [mixing(self.view, taken) for taken in starts]
-        first = np.argsort(-np.array(worth), kind="stable")
-        count = MANY if self.view.nodes <= SMALL else FEW
-        found = [(starts[int(first[0])], worth[int(first[0])])]
-        for place in first[:count].tolist():
-            if self._is_over():
-                break
-            found.append(swapped(self.view, case, starts[place], self._is_over))
-        return max(found, key=lambda pair: pair[1])
+    def _swap(self, case: Case, starts: Iterable[np.ndarray]) -> None:
+        """Offer some choices, and what swaps make of the best of them."""
+        is_small = self.view.nodes <= SMALL
+        ranked = []
+        for start in starts:
+            if self.is_over():
+                return
+            taken = rehung(self.view, case, start, self.is_over)[0] if is_small else start
+            ranked.append((self.offer(taken), taken))
+        ranked.sort(key=lambda pair: -pair[0])
+        for _, taken in ranked[: MANY if is_small else FEW]:
+            for found in swapped(self.view, case, taken, self.is_over):
+                self.offer(*found)

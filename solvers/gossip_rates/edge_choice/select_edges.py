@@ -55,21 +55,24 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 
 @dataclass(slots=True)
 class _Selection:
-    """One run: a bound at once, then the search for trees, then that by cases."""
+    """One run: a choice at once, a bound, the search for trees, then that by cases."""
 
     view: View
     run: Run
+    proof: CasesCertificate | None = None
+    """The proof that is reported with each new choice."""
 
     def answer(self) -> Answer:
         """Return the best choice that was found and the strongest proof."""
         view, run = self.view, self.run
+        search = Search(view, run, self._report)
         if view.edges > MOST_EDGES:
-            return self._large()
+            return self._large(search)
+        search.grow()
         points, share = self._points()
         root = _certificate(view, CaseTree(np.array([LEAF]), np.array([0]), points))
-        search = Search(view, run, lambda found: self._report(found, root))
+        self._prove(search, root)
         node = search.begin(points, share)
-        self._report(search, root)
         if wants_tree(view) and node.bound > search.cut and self._all_trees(search):
             rounding = 2 * tree_search(view, 0.0).rounding
             proof = TreesCertificate(value=(search.mixing + rounding) * (1 + EXCEEDED))
@@ -85,31 +88,34 @@ class _Selection:
             stopped_by=None if search.bound <= search.cut else run.stopping() or "time",
         )
 
-    def _large(self) -> Answer:
+    def _large(self, search: Search) -> Answer:
         """Return a good choice, found first, and the bound that the time allows."""
         view, run = self.view, self.run
         # All pairs equally far apart, or nearly so: few edges cannot lift all dimensions.
         points = run.rng("apart").choice([-1.0, 1.0], (view.nodes, DIMENSIONS))
         points = np.eye(view.nodes) if view.nodes <= MOST_APART else points
         proof = _certificate(view, CaseTree(np.array([LEAF]), np.array([0]), points))
+        self._prove(search, proof)
+        search.grow()
         if view.edges <= MOST_SLOWEST or not wants_tree(view):
             points = slowest(view, view.usable)[1][:, None]
             line = _certificate(view, CaseTree(np.array([LEAF]), np.array([0]), points))
             if line is not None and (proof is None or line.value < proof.value):
                 proof = line
-        search = Search(view, run, lambda found: self._report(found, proof))
+        self._prove(search, proof)
         search.begin(points, view.most)
-        self._report(search, proof)
         case = first_case(view)
-        if view.edges <= MOST_RELAXED and int(case.open.sum()) > case.count:
+        if view.edges <= MOST_RELAXED and int(case.open.sum()) > case.count and not run.stopping():
             found = relaxed(view, case, 0.0, FINE, lambda: run.stopping() is not None)
             if found is not None and found.points is not None:
                 tree = CaseTree(np.array([LEAF]), np.array([0]), found.points)
                 tighter = _certificate(view, tree)
                 if tighter is not None and (proof is None or tighter.value < proof.value):
                     proof = tighter
+                    self._prove(search, proof)
                 search.better(case, found.share * view.most)
-        return Answer(plan=_plan(view, search), certificate=proof, stopped_by=run.stopping())
+        stopped_by = run.stopping() or ("time" if search.is_over() else None)
+        return Answer(plan=_plan(view, search), certificate=proof, stopped_by=stopped_by)
 
     def _points(self) -> tuple[FloatArray, FloatArray]:
         """Return points that bound every choice, and how good each edge seems to be.
@@ -118,7 +124,7 @@ class _Selection:
         """
         view, case = self.view, first_case(self.view)
         if int(case.open.sum()) > case.count:
-            found = relaxed(view, case, cut=0.0, gap=FINE)
+            found = relaxed(view, case, 0.0, FINE, lambda: self.run.stopping() is not None)
             if found is not None and found.points is not None:
                 return found.points, found.share
         matrix = dense_laplacian(view.nodes, view.ends, np.where(view.usable, view.most, 0.0))
@@ -140,12 +146,20 @@ class _Selection:
             search.offer(taken)
         return trees.complete
 
-    def _report(self, search: Search, proof: CasesCertificate | None) -> None:
+    def _prove(self, search: Search, proof: CasesCertificate | None) -> None:
+        """Report the best choice again with a new proof, which later choices carry too."""
+        self.proof = proof
+        search.improved = True
+        self._report(search)
+
+    def _report(self, search: Search) -> None:
         answer = None
         if search.improved:
             search.improved = False
-            answer = Answer(plan=_plan(self.view, search), certificate=proof)
-        self.run.report("select", answer=answer, objective=search.mixing, bound=search.bound)
+            answer = Answer(plan=_plan(self.view, search), certificate=self.proof)
+        bound = min(search.bound, np.inf if self.proof is None else self.proof.value)
+        known = bound if bound < np.inf else None
+        self.run.report("select", answer=answer, objective=search.mixing or None, bound=known)
 
 
 def _certificate(view: View, tree: CaseTree) -> CasesCertificate | None:

@@ -1,11 +1,11 @@
-"""Good choices of edges at once: heaviest shares first, then swaps while they help."""
+"""Good choices of edges at once: heaviest shares first or greedy growth, then swaps."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+from planner.models.gossip_rates.laplacian.eigenvalues import fiedler, lowest_vectors
 from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
 from planner.models.gossip_rates.proofs.cases import Case
 from planner.models.gossip_rates.view import View
@@ -22,6 +22,8 @@ TOGETHER = 100
 """Swaps in a small network that are looked at together, the best of which is taken."""
 CENTRES = 30
 """Workers that choices are grown around."""
+ROUGHLY = 1e-3
+"""Relative tolerance of an eigenvector that only ranks edges."""
 
 
 def slowest(view: View, taken: np.ndarray) -> tuple[float, FloatArray]:
@@ -82,20 +84,42 @@ def completed(view: View, case: Case, order: FloatArray) -> np.ndarray:
     return taken
 
 
+def grown(
+    view: View, case: Case, tree: np.ndarray, steps: int, stop: Callable[[], bool]
+) -> np.ndarray:
+    """Return a choice of the case that contains a connected `tree`; both are masks, (m,).
+
+    Each of at most `steps` steps adds the edges that the Fiedler vector stretches most. On `stop`,
+    the last vector chooses all remaining edges.
+    """
+    taken = tree.copy()
+    left = min(case.count - int((tree & case.open).sum()), int((case.open & ~tree).sum()))
+    batch = -(-left // steps)
+    while left > 0:
+        if view.nodes > SMALL:
+            vector = lowest_vectors(view.nodes, view.ends[taken], view.most[taken], 1, ROUGHLY)[1]
+        else:
+            vector = slowest(view, taken)[1]
+        free = np.flatnonzero(case.open & ~taken)
+        i, j = view.ends[free].T
+        worth = view.most[free] * (vector[i] - vector[j]).ravel() ** 2
+        count = left if stop() else min(batch, left)
+        taken[free[np.argpartition(-worth, count - 1)[:count]]] = True
+        left -= count
+    return taken
+
+
 def swapped(
     view: View, case: Case, taken: np.ndarray, stop: Callable[[], bool]
-) -> tuple[np.ndarray, float]:
-    """Return a choice that no swap of two edges betters, and its lambda_2.
+) -> Iterator[tuple[np.ndarray, float]]:
+    """Yield a choice and its lambda_2, then ever better ones until no swap of two edges helps.
 
     Swaps are tried in the order of what the second eigenvector promises of them.
     """
-    best = mixing(view, taken)
-    while not stop():
-        found = _better(view, case, taken, best, stop)
-        if found is None:
-            break
-        taken, best = found
-    return taken, best
+    found: tuple[np.ndarray, float] | None = (taken, mixing(view, taken))
+    while found is not None:
+        yield found
+        found = None if stop() else _better(view, case, *found, stop)
 
 
 def rehung(
