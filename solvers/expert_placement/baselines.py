@@ -19,7 +19,7 @@ from planner.solvers.expert_placement.answers import answer_of, impossible, meth
 from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load import greedy
 from planner.solvers.expert_placement.load.balance import counted_proof, quick_placement
-from planner.solvers.expert_placement.load.migration import repaired
+from planner.solvers.expert_placement.load.migration import repaired, within_moves
 from planner.solvers.expert_placement.pins import NoDealError, within_pins
 from planner.solvers.expert_placement.traffic.search import drafted
 
@@ -71,8 +71,10 @@ def opening(instance: ExpertPlacement, run: Run) -> Answer | None:
     view = instance.view
     if shortage(view) is not None:
         return impossible()
+    # Index order seldom keeps a load cap. A balanced placement does, but it fills every slot.
+    is_capped = instance.limits.peak_to_average is not None and view.width == view.experts
     try:
-        placed = quick_placement(view, run) if instance.balances else contiguous(view)
+        placed = quick_placement(view, run) if instance.balances or is_capped else contiguous(view)
     except NoDealError:
         return None
     if (
@@ -87,11 +89,20 @@ def opening(instance: ExpertPlacement, run: Run) -> Answer | None:
                 key=lambda each: total_cost(view, each),
             )
     placed = within_pins(view, placed)
-    if view.counts_moves:
-        placed = repaired(view, placed)
+    start = repaired(view, placed) if view.counts_moves else placed
+    _report_opening(instance, start, run)
+    if view.counts_moves and not run.stopping():
+        # The first moves gain the most, and a short time limit ends before the worker makes any.
+        moved = within_moves(view, placed, run.part(0.5, seconds=0.2), start)
+        if moved is not None:
+            _report_opening(instance, moved, run)
+    return None
+
+
+def _report_opening(instance: ExpertPlacement, placed: IntArray, run: Run) -> None:
+    view = instance.view
     if not any(broken_rules(view, placed)):
         answer = answer_of(view, placed, counted_proof(view) if instance.balances else None)
         if instance.objective in ("affinity", "max_link"):
             answer = replace(answer, certificate=WindowCertificate(bound=chain_bound(view, (), ())))
         run.report("opening", answer=answer, bound=getattr(answer.certificate, "bound", None))
-    return None

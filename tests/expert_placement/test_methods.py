@@ -10,6 +10,8 @@ from planner.models.expert_placement.certificate import PeakCertificate, Shortag
 from planner.models.expert_placement.proofs.staying import chain_bound
 from planner.models.expert_placement.samples import synthetic_trace
 from planner.solvers.contract import Run
+from planner.solvers.expert_placement.baselines import opening
+from planner.solvers.expert_placement.traffic import search
 from planner.solvers.expert_placement.traffic.chain import shrunk
 from planner.solvers.expert_placement.traffic.exact import viterbi
 
@@ -187,3 +189,25 @@ def test_pictures(shipped):
     assert "1.000 times" in load.caption
     assert [row["expert"] for row in copies.table] == ["0", "1"]
     assert " 3 profiled tokens" in pictures(pl.solve(shipped("tiny_chain")))[1].caption
+
+
+def test_fan_out_reports_a_plan_before_it_searches(make):
+    workload = {"trace": trace_of((400, 3, 2), 9)}
+    instance = make(3, workload, "fan_out", model={"experts": 9}, limits={"peak_to_average": 1.6})
+    answers = []
+    final = search.solve(instance, Run(listener=lambda progress, answer: answers.append(answer)))
+    assert pl.evaluate(instance, answers[0].plan).value == answers[0].objective > final.objective
+
+
+def test_the_opening_uses_the_allowed_moves(make):
+    """One swap parts the two heavy experts: the peak falls from 9 + 8 to 9 + 1."""
+    instance = make(
+        2,
+        {"loads": [[9, 8, 2, 1]]},
+        "load",
+        migration={"placement": [[0, 1, 2, 3]]},
+        limits={"moves": 2},
+    )
+    run = Run()
+    opening(instance, run)
+    assert [point.objective for point in run.trace] == [17, 10]

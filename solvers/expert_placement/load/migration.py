@@ -17,12 +17,15 @@ SHORTLIST = 24
 """Changes of each kind that a step evaluates exactly under a replica rule."""
 
 
-def within_moves(view: View, fresh: IntArray, run: Run) -> IntArray | None:
+def within_moves(
+    view: View, fresh: IntArray, run: Run, starts: IntArray | None = None
+) -> IntArray | None:
     """Return [L, G, c] with low peaks plus prices; `None` if none is found within the limit.
 
-    Each layer takes a placement on its path from the one in force, or the `fresh` one.
+    Each layer takes a placement on its path from the one in force, or the `fresh` one. `starts`
+    is the result of `repaired`, if the caller has it.
     """
-    paths = [[start] for start in repaired(view, fresh)]
+    paths = [[start] for start in (repaired(view, fresh) if starts is None else starts)]
     least, budget = least_peaks(view), view.fields.limits.moves
     walks = [_walk(view, layer, path[0], least[layer]) for layer, path in enumerate(paths)]
     # Step by step through all layers, so that a time limit leaves none of them untouched.

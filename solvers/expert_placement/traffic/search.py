@@ -174,6 +174,9 @@ def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> An
     allowed = slot_mask(view)
     rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
 
+    def current() -> Answer:
+        return answer_of(view, relabelled(view, into_slots(view, home)), proof)
+
     def sweep(steps: int) -> Answer:
         stopped = None
         for layer, rng in enumerate(rngs):
@@ -184,8 +187,7 @@ def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> An
             pins = None if allowed is None else allowed[layer]
             home[layer] = partitioned(view, layer, home[layer], cap, pins, steps, rng, part)
             stopped = stopped or part.stopping()
-        answer = answer_of(view, relabelled(view, into_slots(view, home)), proof)
-        return replace(answer, stopped_by=stopped)
+        return replace(current(), stopped_by=stopped)
 
     def sweeps() -> Iterator[Answer]:
         stale = 0
@@ -194,6 +196,7 @@ def _fan_out(view: View, home: IntArray, caps: list[Cap] | None, run: Run) -> An
             yield sweep(usual_steps)
             stale = stale + 1 if (home == before).all() else 0
 
+    run.report("start", answer=current(), bound=proof.bound)
     answer = sweep(int(effort(run) * usual_steps))
     run.report("search", answer=answer, bound=proof.bound)
     return _continued(answer, sweeps(), run)
