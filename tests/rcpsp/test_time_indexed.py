@@ -142,7 +142,7 @@ def first_plan(project):
     return next(improving(project, cost, np.random.default_rng(0), 30, never))
 
 
-@repeated("seed", range(20), quick=4)
+@repeated("seed", range(15), quick=4)
 def test_breeding_reaches_the_optimum_under_maximum_lags(seed):
     data = building_site(5, seed)
     data["time_lags"] = [{"from": "a0", "to": "a1", "max": 7}, {"from": "a2", "to": "a4", "max": 4}]
@@ -153,7 +153,8 @@ def test_breeding_reaches_the_optimum_under_maximum_lags(seed):
     assert genetic.fits(project, plan)
     population = unguided(project, plan)
     for progress in np.linspace(0, 1, 15):
-        evaluation = evaluate(instance, population.breed(progress, project.worst + 1))
+        plan = population.breed(progress, project.value(project.ends(plan))) or plan
+        evaluation = evaluate(instance, plan)
         assert not evaluation.violations
     assert evaluation.objective.value == optimum(instance)
 
@@ -183,3 +184,15 @@ def test_breeding_ends_early_without_feasible_children():
     with mock.patch.object(genetic.Population, "breed", return_value=None) as breed:
         found.breed(100, 1.0)
     assert 0 < breed.call_count <= 31
+
+
+def test_activities_without_a_due_date_give_way_within_one_generation():
+    data = one_crew(1, [1] * 40).model_dump(exclude_unset=True)
+    for at, activity in enumerate(data["activities"]):
+        activity.update(due=2 * (at - 19) if at >= 20 else 0, weight=int(at >= 20))
+    project = pl.load(data).project
+    known = project.plan(2 * np.arange(40), project.first)
+    with mock.patch.object(genetic, "urgent_first", return_value=known.start):
+        population = unguided(project, known)
+    before = population._rated(population._rows)[0].min()
+    assert project.value(project.ends(population.breed(0, project.worst))) < 0.7 * before

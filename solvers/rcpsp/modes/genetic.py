@@ -30,6 +30,8 @@ _PENALTY = 0.1
 """First price of a unit of excess: a delay of the whole project by so many mean durations."""
 _REPAIR = 0.5
 """Probability of each of the two repairs of a maximum lag."""
+_KEPT_TARDINESS = 0.5
+"""The least share of its parents' tardiness that a child aims at."""
 _FEASIBLE = 0.2
 """Share of the population that should keep budgets, deadlines and maximum lags."""
 
@@ -57,21 +59,17 @@ class Population:
         is_priced = closes_cycle(project) | (project.arcs[:, 2] <= -self._limit)
         self._priced, kept = project.arcs[is_priced], project.arcs[~is_priced]
         self._forward = _Generator(project, kept, self._limit)
-        is_justified = not (project.minimises_tardiness or project.dates.has_deadlines)
-        self._backward = (
-            _Generator(project, kept, self._limit, self._makespan) if is_justified else None
-        )
+        self._backward = _Generator(project, kept, self._limit, self._makespan)
         self._weight = np.cumsum(np.r_[0, (guide.share + _RARE) * project.usable])
         self._spending = project.demand[:, ~project.renewable]
         self._budget_unit = np.maximum(self._spending.std(axis=0), 1)
         period = project.dates.weight.sum() if project.minimises_tardiness else 1
         self._penalty = _PENALTY * float(period * project.duration.mean())
         modes = self._drawn(np.tile(np.arange(len(project.first)), (_SIZE, 1)))
-        start = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
-        order = start + project.duration[modes] * is_justified
+        order = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
         modes[::2] = project.chosen(known)
         order[::2] = urgent_first(project, modes[0], _SIZE // 2, rng)
-        self._rows = self._scheduled(modes, order, np.full(_SIZE, self._makespan), 0 * modes)
+        self._rows = np.array([modes, *self._forward.serial(modes, order, 0 * modes)])
         self._rows[:, 0] = project.chosen(known), known.start, project.ends(known)
         self.has_feasible_child = False
         """Whether any child so far was without excess."""
@@ -128,7 +126,8 @@ class Population:
 
     def _children(self) -> IntArray:
         """Return one child of each father; mothers win a tournament of two."""
-        rng, (modes, start, end) = self._rng, self._rows
+        rng = self._rng
+        modes, _, end = self._rows
         value, excess = self._rated(self._rows)
         score, makespan = value + self._penalty * excess, end.max(axis=1)
         one, other = rng.integers(_SIZE, size=(2, _SIZE))
@@ -136,7 +135,7 @@ class Population:
         width = rng.uniform(0.2, 0.7, (_SIZE, 1)) * makespan[:, None]
         begin = rng.uniform(-0.2, 1.2, (_SIZE, 1)).clip(0, 1) * (makespan[:, None] - width)
         advance, release = self._repairs()
-        time = (start if self._backward is None else end) - advance
+        time = end - advance
         third = (time > begin).astype(np.int64) + (time > begin + width)
         key = np.where(third == 1, time, time[mother]) + third * (self._limit + 1)
         place = (key + rng.random(key.shape)).argsort().argsort().astype(float)
@@ -146,7 +145,22 @@ class Population:
         mutated = np.nonzero(rng.random(key.shape) < _NEW_MODES / key.shape[1])
         modes[mutated] = self._drawn(mutated[1])
         release = np.where(third == 1, release, release[mother])
-        return self._scheduled(modes, place, np.minimum(makespan, makespan[mother]), release)
+        inherited_end = np.where(third == 1, end, end[mother])
+        goal = self._goals(inherited_end, np.minimum(makespan, makespan[mother]))
+        # Building back from the goals leaves the early periods to activities that need them.
+        _, mirrored_end = self._backward.serial(modes, -place, np.maximum(self._makespan - goal, 0))
+        order = rng.random(place.shape) - mirrored_end
+        return np.array([modes, *self._forward.serial(modes, order, release)])
+
+    def _goals(self, end: IntArray, makespan: IntArray) -> IntArray:
+        """Return ends (p, n) within deadlines and a `makespan` (p,), and less tardy than `end`."""
+        dates = self._project.dates
+        goal: IntArray = np.minimum(dates.latest_end, makespan[:, None])
+        if not self._project.minimises_tardiness:
+            return goal
+        allowed = self._rng.uniform(_KEPT_TARDINESS, 1, (_SIZE, 1)) * dates.tardiness(end)
+        due = dates.due + allowed.astype(np.int64)
+        return np.where(dates.weight > 0, np.minimum(goal, due), goal)
 
     def _drawn(self, activities: IntArray) -> IntArray:
         """Return a random usable mode for each of some activities."""
@@ -155,15 +169,6 @@ class Population:
         point = low + (high - low) * self._rng.uniform(1e-6, 1 - 1e-6, activities.shape)
         modes: IntArray = self._weight.searchsorted(point) - 1
         return modes
-
-    def _scheduled(
-        self, modes: IntArray, order: FloatArray, makespan: IntArray, release: IntArray
-    ) -> IntArray:
-        """Return schedules (3, p, n); where allowed, built back from a `makespan` (p,) first."""
-        if self._backward is not None:
-            since = np.broadcast_to(np.maximum(self._makespan - makespan, 0)[:, None], modes.shape)
-            order = self._rng.random(order.shape) - self._backward.serial(modes, -order, since)[1]
-        return np.array([modes, *self._forward.serial(modes, order, release)])
 
 
 class _Generator:
