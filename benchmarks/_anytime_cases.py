@@ -146,6 +146,8 @@ def _gossip_rates(folder: Path) -> Iterator[Drawn]:
         ("random_regular", [8, 3], mixing),
         ("random_regular", [16, 3], mixing | {"budget": {"matching": True}}),
         ("random_regular", [90, 10], mixing | {"budget": {"matching": True}}),
+        ("random_regular", [130, 6], mixing | {"budget": {"matching": True}}),
+        ("random_regular", [900, 6], mixing | {"budget": {"clock": 1}}),
         ("random_regular", [50, 4], messages),
         ("random_regular", [280, 4], mixing),
         ("random_regular", [720, 4], messages),
