@@ -21,12 +21,12 @@ def test_auto_takes_a_method_where_it_wins(method):
 @pytest.mark.parametrize(
     ("objective", "budget", "method"),
     [
-        ("gradient_rate", {"clock": 1}, "uniform"),
-        ("fastest_mixing", {"matching": True}, "uniform"),
+        ("gradient_rate", {"clock": 1}, "unfolding"),
+        ("fastest_mixing", {"matching": True}, "matching_rounds"),
     ],
 )
-def test_rules_are_the_way_out(objective, budget, method):
-    """Networks that no other method takes get rates by rule."""
+def test_large_networks_are_optimised(objective, budget, method):
+    """Beyond the sizes of the exact methods, `auto` does not fall back to equal rates."""
     topology = {"kind": "family", "family": "grid", "size": [54, 54]}
     head = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
     instance = pl.load({**head, "topology": topology, "objective": objective, "budget": budget})

@@ -88,8 +88,7 @@ def test_gradient_rate_is_the_budget_over_the_fewest_messages(name, size, method
     assert rate.status == messages.status
 
 
-def test_equal_rates_have_a_bound_where_nothing_else_takes_the_limits():
-    """Clocks on a network too large for Newton's method leave equal rates, and a bound."""
-    result = pl.solve(family("grid", [60, 60], "gradient_rate", budget={"clock": 1}))
-    assert result.method == "uniform"
+def test_equal_rates_have_a_bound_under_clocks():
+    """Also on a network too large for Newton's method."""
+    result = pl.solve(family("grid", [60, 60], "gradient_rate", budget={"clock": 1}), "uniform")
     assert result.bound > result.value
