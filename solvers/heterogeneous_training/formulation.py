@@ -145,6 +145,11 @@ def _chain(view: View, around: PipelinePlan) -> Chain:
             f"the model for {setting} would have more than {MOST_VARIABLES:,} variables; give a "
             "plan with fewer stages as `around`, or use fewer clusters"
         )
+    if not in_turn(view, places_of(view, around)):
+        raise CapabilityError(
+            "the model places stages contiguously, and no such placement fits the degrees of this "
+            "plan; give a plan with other degrees as `around`"
+        )
     raise CapabilityError("the degrees of the plan are outside the search space")
 
 

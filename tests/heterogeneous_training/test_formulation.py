@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.samples import draw
 from planner.solvers.contract import Budget, Run
@@ -160,6 +161,11 @@ def check_export(instance, path):
     result = pl.solve(instance)
     if result.plan is None:
         return
+    is_free = evaluate(instance, result.plan).scope == "stages placed freely"
+    if is_free and pl.solve(instance, "ilp").is_infeasible:
+        with pytest.raises(pl.CapabilityError, match="no such placement fits"):
+            pl.formulate(instance, around=result)
+        return
     formulation = pl.formulate(instance, around=result)
     highs = highspy.Highs()
     highs.silent()
@@ -172,7 +178,7 @@ def check_export(instance, path):
     assert not evaluated.violations
     assert highs.getObjectiveValue() == pytest.approx(evaluated.value, rel=1e-6)
     if formulation.accuracy == "restriction":
-        assert result.evaluation.scope == "stages placed freely"
+        assert is_free
     else:
         assert formulation.accuracy == "exact"
         assert evaluated.value == pytest.approx(result.value, rel=1e-6)
