@@ -5,6 +5,8 @@ lets CP-SAT put them into what the others leave. Rounds that are solved quickly 
 of too many repetitions for that are taken out and inserted in another order.
 """
 
+from dataclasses import replace
+
 import numpy as np
 
 from planner.models.base.arrays import IntArray
@@ -19,11 +21,12 @@ from planner.solvers.entanglement_scheduling.answers import (
     worth_of,
 )
 from planner.solvers.entanglement_scheduling.bounds.prices import Proof, first_proof
+from planner.solvers.entanglement_scheduling.exact import windows
 from planner.solvers.entanglement_scheduling.insertion import Room, by_density, by_period
 from planner.solvers.entanglement_scheduling.model.jobs import Job, Jobs, jobs_of
 from planner.solvers.entanglement_scheduling.model.programme import Busy, Starts, build
 from planner.solvers.entanglement_scheduling.model.scarce_pools import Pool, scarce_pools
-from planner.solvers.entanglement_scheduling.sizes import ROUND
+from planner.solvers.entanglement_scheduling.sizes import CROWD, ROUND, refuses_windows
 
 SECONDS = 10.0
 """Longest search of one round."""
@@ -49,6 +52,13 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
         if search.exhausted or not search.pools or not patient:
             break
         idle = 0 if search.round() else idle + 1
+    is_open = not search.closed and run.stopping() is None
+    may_come_first = len(view.demands) >= CROWD and refuses_windows(instance) is None
+    if search.exhausted and is_open and may_come_first:
+        # `auto` may have skipped the exact method. A round has solved the whole model, so that
+        # method soon proves the plan; as a further stage it would always take half of the time.
+        answer = run.better(windows(instance, run), proof.bound)
+        return replace(answer, deterministic=False)
     return answer_for(
         view,
         search.room.starts,

@@ -2,6 +2,7 @@
 
 import pytest
 
+import planner as pl
 from planner.models.entanglement_scheduling import check_certificate
 from planner.solvers.engines import cpsat
 from planner.solvers.engines.outcome import Outcome, Status
@@ -83,3 +84,13 @@ def test_stopped_solver_vouches_for_its_bound_only(monkeypatch: pytest.MonkeyPat
     assert answer.solver_bound == 25.0
     said = "CP-SAT reports that no schedule of uninterrupted tasks exceeds 25."
     assert answer.notes == (said,)
+
+
+@pytest.mark.slow
+def test_a_local_search_that_solves_the_whole_model_ends_with_a_proof() -> None:
+    """Many demands start with `lns`, whose own bound leaves a gap of 6 % here."""
+    workload = {"kind": "random", "load": "60 Hz", "min_fidelity": 0.55, "seed": 1}
+    head = {"problem": "entanglement_scheduling", "schema_version": 1, "name": "h"}
+    data = head | {"topology": {"kind": "h"}, "protocols": {"schemes": ["published"]}}
+    result = pl.solve(data | {"workload": workload})
+    assert (result.method, result.status, result.bound_verified) == ("lns", "optimal", True)
