@@ -43,4 +43,10 @@ def _build(instance: OperatorSharding) -> Formulation:
     )
 
 
-LINEAR = Builder(build=_build, refuses=refuses)
+def _refuses(instance: OperatorSharding) -> str | None:
+    if instance.pipeline:
+        return "pipeline stages are enumerated, without a model; remove `model.gnn.pipeline`"
+    return refuses(instance)
+
+
+LINEAR = Builder(build=_build, refuses=_refuses)

@@ -1,5 +1,7 @@
 """`formulate`: an added constraint means what it says, and misuse gives one clear error."""
 
+from pathlib import Path
+
 import highspy
 import numpy as np
 import pytest
@@ -174,6 +176,12 @@ def test_a_stage_gets_the_layers_that_a_constraint_names():
     plan = solved(formulation)
     assert plan.stages[0].layers == fewer
     assert not pl.evaluate(training, plan).violations
+
+
+def test_pipeline_stages_of_a_gnn_have_no_model():
+    path = Path(__file__).parents[2] / "instances/operator_sharding/gnn_pipeline.yaml"
+    with pytest.raises(pl.CapabilityError, match="pipeline stages are enumerated"):
+        pl.formulate(path)
 
 
 def test_what_is_no_solution_is_refused():
