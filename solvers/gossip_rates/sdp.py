@@ -25,6 +25,7 @@ from planner.models.gossip_rates.certificate import (
     ReferenceCertificate,
 )
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.bounds import balance, price_messages
 from planner.models.gossip_rates.proofs.check import bound_of
@@ -202,7 +203,7 @@ class Programme:
             return rate
         rate = np.clip(rate, view.least, view.most)
         if view.objective == "fmmc":
-            load = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes)
+            load = node_sums(view.nodes, view.ends, rate)
             return rate / max(1.0, float(load.max()))
         return stretch(view, rate)
 

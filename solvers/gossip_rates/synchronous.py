@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.certificate import EmbeddingCertificate, RadiusCertificate
-from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, node_sums
 from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
@@ -41,7 +41,7 @@ def best_multiple(view: View, shape: FloatArray) -> FloatArray:
     values = np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, shape))
     factor = 2 / float(values[1] + values[-1])
     if view.objective == "fmmc":
-        row_sums = np.bincount(view.ends.ravel(), np.repeat(shape, 2), view.nodes)
+        row_sums = node_sums(view.nodes, view.ends, shape)
         factor = min(factor, 1 / float(row_sums.max()))
     return factor * shape
 

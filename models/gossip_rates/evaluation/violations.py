@@ -14,7 +14,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.gossip_rates.fields import SYNCHRONOUS
-from planner.models.gossip_rates.laplacian.matrices import components
+from planner.models.gossip_rates.laplacian.matrices import components, node_sums
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
@@ -157,7 +157,7 @@ def weight_faults(view: View, weight: FloatArray) -> Iterator[Violation]:
         where = edge_name(view, edge)
         amount = -float(weight[edge])
         yield Violation(code="rate-negative", constraint="plan.rate", where=where, amount=amount)
-    load = np.bincount(view.ends.ravel(), np.repeat(weight, 2), view.nodes)
+    load = node_sums(view.nodes, view.ends, weight)
     for node in np.flatnonzero(load > 1 + COMBINATORIAL)[:10].tolist():
         amount = float(load[node] - 1)
         where = f"node {node}"
@@ -174,7 +174,7 @@ def pieces_left(view: View, rate: FloatArray, kept: np.ndarray) -> Iterator[Viol
 
 def busy_times(view: View, rate: FloatArray) -> FloatArray:
     """Return how many exchanges each node has at a time on average, shape (n,)."""
-    busy = np.bincount(view.ends.ravel(), np.repeat(rate * view.duration, 2), view.nodes)
+    busy = node_sums(view.nodes, view.ends, rate * view.duration)
     return np.asarray(busy, dtype=np.float64)
 
 

@@ -34,14 +34,18 @@ def laplacian(nodes: int, ends: IntArray, rate: FloatArray) -> Any:
     return (matrix * rate) @ matrix.T
 
 
+def node_sums(nodes: int, ends: IntArray, values: FloatArray) -> FloatArray:
+    """Return the sum of some values (m,) over the edges of each node, shape (n,)."""
+    return np.asarray(np.bincount(ends.ravel(), np.repeat(values, 2), nodes), dtype=np.float64)
+
+
 def dense_laplacian(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     """Return the Laplacian as an array, shape (n, n)."""
     i, j = ends.T
     place = np.concatenate([i * nodes + j, j * nodes + i])
     found: FloatArray = np.zeros(nodes * nodes)
     found -= np.bincount(place, np.concatenate([rate, rate]), nodes * nodes)
-    load = np.bincount(ends.ravel(), np.repeat(rate, 2), nodes)
-    found[:: nodes + 1] += load
+    found[:: nodes + 1] += node_sums(nodes, ends, rate)
     result: FloatArray = found.reshape(nodes, nodes)
     return result
 

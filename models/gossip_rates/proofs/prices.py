@@ -7,6 +7,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import upper
+from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
 
@@ -95,7 +96,7 @@ def _fuller_end(view: View, concurrency: FloatArray) -> IntArray:
 
     What a node that they fill is paid is no loss: all of it comes back.
     """
-    busy = np.bincount(view.ends.ravel(), np.repeat(view.least * view.duration, 2), view.nodes)
+    busy = node_sums(view.nodes, view.ends, view.least * view.duration)
     room = (concurrency - busy)[view.ends]
     return np.where(room[:, 1] < room[:, 0], view.ends[:, 1], view.ends[:, 0])
 

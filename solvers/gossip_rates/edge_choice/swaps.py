@@ -6,7 +6,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler, lowest_vectors
-from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian, node_sums
 from planner.models.gossip_rates.proofs.cases import Case
 from planner.models.gossip_rates.view import View
 
@@ -52,7 +52,7 @@ def around_centres(view: View) -> list[FloatArray]:
     from scipy.sparse import csgraph
 
     rate = np.where(view.usable, view.most, 0.0)
-    load = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes)
+    load = node_sums(view.nodes, view.ends, rate)
     centre = np.argsort(-load, kind="stable")[:CENTRES]
     ends = view.ends[view.usable]
     shape = (view.nodes, view.nodes)

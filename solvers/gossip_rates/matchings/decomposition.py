@@ -5,11 +5,12 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
-from planner.solvers.gossip_rates.matchings.peeling import Peeled, heaviest, node_loads, peel
+from planner.solvers.gossip_rates.matchings.peeling import Peeled, heaviest, peel
 
 MOST_ROUNDS = 2_000
 CLOSE = 1e-9
@@ -38,7 +39,7 @@ def rounds(view: View, used: FloatArray, run: Run, enough: float = 0.0) -> Match
     first = peel(view, used, rng, None)
     colours = [*(np.array([edge]) for edge in place.tolist()), *first.matchings]
     share = np.append(np.zeros(len(place)), first.shares)
-    enough = max(enough, float(node_loads(view, used).max()))
+    enough = max(enough, float(node_sums(view.nodes, view.ends, used).max()))
     for turn in range(MOST_ROUNDS):
         if share.sum() <= enough * (1 + CLOSE) or run.stopping() is not None:
             break

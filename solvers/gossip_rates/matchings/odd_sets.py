@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.view import View
 
 EXCESS = 1e-10
@@ -57,7 +58,7 @@ def _capacities(view: View, used: FloatArray) -> Any:
     graph, rest = nx.Graph(), view.nodes
     graph.add_nodes_from(range(view.nodes + 1))
     units = np.rint(used * UNIT).astype(np.int64)
-    load = np.bincount(view.ends.ravel(), np.repeat(used, 2), view.nodes)
+    load = node_sums(view.nodes, view.ends, used)
     for (i, j), amount in zip(view.ends.tolist(), units.tolist(), strict=True):
         if amount > 0:
             graph.add_edge(i, j, capacity=amount)

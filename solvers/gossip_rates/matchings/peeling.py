@@ -10,6 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Run
@@ -47,7 +48,7 @@ def peel(view: View, used: FloatArray, rng: np.random.Generator, run: Run | None
         # A step ends an edge or adds a busiest node, unless odd sets get in the way.
         is_exact = run is not None and run.stopping() is None
         is_exact = is_exact and len(found.shares) < 2 * (view.edges + view.nodes)
-        load = node_loads(view, left)
+        load = node_sums(view.nodes, view.ends, left)
         slack = load.max() - load
         is_busiest = slack <= TIGHT * load.max()
         urgency = (load / load.max()) ** 4 + is_exact * view.nodes * is_busiest
@@ -80,7 +81,7 @@ def peel_coarsely(
         left[left <= (spare if is_stopped else np.minimum(spare, NEGLIGIBLE * used))] = 0.0
         if not left.any():
             return found
-        load, largest = node_loads(view, left), np.zeros(view.nodes)
+        load, largest = node_sums(view.nodes, view.ends, left), np.zeros(view.nodes)
         np.maximum.at(largest, view.ends.ravel(), np.repeat(left, 2))
         step = min(load.max() / levels, largest[load >= BUSY * load.max()].min())
         urgency = (load / load.max()) ** 4
@@ -93,11 +94,6 @@ def peel_coarsely(
         left[matching] -= share
         found.matchings.append(matching)
         found.shares.append(share)
-
-
-def node_loads(view: View, used: FloatArray) -> FloatArray:
-    """Return the exchanges per round of each node, (n,)."""
-    return np.bincount(view.ends.ravel(), np.repeat(used, 2), view.nodes).astype(np.float64)
 
 
 def heaviest(view: View, weight: FloatArray) -> IntArray:
