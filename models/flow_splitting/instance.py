@@ -52,6 +52,12 @@ class FlowSplitting(Instance):
         )
         return with_pins(view, self.topology, self.pin) if self.pin else view
 
+    @property
+    def is_infiniband(self) -> bool:
+        """Whether the switches forward by destination LID, so that there is no hash to steer."""
+        topology = self.topology
+        return topology.protocol == "ib" or (not topology.protocol and bool(topology.forwarding))
+
     def summary(self) -> str:
         """Return for example `16 leaves, 16 spines, 256 hosts; 256 flows in 1 step`."""
         topology, steps = self.topology, self.view.steps

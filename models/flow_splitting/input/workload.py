@@ -127,6 +127,9 @@ class Workload(Record):
     splitting: Literal["free", "equal", "whole"] = "free"
     """`free`: subflows of any size. `equal`: subflows of equal size. `whole`: unsplittable flows
     (single-path routing)."""
+    routes: Literal["per_flow", "per_target"] = "per_flow"
+    """`per_target`: a switch has one next hop for each target NIC, in all steps and jobs, so that
+    the plan can be loaded as routes. Flows are then unsplittable, whatever `splitting` is."""
     flows: tuple[Flow, ...] = ()
     """Single messages."""
     flow_table: Sidecar | None = None

@@ -71,6 +71,8 @@ class Graph(Record):
     server with one port."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
+    protocol: Literal["ib", "roce"] | None = None
+    """InfiniBand or Ethernet, if known. It changes no plan, only the advice and the exports."""
 
     def node_names(self) -> Naming:
         """Return the names of the nodes."""

@@ -139,6 +139,11 @@ class LeafSpine(Record):
     server with one port. Traffic within a server uses the fabric unless `rails` is given."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
+    protocol: Literal["ib", "roce"] | None = None
+    """InfiniBand or Ethernet, if known. It changes no plan, only the advice and the exports."""
+    interfaces: Mapping[Name, Mapping[Name, tuple[Name, ...]]] = {}
+    """For each switch, its interfaces towards each neighbouring switch, one per parallel link:
+    `leaf0: {spine0: [swp31]}`. Only exports use them."""
 
     def leaf_names(self) -> Naming:
         """Return the names of the leaves."""
