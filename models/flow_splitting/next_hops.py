@@ -1,0 +1,65 @@
+"""Destination-based forwarding: the next hop of each switch for each target NIC under a plan."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.errors import CapabilityError
+from planner.models.flow_splitting.listing import FabricPlan, list_parts
+from planner.models.flow_splitting.routes import NO_WAY, Routes
+from planner.models.flow_splitting.view import View
+
+
+@dataclass(frozen=True, eq=False)
+class NextHops:
+    """The distinct pairs of target and link that a plan uses, by target and then by switch."""
+
+    target: IntArray
+    """The target, numbered by `targets`."""
+    link: IntArray
+    """The next hop, numbered by `Routes`; `Labels.link` names its two ends and its lane."""
+    conflicts: IntArray
+    """The rows whose switch sends the same target over the link of the following row too."""
+
+
+def targets(routes: Routes) -> IntArray:
+    """Return target[flow]: its host, or the number of hosts plus the leaf at which it ends."""
+    flows, hosts = routes.flows, len(routes.fabric.host_leaf)
+    return np.where(flows.target_host >= 0, flows.target_host, hosts + flows.target)
+
+
+def link_tails(routes: Routes) -> IntArray:
+    """Return node[link]: a number for the switch or NIC that sends on it; -1 for no link.
+
+    Each plane has its own copy of a leaf, and of a spine unless the planes are joined. A NIC with
+    several ports counts as a switch, because it needs a route to choose its port.
+    """
+    fabric = routes.fabric
+    leaf, spine, lane = np.indices(fabric.up.shape)
+    leaf_copy = leaf * fabric.lanes + lane * (fabric.port is not None)
+    spine_copy = (fabric.leaves + spine) * fabric.lanes + lane * fabric.keeps_lane
+    tails = [np.full(NO_WAY + 1, -1), leaf_copy, spine_copy]
+    if fabric.port is not None:
+        host, plane = np.indices(fabric.port.shape)
+        tails += [spine_copy.max() + 1 + host, fabric.host_leaf[host] * fabric.lanes + plane]
+    return np.concatenate([tail.ravel() for tail in tails])
+
+
+def next_hops(view: View, plan: FabricPlan) -> NextHops:
+    """Return the next hops of a valid plan over all steps and jobs.
+
+    Raises `CapabilityError` for graphs, fat-trees, and steps with too many flows to list.
+    """
+    if view.fabric is None or view.fabric.core is not None:
+        raise CapabilityError("routes per target need a leaf-spine fabric with two tiers")
+    tail, pairs = link_tails(Routes(view.fabric)), []
+    for parts in list_parts(view, plan):
+        routes = Routes(view.fabric, parts.flows)
+        links = routes.links(parts.flow, parts.routed(routes).route)
+        pairs.append((targets(routes)[parts.flow] * len(tail) + links)[links > NO_WAY])
+    target, link = np.divmod(np.unique(np.concatenate(pairs)), len(tail))
+    order = np.lexsort((tail[link], target))
+    target, link = target[order], link[order]
+    is_repeated = (np.diff(target) == 0) & (np.diff(tail[link]) == 0)
+    return NextHops(target, link, np.flatnonzero(is_repeated))
