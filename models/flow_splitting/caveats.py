@@ -1,5 +1,6 @@
 """Warnings: demand that the links cannot carry, and time that the objective does not count."""
 
+import math
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
@@ -7,8 +8,10 @@ from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import counted, limit, readable
 from planner.models.flow_splitting.evaluation.loads import Busiest, Loads
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.traffic import nic_load
+from planner.models.flow_splitting.traffic import AllPairs, Step, nic_load
 from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.servers import scale_up_rate
 
 WARNINGS = {
     "link-overloaded": (
@@ -20,7 +23,7 @@ WARNINGS = {
     "host-rate-unlimited": (
         "NICs, or the links within a server, have no rate and count as infinitely fast.",
         "flows between hosts without `nic_rate`",
-        "Set `topology.nic_rate` or `topology.rails.scale_up_rate`.",
+        "Set `topology.nic_rate`, or `scale_up_rate` in `topology` or its `rails`.",
     ),
     "startup-not-counted": (
         "Latency and software overhead add more than 10 % to the completion time, which "
@@ -96,10 +99,8 @@ def omission_warnings(
     hosts = len(topology.host_names())
     if topology.nic_rate is None and hosts and any(nic_load(step.traffic, hosts) for step in steps):
         yield _unlimited("topology.nic_rate", "NICs")
-    if topology.rails is not None and topology.rails.scale_up_rate is None:
-        moves = (step.flows.scale_up() for step in steps)
-        if any((senders >= 0).any() for senders, _ in moves):
-            yield _unlimited("topology.rails.scale_up_rate", "Links within a server")
+    if scale_up_rate(topology) == math.inf and any(map(_stays_in_a_server, steps)):
+        yield _unlimited(scale_up_field(topology), "Links within a server")
     if startup > NOTABLE_STARTUP * time:
         software = instance.workload.software_overhead * sum(step.repeat for step in steps)
         field = "workload.software_overhead" if 2 * software > startup else "topology.latency"
@@ -109,6 +110,19 @@ def omission_warnings(
             "(`alpha_beta_time`)."
         )
         yield PlanWarning(code="startup-not-counted", field=field, message=message)
+
+
+def _stays_in_a_server(step: Step) -> bool:
+    traffic = step.traffic
+    if isinstance(traffic, AllPairs):
+        return bool(traffic.ranks_in_server().max() > 1)
+    return bool((traffic.scale_up()[0] >= 0).any())
+
+
+def scale_up_field(topology: LeafSpine | Graph) -> str:
+    """Return the field that holds the rate within a server."""
+    has_rails = isinstance(topology, LeafSpine) and topology.rails is not None
+    return "topology.rails.scale_up_rate" if has_rails else "topology.scale_up_rate"
 
 
 def _unlimited(field: str, what: str) -> PlanWarning:

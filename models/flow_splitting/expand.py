@@ -5,10 +5,17 @@ from collections.abc import Mapping
 from typing import Any
 
 from planner.models.descriptions.cluster import Cluster
-from planner.models.descriptions.expansion import Expansion, ExpansionError, given_at
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    link_notes,
+    working_pools,
+)
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
-from planner.models.topologies.fabrics.expand import JobFabric, topology_of
+from planner.models.flow_splitting.input.ranks import ONCE_PER_NIC
+from planner.models.topologies.fabrics.expand import JobFabric, scale_up_of, topology_of
 
 _CHOICES = ("ranks", "offset", "stride", "placement")
 """The fields with which a collective chooses its hosts."""
@@ -32,6 +39,7 @@ def expand(
     has_own_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
     if not has_ranks or has_own_hosts or not fabric.servers:
         return expansion
+    _add_scale_up(expansion, cluster, fabric, given)
     if isinstance(collective, Mapping) and not any(key in collective for key in _CHOICES):
         _add_ranks(expansion, fabric, collective)
     elif fabric.is_cabled:
@@ -44,6 +52,37 @@ def expand(
     return expansion
 
 
+def _add_scale_up(
+    expansion: Expansion, cluster: Cluster, fabric: JobFabric, given: Mapping[str, Any]
+) -> None:
+    """Add the servers and the rate within them, if `per_nic` needs them and rails do not."""
+    topology = expansion.fields["topology"]
+    jobs = given_at(given, "workload.jobs")
+    owners = [given["workload"], *(jobs if isinstance(jobs, list | tuple) else ())]
+    collectives = (given_at(owner, "collective") for owner in owners)
+    if "rails" in topology or not any(_shares_servers(each, fabric) for each in collectives):
+        return
+    topology.setdefault("servers", {node: list(ports) for node, ports in fabric.servers.items()})
+    pools = working_pools(cluster)
+    topology |= scale_up_of(pools)
+    expansion.notes += [note for pool in pools for note in link_notes(pool)]
+
+
+def _shares_servers(collective: object, fabric: JobFabric) -> bool:
+    """Return whether a collective, as written, may get `per_nic`; others need no new data."""
+    if not isinstance(collective, Mapping):
+        return False
+    if collective.get("per_nic") is not None:
+        return bool(collective["per_nic"])
+    nics = max(map(len, fabric.servers.values()))
+    if isinstance(stride := collective.get("stride"), int):
+        return stride < nics and collective.get("algorithm") not in ONCE_PER_NIC
+    if isinstance(ranks := collective.get("ranks"), list | tuple):
+        listed = set(map(str, ranks))
+        return any(len(listed.intersection(ports)) > 1 for ports in fabric.servers.values())
+    return nics > 1
+
+
 def _add_ranks(expansion: Expansion, fabric: JobFabric, collective: Mapping[str, Any]) -> None:
     """Say which hosts a collective runs on, and list them unless the topology implies them."""
     ranks = fabric.ports
@@ -52,12 +91,6 @@ def _add_ranks(expansion: Expansion, fabric: JobFabric, collective: Mapping[str,
         f"`{ranks[-1]}`."
     )
     nics = max(map(len, fabric.servers.values()))
-    if collective.get("algorithm") == "ring" and nics > 1:
-        expansion.notes.append(
-            f"This is one ring, which leaves each node through one of its {nics} NICs. NCCL "
-            f"runs a ring per NIC and is up to {nics} times as fast; `stride: {nics}` "
-            f"with 1/{nics} of the `size` plans one of its rings."
-        )
     if not fabric.is_cabled:
         first_nics = ranks[::nics]
         in_leaf_order = itertools.chain(*expansion.fields["topology"]["hosts"].values())
@@ -87,6 +120,9 @@ def _choose_ranks(expansion: Expansion, fabric: JobFabric, workload: Mapping[str
         fix = "Select more nodes, or lower `ranks`, `offset` or `stride`."
         raise ExpansionError("workload.collective", message, fix, code="out-of-range")
     others = {key: value for key, value in collective.items() if key not in _CHOICES}
+    is_single = "stride" in collective and collective.get("algorithm") in ONCE_PER_NIC
+    if is_single and _shares_servers({"ranks": ranks[:count]}, fabric):
+        others.setdefault("per_nic", False)
     expansion.rewritten["workload"] = {**workload, "collective": others | {"ranks": ranks[:count]}}
     expansion.notes.append(
         f"`ranks`, `offset` and `stride` count the job's {len(fabric.ports):,} NICs node by node."

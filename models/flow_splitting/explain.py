@@ -11,6 +11,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.bottleneck import Cause, find_cause
+from planner.models.flow_splitting.caveats import scale_up_field
 from planner.models.flow_splitting.certificate import BoundsCertificate, UnreachableCertificate
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -92,7 +93,7 @@ def _nic_reason(instance: FlowSplitting, theta: float, nic: float) -> Reason:
     if sum(step.repeat * step.floor for step in instance.view.steps) >= nic * (1 - COMBINATORIAL):
         return Reason(
             code="busiest",
-            constraint="topology.rails.scale_up_rate",
+            constraint=scale_up_field(instance.topology),
             where="servers",
             message=(
                 f"Intra-server traffic is the bottleneck: it needs {needs[0]}, the fabric "

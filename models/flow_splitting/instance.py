@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 from pydantic import Field
 
@@ -13,7 +13,8 @@ from planner.models.base.record import Name
 from planner.models.flow_splitting.faults import find_faults
 from planner.models.flow_splitting.faults.limits import check_limits
 from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
-from planner.models.flow_splitting.input.workload import Limits, Workload
+from planner.models.flow_splitting.input.ranks import channel_notes, with_nccl_traffic
+from planner.models.flow_splitting.input.workload import Job, Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
@@ -58,6 +59,24 @@ class FlowSplitting(Instance):
         topology = self.topology
         return topology.protocol == "ib" or (not topology.protocol and bool(topology.forwarding))
 
+    def corrected(self) -> Self:
+        """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
+        topology, workload = self.topology, self.workload
+        has_servers = topology.servers or getattr(topology, "rails", None)
+        if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
+            return self
+        if any(find_faults(topology, workload, normalised=self.is_normalised)):
+            return self
+
+        def updated(owner: Workload | Job) -> dict[str, Any]:
+            return {
+                "collective": owner.collective and with_nccl_traffic(owner.collective, topology)
+            }
+
+        jobs = tuple(job.model_copy(update=updated(job)) for job in workload.jobs)
+        workload = workload.model_copy(update=updated(workload) | {"jobs": jobs})
+        return self.model_copy(update={"workload": workload})
+
     def summary(self) -> str:
         """Return for example `16 leaves, 16 spines, 256 hosts; 256 flows in 1 step`."""
         topology, steps = self.topology, self.view.steps
@@ -84,7 +103,9 @@ class FlowSplitting(Instance):
         return f"{', '.join(sizes)}; {counted(flows, 'flow')} in {times}"
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
-        """Yield which servers a job leaves out, and if row 0 of a matrix is not the node `0`."""
+        """Yield how servers take part in the traffic, and if row 0 of a matrix is not node `0`."""
+        for collective in self.workload.collectives:
+            yield from channel_notes(collective, self.topology)
         for training in (self.workload.training, *(job.training for job in self.workload.jobs)):
             if training is not None:
                 yield from job_notes(server_ports(self.topology), training)

@@ -37,8 +37,8 @@ class Numbering:
 def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key that equal fabrics with their traffic share.
 
-    `None` for graphs, fat-trees, planes, rails, forwarding tables, budgets, pins, jobs and fluid
-    times.
+    `None` for graphs, fat-trees, planes, rails, forwarding tables, budgets, pins, jobs, fluid
+    times and flows within servers.
     """
     view, fabric = instance.view, instance.view.fabric
     steps = [step.traffic for step in view.steps]
@@ -48,6 +48,8 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     if fabric.is_tiered or rails or view.limits or workload.jobs or workload.fluid:
         return None
     if instance.topology.forwarding is not None or instance.pin:
+        return None
+    if any((each.relay if isinstance(each, Flows) else each.server) is not None for each in steps):
         return None
     links = np.concatenate([fabric.up, fabric.down], axis=2)
     rate = float(links.max()) or 1.0
@@ -59,7 +61,7 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
         links.shape,
         nic,
         view.splitting,
-        [(step.repeat, len(step.traffic)) for step in view.steps],
+        [(step.repeat, len(step.traffic), step.floor * rate) for step in view.steps],
     )
     key = hashlib.sha256(repr(about).encode() + links[np.ix_(leaves, spines)].tobytes())
     below = np.append(fabric.host_place, -1)

@@ -30,7 +30,7 @@ def nic_time(view: View, step: Step) -> float | None:
 def host_times(traffic: Traffic, nic: FloatArray) -> FloatArray:
     """Return the time[host] to send or receive its traffic at the rate nic[host]."""
     if isinstance(traffic, AllPairs):
-        load = np.bincount(traffic.host, minlength=len(nic)) * nic_load(traffic, len(nic))
+        load = np.bincount(traffic.host, traffic.nic_loads(), len(nic)).astype(np.float64)
     else:
         load = np.maximum(*host_loads(traffic, len(nic)))
     return load / nic

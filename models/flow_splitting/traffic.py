@@ -52,7 +52,7 @@ class Flows:
     job: IntArray | None = None
     """Job the flow belongs to, where there are jobs."""
     relay: IntArray | None = None
-    """On rails: the host of the sending server that the flow is handed to first."""
+    """The host of the sending server that the flow is handed to first, which may be its target."""
     pins: Pins | None = None
 
     @functools.cached_property
@@ -107,9 +107,21 @@ class AllPairs:
     leaf: IntArray
     """Leaf[rank]."""
     size: float
+    server: IntArray | None = None
+    """Server[rank], if ranks of one server reach each other without their NICs."""
 
     def __len__(self) -> int:
         return len(self.host) * (len(self.host) - 1)
+
+    def ranks_in_server(self) -> IntArray:
+        """Return for each rank the ranks that it reaches without its NIC, itself included."""
+        if self.server is None:
+            return np.ones_like(self.host)
+        return np.bincount(self.server)[self.server]
+
+    def nic_loads(self) -> FloatArray:
+        """Return the bytes that the NIC of each rank sends, and receives."""
+        return (len(self.host) - self.ranks_in_server()) * self.size
 
     def ranks_per_leaf(self, leaves: int) -> IntArray:
         """Return the number of ranks below each leaf."""
@@ -126,12 +138,16 @@ class AllPairs:
         source, target = np.divmod(np.arange(ranks * ranks), ranks)
         keep = source != target
         source, target = source[keep], target[keep]
+        relay = None
+        if self.server is not None:
+            relay = self.host[np.where(self.server[source] == self.server[target], target, source)]
         return Flows(
             source=self.leaf[source],
             target=self.leaf[target],
             size=np.full(len(source), self.size),
             source_host=self.host[source],
             target_host=self.host[target],
+            relay=relay,
         )
 
 
@@ -183,7 +199,7 @@ def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
 def nic_load(traffic: Traffic, hosts: int) -> float:
     """Return the most bytes that one host sends or receives, below its own leaf included."""
     if isinstance(traffic, AllPairs):
-        return (len(traffic.host) - 1) * traffic.size
+        return float(traffic.nic_loads().max())
     return float(max(load.max(initial=0.0) for load in host_loads(traffic, hosts)))
 
 

@@ -8,9 +8,15 @@ from typing import Literal
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.grouping import rank_by
 from planner.models.base.sidecar import Sidecar
 from planner.models.flow_splitting.input.collectives import Phase, distinct, tree_messages
+from planner.models.flow_splitting.input.ranks import (
+    ONCE_PER_NIC,
+    channel_ports,
+    host_switches,
+    rank_hosts,
+    rank_ports,
+)
 from planner.models.flow_splitting.input.sidecars import Rows, read_rows
 from planner.models.flow_splitting.input.workload import (
     Collective,
@@ -32,11 +38,19 @@ from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import HostNetwork, compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.rails import RailMap, compile_rails
-from planner.models.topologies.fabrics.servers import job_ports, server_ports
+from planner.models.topologies.fabrics.servers import (
+    host_servers,
+    job_ports,
+    scale_up_rate,
+    server_ports,
+)
 from planner.models.topologies.training_traffic import TrainingTraffic, phases
 
 FEW_PAIRS = 1_000
 """Flows up to which all-pairs traffic on a graph is listed, so that its plan has subflows."""
+MANY_PAIRS = 1_000_000
+"""Flows above which all-pairs traffic is not listed to separate that within servers. Where a
+server spans leaves, that share (under 1 % with 8 NICs) then still counts on the links."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -102,9 +116,10 @@ def compile_view(
 ) -> View:
     """Compile a topology and a workload in which no fault was found."""
     steps = _compile_steps(workload, topology, normalised=normalised)
-    if isinstance(topology, LeafSpine) and topology.rails is not None:
+    has_rails = isinstance(topology, LeafSpine) and topology.rails is not None
+    if isinstance(topology, LeafSpine) and has_rails:
         rails = compile_rails(topology)
-        steps = tuple(_on_rails(step, rails, topology.rails.scale_up_rate) for step in steps)
+        steps = tuple(_on_rails(step, rails, scale_up_rate(topology)) for step in steps)
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:
         # Steady rates can overload the cable of a host like any other, so it stays an arc.
@@ -114,6 +129,9 @@ def compile_view(
         steps = tuple(_on_hosts(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
+    if not has_rails and any(collective.per_nic for collective in workload.collectives):
+        server = host_servers(topology)
+        steps = tuple(_in_servers(step, server, scale_up_rate(topology)) for step in steps)
     return View(
         fabric=compile_fabric(topology) if isinstance(topology, LeafSpine) else None,
         network=network,
@@ -151,25 +169,43 @@ def _on_hosts(step: Step, hosts: HostNetwork, *, is_listed: bool) -> Step:
     return replace(step, traffic=flows)
 
 
-def host_switches(topology: LeafSpine | Graph) -> IntArray:
-    """Return leaf[host], or on a graph the node that the first cable of each host leads to."""
-    return compile_hosts(topology).switch if isinstance(topology, Graph) else host_leaves(topology)
-
-
-def _on_rails(step: Step, rails: RailMap, scale_up_rate: float | None) -> Step:
+def _on_rails(step: Step, rails: RailMap, rate: float) -> Step:
     """Return the step with every flow starting at the leaf of the NIC that sends it."""
     flows = step.flows
     relay = rails.relays(flows.source_host, flows.target_host, flows.target)
-    flows = replace(
-        flows, source=np.where(relay >= 0, rails.leaf[relay], flows.source), relay=relay
-    )
+    source = np.where(relay >= 0, rails.leaf[relay], flows.source)
+    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
+
+
+def _in_servers(step: Step, server: IntArray, rate: float) -> Step:
+    """Return the step with the flows within a server[host] taken off NICs and fabric."""
+    traffic = step.traffic
+    if isinstance(traffic, AllPairs):
+        traffic = replace(traffic, server=server[traffic.host])
+        places = np.unique(np.column_stack([server[traffic.host], traffic.leaf]), axis=0)
+        spans_leaves = len(places) > len(np.unique(places[:, 0]))
+        if not spans_leaves or len(traffic) > MANY_PAIRS:
+            inside = (traffic.ranks_in_server().max() - 1) * traffic.size
+            return replace(step, traffic=traffic, floor=float(inside / rate))
+    flows = step.flows
+    sender, receiver = flows.source_host, flows.target_host
+    is_inside = (sender >= 0) & (receiver >= 0) & (server[sender] == server[receiver])
+    if not is_inside.any():
+        return step
+    source = np.where(is_inside, flows.target, flows.source)
+    relay = np.where(is_inside, receiver, sender)
+    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
+
+
+def _with_scale_up(step: Step, flows: Flows, rate: float) -> Step:
+    """Return the step with these flows, and the time that they need within servers."""
     most = max(np.bincount(end + 1, flows.size)[1:].max(initial=0) for end in flows.scale_up())
-    return replace(step, traffic=flows, floor=float(most / (scale_up_rate or np.inf)))
+    return replace(step, traffic=flows, floor=max(step.floor, float(most / rate)))
 
 
-def _together(jobs: Sequence[Job], topology: LeafSpine | Graph, *, normalised: bool) -> Flows:
+def _together(jobs: Sequence[Job], topology: LeafSpine | Graph, *, normalised: bool) -> Step:
     """Return the flows of all steps of all jobs, each with the bytes of all its repeats."""
-    rows, names = [], list[str]()
+    rows, names, floor = [], list[str](), 0.0
     for number, job in enumerate(jobs):
         first = len(names)
         for step in _compile_steps(job.alone(), topology, normalised=normalised):
@@ -178,8 +214,10 @@ def _together(jobs: Sequence[Job], topology: LeafSpine | Graph, *, normalised: b
             rows.append((own.source, own.target, size, *hosts, np.full(len(own), number)))
             places = range(len(names) - first, len(names) - first + len(own))
             names += [f"{job.name}/{name}" for name in own.names or places]
+            floor = max(floor, step.repeat * step.floor)
     source, target, size, sender, receiver, owner = map(np.concatenate, zip(*rows, strict=True))
-    return Flows(source, target, size, sender, receiver, tuple(names), owner)
+    flows = Flows(source, target, size, sender, receiver, tuple(names), owner)
+    return Step("flows", 1, flows, floor)
 
 
 def _compile_steps(
@@ -195,8 +233,8 @@ def _compile_steps(
     if workload.training is not None:
         return _training_steps(workload.training, topology)
     if workload.jobs:
-        traffic = _together(workload.jobs, topology, normalised=normalised)
-    elif workload.flows:
+        return (_together(workload.jobs, topology, normalised=normalised),)
+    if workload.flows:
         traffic = _listed(workload.flows, topology)
     elif workload.flow_table is not None:
         traffic = _tabled(workload.flow_table, topology, normalised=normalised)
@@ -207,34 +245,31 @@ def _compile_steps(
     return (Step(label="demands" if workload.demands else "flows", repeat=1, traffic=traffic),)
 
 
-def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
-    """Return host[rank]: the named hosts, or a number of them by the rule of `placement`."""
-    if isinstance(collective.ranks, tuple):
-        names = topology.host_names()
-        return np.array([_found(names.find(name)) for name in collective.ranks], dtype=np.int64)
-    leaf = host_switches(topology)
-    hosts = np.arange(len(leaf))
-    if collective.placement == "striped":
-        hosts = np.lexsort((leaf, rank_by(leaf)))
-    return hosts[collective.offset :: collective.stride][: collective.ranks]
-
-
 def _collective_steps(collective: Collective, topology: LeafSpine | Graph) -> tuple[Step, ...]:
-    hosts = rank_hosts(collective, topology)
-    leaf = host_switches(topology)[hosts]
+    hosts, leaf = rank_hosts(collective, topology), host_switches(topology)
+    ports = hosts[:, None]  # Host[member of the ring or tree, channel].
+    hops_inside = 0.0  # Hops of a channel within a server, per GPU.
+    if collective.per_nic and collective.algorithm in ONCE_PER_NIC:
+        servers = rank_ports(collective, topology)
+        if len(servers) > 1:
+            ports, hops_inside = channel_ports(servers), 1 - 1 / max(map(len, servers))
+    members, channels = ports.shape
 
-    def traffic(phase: Phase) -> Flows | AllPairs:
+    def step(phase: Phase) -> Step:
         if phase.pattern == "all_pairs":
-            return AllPairs(host=hosts, leaf=leaf, size=phase.size)
+            return Step(phase.label, phase.times, AllPairs(hosts, leaf[hosts], phase.size))
+        bytes_inside = hops_inside * phase.size
         if phase.pattern == "trees":
-            source, target = tree_messages(len(hosts))
+            sender, receiver = tree_messages(members)
+            bytes_inside *= 4  # Two trees, each up and down the chain of a server's GPUs.
         else:
-            source, target = np.arange(len(hosts)), phase.targets(len(hosts))
-        sizes = np.full(len(source), phase.size)
-        return Flows(leaf[source], leaf[target], sizes, hosts[source], hosts[target])
+            sender, receiver = np.arange(members), phase.targets(members)
+        source, target = ports[sender].ravel(), ports[receiver].ravel()
+        sizes = np.full(len(source), phase.size / channels)
+        flows = Flows(leaf[source], leaf[target], sizes, source, target)
+        return Step(phase.label, phase.times, flows, bytes_inside / scale_up_rate(topology))
 
-    run = distinct(collective, len(hosts))
-    return tuple(Step(phase.label, phase.times, traffic(phase)) for phase in run)
+    return tuple(map(step, distinct(collective, len(hosts))))
 
 
 def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> tuple[Step, ...]:

@@ -52,11 +52,6 @@ def test_a_job_keeps_its_place_in_the_fabric_and_its_rank_order():
     assert strided.view.steps[0].flows.source_host.tolist() == [0, 0, 2, 2, 4, 4]
 
 
-def test_a_ring_says_that_it_uses_one_nic_of_a_node():
-    ring = {"operation": "all_gather", "algorithm": "ring", "size": "8 MB"}
-    assert any("`stride: 2`" in note for note in load(collective=ring).origin.notes)
-
-
 def test_without_rails_a_node_is_under_one_leaf_and_other_pools_take_their_ports():
     pools = [pool("other", "o[1-3]", count=1), pool()]
     job = load(FABRIC | {"hosts_per_leaf": 4}, pools=pools, pool="p", nodes=3)

@@ -16,7 +16,7 @@ from planner.models.flow_splitting.listing import list_parts
 from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, FlowPlan
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.servers import scale_up_rate
 
 EXACT = 1_000
 """Parts up to which rates are renewed at every end."""
@@ -129,8 +129,8 @@ def sharings(instance: FlowSplitting, plan: FlowPlan) -> list[Sharing]:
     if isinstance(plan, ExplicitPathsPlan):
         return [_on_graph(view, plan, step) for step in range(len(view.steps))]
     assert view.fabric is not None
-    assert isinstance(topology, LeafSpine)
-    inside, found = topology.rails.scale_up_rate if topology.rails else None, []
+    inside = scale_up if np.isfinite(scale_up := scale_up_rate(topology)) else None
+    found = []
     for parts in list_parts(view, plan):
         flows, routes = parts.flows, Routes(view.fabric, parts.flows)
         local = np.setdiff1d(np.arange(len(flows)), routes.routed)
@@ -166,7 +166,10 @@ def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:
     """Return the fluid times of a plan, and of each job; raises as `sharings` does."""
     steps, shared = instance.view.steps, sharings(instance, plan)
     ends = [each.ends(np.arange(len(each.flow))) for each in shared]
-    total = sum(step.repeat * float(end.max()) for step, end in zip(steps, ends, strict=True))
+    total = sum(
+        step.repeat * max(float(end.max()), step.floor)
+        for step, end in zip(steps, ends, strict=True)
+    )
     metrics: dict[str, Metric] = {"fluid_time": total}
     if instance.workload.fluid and len(ends) == 1 and len(ends[0]) <= EXACT:
         metrics["flow_times"] = ends[0].tolist()

@@ -80,9 +80,14 @@ class Collective(Record):
     offset: Index = 0
     """Hosts to skip before the first rank, in the order of `placement`."""
     stride: Count = 1
-    """Distance between the hosts of consecutive ranks: 8 selects one GPU in each 8-GPU server."""
+    """Distance between the hosts of consecutive ranks: 8 selects one GPU in each 8-GPU server.
+    If given, there is one ring or tree instead of one per NIC."""
     step: Index | None = None
     """Plan only this step of the algorithm, counted from 0; all steps if not given."""
+    per_nic: bool | None = None
+    """NCCL's traffic on servers with k NICs: k rings or trees with 1/k of the bytes each, port j
+    to port j, and no traffic within a server on the fabric. On unless a ring or tree has a
+    `stride`; results stored without it have a single ring or tree."""
 
 
 class Job(Record):
@@ -156,6 +161,12 @@ class Workload(Record):
         """Whether the demands are rates instead of sizes."""
         pairs = self.demands.pairs if self.demands is not None else ()
         return any(demand.rate is not None for demand in pairs)
+
+    @property
+    def collectives(self) -> list[Collective]:
+        """The collective, or those of the jobs."""
+        given = (self.collective, *(job.collective for job in self.jobs))
+        return [collective for collective in given if collective is not None]
 
     def forms(self) -> list[str]:
         """Return which of the ways to give a workload are used."""

@@ -63,6 +63,7 @@ def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
     efficiency = min(each.large_efficiency for each in cluster.nics_on(nic.fabric).values())
     topology = _achieved(fabric.model_dump(mode="json", exclude_defaults=True), efficiency)
+    topology |= {"protocol": "ib"} if nic.protocol == "ib" else {}
     if efficiency < 1:
         expansion.notes.append(
             f"NICs and links of `{nic.fabric}` carry {efficiency:.0%} of their line "
@@ -80,7 +81,7 @@ def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]
         if fabric.kind != "graph" and topology.get("nic_rate") is None:
             topology |= _pool_rates(cluster, nic, servers, efficiency, topology)
         rail_count = max(map(len, cabled.ports.values()))
-        _add_servers(expansion, topology, pools, nic, rail_count, is_training=is_training)
+        _add_servers(expansion, topology, pools, nic, rail_count, given)
     elif fabric.kind == "graph":
         expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
@@ -92,7 +93,7 @@ def topology_of(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]
         topology["nic_rate"] = quantity(nic.bandwidth * efficiency, RATE)
         if is_training and nic.count > 1:
             topology["servers"] = {node: list(ports) for node, ports in servers.items()}
-        _add_servers(expansion, topology, pools, nic, nic.count, is_training=is_training)
+        _add_servers(expansion, topology, pools, nic, nic.count, given)
         _drop_foreign_ports(topology, cluster, nic)
     for own, excluded in _ALTERNATIVES.items():
         if given_at(given, f"topology.{own}") is not None:
@@ -208,8 +209,7 @@ def _add_servers(
     pools: tuple[Pool, ...],
     nic: PoolNic,
     rail_count: int,
-    *,
-    is_training: bool,
+    given: Mapping[str, Any],
 ) -> None:
     """Add the rate within a node to the rails, and note what of the nodes is not modelled.
 
@@ -217,12 +217,9 @@ def _add_servers(
     """
     notes = []
     if isinstance(rails := topology.get("rails"), dict):
-        derived: dict[str, Any] = {"count": rail_count}
-        if rate := min(filter(None, map(gpu_bandwidth, pools)), default=None):
-            derived["scale_up_rate"] = quantity(rate, RATE)
-        topology["rails"] = derived | rails
+        topology["rails"] = {"count": rail_count} | scale_up_of(pools) | rails
         notes += [note for pool in pools for note in link_notes(pool)]
-    elif nic.count > 1:
+    elif nic.count > 1 and not given_at(given, "workload.collective"):
         notes.append(
             "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
             "overestimated."
@@ -232,12 +229,18 @@ def _add_servers(
             f"A host is a NIC, not a GPU: a node has {nic.count}, and each sends the `size` of "
             "one rank."
         )
-    if not is_training:
+    if not isinstance(given_at(given, "workload.training"), Mapping):
         expansion.notes += notes
     if any(pool.gpus_per_domain > pool.gpus_per_node for pool in pools):
         expansion.notes.append(
             "NVLink between nodes is not modelled: all traffic that leaves a node uses the fabric."
         )
+
+
+def scale_up_of(pools: tuple[Pool, ...]) -> dict[str, Any]:
+    """Return the field `scale_up_rate` of the slowest GPUs; nothing if none has a known link."""
+    rate = min(filter(None, map(gpu_bandwidth, pools)), default=None)
+    return {"scale_up_rate": quantity(rate, RATE)} if rate else {}
 
 
 def _drop_foreign_ports(topology: dict[str, Any], cluster: Cluster, nic: PoolNic) -> None:

@@ -69,6 +69,9 @@ class Graph(Record):
     servers: Mapping[Name, tuple[Name, ...]] = {}
     """The ports of each server, in rail order; a port is a host. A host that is not listed is a
     server with one port."""
+    scale_up_rate: LinkRate | None = None
+    """Bandwidth of a GPU within its server (NVLink), per direction, for collectives with `per_nic`;
+    unlimited if not given."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
     protocol: Literal["ib", "roce"] | None = None

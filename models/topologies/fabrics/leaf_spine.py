@@ -136,7 +136,10 @@ class LeafSpine(Record):
     """The hosts whose rate differs from `nic_rate`."""
     servers: Mapping[Name, tuple[Name, ...]] = {}
     """The ports of each server, in rail order; a port is a host. A host that is not listed is a
-    server with one port. Traffic within a server uses the fabric unless `rails` is given."""
+    server with one port. Listed flows within a server use the fabric unless `rails` is given."""
+    scale_up_rate: LinkRate | None = None
+    """Bandwidth of a GPU within its server (NVLink), per direction, for collectives with `per_nic`;
+    unlimited if not given. `rails.scale_up_rate` takes precedence."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
     protocol: Literal["ib", "roce"] | None = None

@@ -36,6 +36,20 @@ def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
     return {name: np.array([hosts.find(port) for port in ports]) for name, ports in named.items()}
 
 
+def host_servers(topology: LeafSpine | Graph) -> IntArray:
+    """Return server[host], numbered as in `server_ports`."""
+    server = np.empty(len(host_names(topology)), dtype=np.int64)
+    for number, ports in enumerate(server_ports(topology).values()):
+        server[ports] = number
+    return server
+
+
+def scale_up_rate(topology: LeafSpine | Graph) -> float:
+    """Return the bytes per second of a GPU within its server; infinite if not given."""
+    rails = topology.rails if isinstance(topology, LeafSpine) else None
+    return (rails and rails.scale_up_rate) or topology.scale_up_rate or np.inf
+
+
 def usual_ports(servers: Mapping[str, Sized]) -> int:
     """Return the ports per server of the kind of server that has the most ports in all."""
     kinds = Counter(map(len, servers.values()))

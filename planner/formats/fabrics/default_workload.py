@@ -24,16 +24,18 @@ LISTED = 128
 
 
 def default_workload(
-    shape: Shape, options: Options, ranks: Sequence[str] = ()
+    shape: Shape, options: Options, ranks: Sequence[str] = (), *, prefers_ring: bool = False
 ) -> tuple[dict[str, object], str]:
     """Return the field `workload` and the comment that tells where it comes from.
 
-    `ranks` are the hosts that take part, in order; all hosts if it is empty.
+    `ranks` are the hosts that take part, in order; all hosts if it is empty. With `prefers_ring`,
+    `auto` is NCCL's ring for any number of hosts.
     """
     asked = options.choice("workload", CHOICES, "auto")
     size = Fraction(options.quantity("size", SIZE, "16 MB"))
     if shape.runs_collectives:
-        workload, what = _collective(len(ranks or shape.hosts), ranks, asked, size)
+        algorithm = "ring" if asked == "auto" and prefers_ring else asked
+        workload, what = _collective(len(ranks or shape.hosts), ranks, algorithm, size)
     else:
         workload, what = _on_graph(shape, asked, size)
     if asked == "auto":

@@ -30,8 +30,9 @@ MOST_POOLS = 16
 
 FABRIC_OPTIONS = {
     "workload": (
-        "write an instance with this traffic: training, or a collective with one rank per port: "
-        "all_to_all, ring, halving_doubling, direct or auto (default: write a cluster description)"
+        "write an instance with this traffic: training, or a collective with one rank per port "
+        "of the GPU nodes: all_to_all, ring, halving_doubling, direct or auto (default: write a "
+        "cluster description)"
     ),
     "size": OPTIONS["size"],
     "exclude": "ports to leave out, by words of their description, such as storage*,mlx5_8",
@@ -97,7 +98,7 @@ def fabric_data(
         found += irregular
         origin["source"] += f", {path.name}"
     shape = shape_of(fabric.wiring, has_detours=has_detours)
-    topology = {**shape.topology, **routing}
+    topology = {**shape.topology, **routing, **({"protocol": "ib"} if protocol == "ib" else {})}
     found = [finding for finding in found if finding.items]
     header = [summary(fabric), *shape.notes]
     for finding in found:
@@ -146,7 +147,17 @@ def _workload(options: Options) -> str | None:
 
 def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict[str, object], str]:
     wiring = fabric.wiring
-    ports = [port for name in fabric.selected for port in wiring.servers[name]]
+    servers, comment = list(fabric.selected), ""
+    if not servers and 2 * len(fabric.unnamed) < len(wiring.servers):
+        likely = {name for names in _compute_nodes(fabric, options).values() for name in names}
+        if 1 < len(likely) < len(wiring.servers):
+            servers = [name for name in wiring.servers if name in likely]
+            comment = f" {_assumed(fabric, servers)}"
+    has_multi_nic_servers = bool(wiring.server_field())
+    if has_multi_nic_servers and options.text("workload", "") == "halving_doubling":
+        # Its partners depend on the rank order, and the topology lists ports leaf by leaf.
+        servers = servers or list(wiring.servers)
+    ports = [port for name in servers for port in wiring.servers[name]]
     cables = fabric.host_cables()
     leaves = {cables[port][0].b for port in ports or wiring.hosts}
     if not any(leaves.issubset(part) for part in Switches(wiring).parts()):
@@ -154,7 +165,9 @@ def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict
             "warning: the ranks are in parts that are not connected, so the collective is "
             "infeasible. Keep one part: servers with `hosts`, or one plane's ports with `exclude`."
         )
-    return default_workload(shape, options, [wiring.names[port] for port in ports])
+    ranks = [wiring.names[port] for port in ports]
+    workload, what = default_workload(shape, options, ranks, prefers_ring=has_multi_nic_servers)
+    return workload, what + comment
 
 
 def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], str]:

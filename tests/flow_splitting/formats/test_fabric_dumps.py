@@ -113,6 +113,7 @@ def test_every_form_gives_the_same_fabric(read, form, speed, rate):
         "parallel_links": 2,
         "hosts": {"left": ["a"], "right": ["b"]},
         "nic_rate": f"{rate} Gbit/s",
+        "protocol": "ib",
     }
     assert forwarding["next_hop"].tolist() == [[0, 2], [2, 1], [0, 1]]
     assert forwarding["lane"].tolist() == [[0, 1], [0, 0], [1, 0]]

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from planner.models.flow_splitting.input.collectives import distinct, phases
+from planner.models.flow_splitting.input.ranks import rank_hosts
 from planner.models.flow_splitting.input.workload import Collective
 from planner.models.flow_splitting.traffic import AllPairs, nic_load
-from planner.models.flow_splitting.view import rank_hosts
 
 
 def collective(**fields):
