@@ -121,7 +121,7 @@ class AllPairs:
 
     def nic_loads(self) -> FloatArray:
         """Return the bytes that the NIC of each rank sends, and receives."""
-        return (len(self.host) - self.ranks_in_server()) * self.size
+        return np.asarray((len(self.host) - self.ranks_in_server()) * self.size, np.float64)
 
     def ranks_per_leaf(self, leaves: int) -> IntArray:
         """Return the number of ranks below each leaf."""
