@@ -58,7 +58,7 @@ def optimum(instance: FlowSplitting) -> float | None:
     rates of the spines, already reach the degree bound.
     """
     view = instance.view
-    if view.limits is not None or (view.fabric is not None and view.fabric.is_tiered):
+    if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
         return None
     values = [
         _free_optimum(view, step) if view.splitting == "free" else step_optimum(view, step)

@@ -12,6 +12,7 @@ from planner.models.flow_splitting.caveats import omission_warnings, overload_wa
 from planner.models.flow_splitting.evaluation.aggregated import evaluate_aggregated
 from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
 from planner.models.flow_splitting.evaluation.fluid import fluid_metrics
+from planner.models.flow_splitting.evaluation.labels import name_each
 from planner.models.flow_splitting.evaluation.layout import (
     rows_by_step,
     rule_count_faults,
@@ -25,7 +26,8 @@ from planner.models.flow_splitting.evaluation.pins import pin_violations
 from planner.models.flow_splitting.evaluation.rules import rule_loads, why_not
 from planner.models.flow_splitting.graph_plans import plan_of_step
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.listing import list_parts
+from planner.models.flow_splitting.listing import FabricPlan, list_parts
+from planner.models.flow_splitting.next_hops import next_hops
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
@@ -38,6 +40,7 @@ from planner.models.flow_splitting.plan import (
     RulePlan,
     TieredPlan,
 )
+from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time, startup_time, weighted_sum
 from planner.models.flow_splitting.traffic import LISTABLE, AllPairs, Flows, Traffic
 
@@ -51,6 +54,7 @@ VIOLATIONS = {
         "3 with `parts_per_flow: 2`",
     ),
     "plan-kind": ("The kind of plan does not match the topology.", "a graph plan on a fabric"),
+    "next-hop-conflict": ("A switch has two next hops for a target.", "ECMP with `per_target`"),
 }
 
 
@@ -79,7 +83,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         steps = (replace(each, busiest=replace(each.busiest, every=None)) for each in steps)
     outcomes = list(steps)
     violations = (*faults, *(fault for outcome in outcomes for fault in outcome.violations))
-    violations = violations or pin_violations(setting, plan)
+    violations = violations or pin_violations(setting, plan) or _conflicts(setting, plan)
     if setting.view.objective == "max_utilisation":
         found = _on_graph(instance, setting, outcomes[0], violations)
     else:
@@ -94,6 +98,24 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         return found.model_copy(
             update={"notes": (f"Flow and job completion times were not computed: {error}.",)}
         )
+
+
+def _conflicts(setting: Setting, plan: FlowPlan) -> tuple[Violation, ...]:
+    """Return where a plan that is valid otherwise breaks `routes: per_target`."""
+    if not (setting.view.per_target and isinstance(plan, FabricPlan)):
+        return ()
+    try:
+        hops, labels = next_hops(setting.view, plan), setting.labels
+    except CapabilityError as error:
+        return (Violation(code="plan-kind", constraint="workload.routes", where=str(error)),)
+    routes, names = Routes(setting.fabric), [*labels.hosts, *labels.ends]
+
+    def where(row: int) -> str:
+        links = [labels.link(routes, link) for link in hops.link[row : row + 2]]
+        both = " and ".join(f"{neighbour} (lane {lane})" for _, neighbour, lane in links)
+        return f"{links[0][0]} sends {names[hops.target[row]]}'s traffic to {both}"
+
+    return tuple(name_each("next-hop-conflict", "workload.routes", hops.conflicts, where))
 
 
 def _over_budget(setting: Setting, plan: FlowPlan) -> tuple[Violation, ...]:

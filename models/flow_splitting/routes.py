@@ -128,7 +128,7 @@ class Routes:
         """Return the highest load over rate."""
         return float(self.times(self.loads(parts)).max())
 
-    def commodities(self) -> tuple[IntArray, IntArray]:
+    def commodities(self, by_target: IntArray | None = None) -> tuple[IntArray, IntArray]:
         """Return one of each set of routed flows with the same paths, and set[flow] (else -1)."""
         source, target = self.flows.source, self.flows.target
         if self.fabric.port is not None:
@@ -136,6 +136,7 @@ class Routes:
                 np.where(nic < 0, leaf, self.fabric.leaves + nic)
                 for leaf, nic in zip((source, target), self.flows.nics, strict=True)
             )
+        target = target if by_target is None else by_target
         key = (source * (target.max() + 1) + target)[self.routed]
         if self._pinned is not None:
             key = key * (self.fabric.spines + 1) + self._pinned[self.routed] + 1

@@ -60,7 +60,7 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     about = (
         links.shape,
         nic,
-        view.splitting,
+        "per_target" if view.per_target else view.splitting,
         [(step.repeat, len(step.traffic), step.floor * rate) for step in view.steps],
     )
     key = hashlib.sha256(repr(about).encode() + links[np.ix_(leaves, spines)].tobytes())

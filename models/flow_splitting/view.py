@@ -73,6 +73,8 @@ class View:
     plan_form: Literal["any", "paths", "amounts"] = "any"
     """What a subproblem on a graph is asked for: `paths` to be joined with those of other steps,
     or only `amounts`, for which saving subflows gains nothing."""
+    per_target: bool = False
+    """Whether a switch has one next hop per target; `splitting` is then `whole`."""
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:
@@ -132,15 +134,18 @@ def compile_view(
     if not has_rails and any(collective.per_nic for collective in workload.collectives):
         server = host_servers(topology)
         steps = tuple(_in_servers(step, server, scale_up_rate(topology)) for step in steps)
+    per_target = workload.routes == "per_target"
+    splitting = "whole" if per_target else workload.splitting
     return View(
         fabric=compile_fabric(topology) if isinstance(topology, LeafSpine) else None,
         network=network,
         steps=steps,
-        splitting=workload.splitting,
+        splitting=splitting,
         unit="1" if normalised or workload.is_steady else "s",
-        limits=None if limits == Limits() or workload.splitting == "whole" else limits,
+        limits=None if limits == Limits() or splitting == "whole" else limits,
         hosts=hosts,
         is_steady=workload.is_steady,
+        per_target=per_target,
     )
 
 

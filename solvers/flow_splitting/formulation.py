@@ -50,6 +50,8 @@ class _StepModel:
 
 def _refuses(instance: FlowSplitting) -> str | None:
     view = instance.view
+    if view.per_target:
+        return "it routes each step by itself; set `workload.routes` to `per_flow`"
     if view.splitting == "equal":
         return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
     if view.fabric is not None and view.fabric.is_tiered:

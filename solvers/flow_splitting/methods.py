@@ -45,14 +45,15 @@ _OPENING = f"{_ROOM}.round_robin:opening"
 _PATHS = f"{_ROOM}.graph_steps:opening"
 _BOUND = f"{_ROOM}.round_robin:bound_alone"
 
+_PER_FLOW = "it does not support routes per target; use `routing`"
 _KEEP_PINS = ("exact", "multi_commodity", "exact_paths")
 """The methods besides `routing` that plan around pins."""
 
 
 def _on_two_tiers(method: Method) -> Method:
-    """Return the method, refusing fat-trees, planes, budgets and pins.
+    """Return the method, refusing fat-trees, planes, budgets, pins and routes per target.
 
-    A baseline may break budgets and pins.
+    A baseline may break the last three.
     """
     if method.name == "routing":
         return method
@@ -61,6 +62,8 @@ def _on_two_tiers(method: Method) -> Method:
         view = instance.view
         if view.fabric is not None and view.fabric.is_tiered and method.name != "ecmp":
             return "it does not choose core switches or planes; use `routing`"
+        if view.per_target and method.proves != "baseline":
+            return _PER_FLOW
         if view.limits is not None and method.proves != "baseline":
             return "it does not support subflow budgets; use `routing`"
         if view.pins is not None and method.proves != "baseline" and method.name not in _KEEP_PINS:
@@ -178,7 +181,7 @@ _PLAIN = (
         name="routing",
         proves="bounded",
         summary=(
-            "Fat-trees, planes, subflow budgets and pins: nested colouring, tabu search, flow LP."
+            "Fat-trees, planes, subflow budgets, pins and routes per target: colouring and search."
         ),
         entry=f"{_ROOM}.routed.search:solve",
         uses_seed=True,
@@ -350,7 +353,7 @@ METHODS = (
         uses_seed=True,
         isolated=True,
         opening=f"{_ROOM}.routed.search:opening",
-        refuses=cannot_list,
+        refuses=lambda instance: _PER_FLOW if instance.view.per_target else cannot_list(instance),
         replans=True,
     ),
 )

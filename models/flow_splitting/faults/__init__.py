@@ -21,6 +21,10 @@ def find_faults(
     """Yield every fault of a topology and of what is sent over it."""
     issues = list(check_topology(topology))
     yield from issues
+    if workload.routes == "per_target" and topology.kind != "leaf_spine":
+        message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
+        fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
+        yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
     if issues and (workload.training or any(job.training for job in workload.jobs)):
         return  # The servers of an invalid topology are unknown.
     is_listed = workload.fluid or isinstance(topology, FatTree)

@@ -58,6 +58,7 @@ def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -
     if isinstance(topology, LeafSpine):
         spines = {key: _spine(topology.spine_names(), key, via[key]) for key in via}
         key_of = _leaving_their_leaf(flows, key_of, via)
+        key_of = _per_target(flows, key_of, spines) if view.per_target else key_of
         spine[list(key_of)] = [spines[key] for key in key_of.values()]
     elif view.splitting == "equal":
         fix = "Set `workload.splitting` to `free` or `whole`."
@@ -107,6 +108,17 @@ def _leaving_their_leaf(
         message = f"`{key}` stays within its leaf or server, so it uses no spine"
         raise pin_error(message, "Remove this pin.", key)
     return kept
+
+
+def _per_target(flows: Flows, key_of: dict[int, str], spines: Mapping[str, int]) -> dict[int, str]:
+    """Return the pins extended to all flows from the same leaf to the same target."""
+    ends = list(zip(flows.source, flows.target, flows.target_host, strict=True))
+    first: dict[object, str] = {}
+    for flow, key in key_of.items():
+        if spines[other := first.setdefault(ends[flow], key)] != spines[key]:
+            message = f"`{key}` and `{other}` give one leaf two routes to the same target"
+            raise pin_error(message, "Pin both to one spine, or remove `workload.routes`.", key)
+    return {flow: key_of.get(flow, first[end]) for flow, end in enumerate(ends) if end in first}
 
 
 class _Paths:

@@ -42,6 +42,7 @@ from planner.solvers.flow_splitting.routed.moves import (
     repour,
     serves_every_flow,
 )
+from planner.solvers.flow_splitting.routed.per_target import TargetSearch
 from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.routed.programmes import choose_parts, rebalance, resize
 from planner.solvers.flow_splitting.routed.tabu import balance, relieve
@@ -57,7 +58,9 @@ CLOSE = 1 + 1e-8
 
 def opening(instance: FlowSplitting, run: Run) -> None:
     """Report hashed paths with the simple bounds."""
-    if not is_infeasible(instance):
+    if instance.view.per_target and not is_infeasible(instance):
+        run.report("first plan", answer=TargetSearch(instance.view, run).answer())
+    elif not is_infeasible(instance):
         steps = [_Search(instance, step, run) for step in instance.view.steps]
         run.report("first plan", answer=_answer(instance.view, steps))
 
@@ -67,6 +70,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
     view = instance.view
+    if view.per_target:
+        return TargetSearch(view, run).solve()
     steps = [_Search(instance, step, run) for step in view.steps]
     for act in (
         _Search.whole,
