@@ -13,6 +13,7 @@ from typing import Any
 from planner.catalog.points import add_entries
 from planner.catalog.problem import resolve
 from planner.catalog.registry import names
+from planner.formats.accounting import collected_notes
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
@@ -82,7 +83,8 @@ def import_file(
 ) -> InstanceData:
     """Read `source` and return the data of an instance, ready for `write_instance`.
 
-    The data has not been validated against the problem. Raises `InputError` for an unusable
+    Its `header` names what was not used, and the defaults of empty cells. The data has not been
+    validated against the problem. Raises `InputError` for an unusable
     format (`file-format-unknown`, `file-format-import`) or option (`option-unknown`,
     `option-value`) and, with file and line, for everything wrong in the source.
     """
@@ -91,8 +93,11 @@ def import_file(
         known = ", ".join(other.name for other in formats() if other.reads)
         message = f"the format `{format}` can be exported, not imported"
         raise refuse("file-format-import", message, f"Formats to import: {known}.", "format")
-    data = resolve(kind.read)(Path(source), Options(kind, options))
-    return data if isinstance(data, InstanceData) else InstanceData(data)
+    with collected_notes() as notes:
+        data = resolve(kind.read)(Path(source), Options(kind, options))
+    data = data if isinstance(data, InstanceData) else InstanceData(data)
+    data.header += tuple(note for note in dict.fromkeys(notes) if note not in data.header)
+    return data
 
 
 def export_file(

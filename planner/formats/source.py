@@ -1,16 +1,18 @@
 """A text file that is being imported: its lines, and every fault found in them."""
 
-import logging
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import NoReturn
 
+from planner.formats.accounting import empty_cells, note, note_unused
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.decimal_signs import ambiguous_points
 from planner.loading.data_files.tables import Table, TableError, read_table
 from planner.loading.documents.text import TextError
+from planner.loading.words import choices
 from planner.models.base.errors import Finding, InputError
+from planner.models.base.quantities import Dimension
 
 FAULTS = {
     "import-missing": (
@@ -54,8 +56,6 @@ LARGEST = 64 * 2**20
 """Bytes; a topology or plan file above this size is not read."""
 SHOWN = 50
 """Faults reported for one file; the rest are counted."""
-
-log = logging.getLogger(__name__)
 
 
 def whole(word: str) -> int | None:
@@ -113,22 +113,38 @@ class Source:
         *,
         needed: Collection[str] = (),
         numbers: Collection[str] = (),
+        quantities: Mapping[str, Dimension] | None = None,
+        empty: Mapping[str, str] | None = None,
+        empty_fix: str = "Fill in every row; a spreadsheet saves merged cells as empty ones.",
+        is_used: Callable[[str], bool] | None = None,
     ) -> Table:
         """Return the text as a table, see `planner.loading.data_files.tables.read_table`.
 
+        Columns that the caller does not declare are named in a note. An empty cell is refused,
+        unless `empty` says what it is read as; that is then named with its lines. `is_used` accepts
+        further columns by their heading, in which an empty cell is an unknown value.
         Raises `InputError` (`import-syntax`) with the line of what is wrong.
         """
         try:
-            table = read_table(self.text, columns, needed=needed, numbers=numbers)
+            table = read_table(
+                self.text, columns, needed=needed, numbers=numbers, quantities=quantities
+            )
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
         self.note_ambiguous_points(table.separator)
+        further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
+        used = {*columns, *needed, *further}
+        note_unused(table, used)
+        for line, headings in empty_cells(table, used, {**further, **(empty or {})}).items():
+            message = f"{choices(headings)} {'are' if headings[1:] else 'is'} empty"
+            self.fault("import-syntax", message, empty_fix, line=line)
+        self.stop_if_faulty()
         return table
 
     def note_ambiguous_points(self, separator: str) -> None:
-        """Log how `6.100` is read in a table with semicolons, where it often means 6100."""
+        """Say how `6.100` is read in a table with semicolons, where it often means 6100."""
         if separator == ";" and (ambiguous := ambiguous_points(self.text)):
-            log.warning("%s", ambiguous.note(self.name))
+            note(ambiguous.note(self.name))
 
     def fault(
         self, code: str, message: str, fix: str, *, line: int | None = None, path: str = ""

@@ -3,7 +3,7 @@
 import difflib
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from planner.loading.limits import DIGITS
 
@@ -64,6 +64,18 @@ def choices(options: Iterable[str], most: int = 12) -> str:
     """Return the options as a list in prose, cut after `most`."""
     names = [f"`{option}`" for option in options]
     return ", ".join(names[:most]) + (f" and {len(names) - most} more" if names[most:] else "")
+
+
+def with_values(name: str, values: Iterable[object]) -> str:
+    """Return the name of a column with its first distinct values."""
+    distinct = dict.fromkeys(shorten(str(value), 20) for value in values if value not in ("", None))
+    return printable(f"{quote(name)} ({choices(distinct, 3) or 'empty'})")
+
+
+def in_lines(lines: Sequence[int], most: int = 8) -> str:
+    """Return line numbers in prose, cut after `most`."""
+    more = f" and {len(lines) - most} more" if lines[most:] else ""
+    return f"line{'s' * (len(lines) > 1)} {', '.join(map(str, lines[:most]))}{more}"
 
 
 def suggest(word: str, options: Iterable[str], what: str) -> str:

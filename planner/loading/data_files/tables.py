@@ -11,10 +11,11 @@ import operator
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
 from planner.loading.words import choices, fold, quote, shorten
+from planner.models.base.quantities import Dimension
 
 __all__ = [
     "FIRST_END",
@@ -42,6 +43,7 @@ SEPARATORS = (",", ";", "\t")
 _SAMPLE = 200
 _NUMBER = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?")
 _FIGURE = re.compile(r"[+-]?[.,]?\d")
+_UNIT = re.compile(r"(.+?)[(\[] *(.+?) *[)\]]|(.+?)(?: in)?[ _-]([^ _-]+)|(.+[a-z])([A-Z]\S*)")
 _FORMULA = re.compile(r"'*[=+\-@\t\r]")
 _GUARDED = re.compile(r"'+[=+\-@\t\r]")
 
@@ -59,6 +61,10 @@ class Table:
     """What parts the cells."""
     has_index: bool = False
     """Whether a first column without a name, which counted the rows, was left out."""
+    units: Mapping[str, str] = field(default_factory=dict)
+    """Units in the headings of quantities, as they are written, by column."""
+    above: Sequence[int] = ()
+    """Lines above the header that fill all needed columns, as entries do after sorting a sheet."""
 
     def records(self) -> Iterator[tuple[int, dict[str, str]]]:
         """Yield the line of each row and its cells by column."""
@@ -144,6 +150,7 @@ def read_table(
     *,
     needed: Collection[str] = (),
     numbers: Collection[str] = (),
+    quantities: Mapping[str, Dimension] | None = None,
 ) -> Table:
     """Return the table that a text holds.
 
@@ -160,6 +167,8 @@ def read_table(
     numbers
         Columns of numbers, with or without a unit. Their decimal commas become points where
         semicolons part the cells; numbers that can be read in two ways are refused.
+    quantities
+        Optional columns whose heading may end in a unit: `Speed (Gb/s)`, `size [MB]`, `time_ms`.
 
     Raises
     ------
@@ -180,7 +189,9 @@ def read_table(
     has_index = not header.cells[0] and _are_numbered(body)
     if has_index:
         header, *body = (Row(line, cells[1:]) for line, cells in (header, *body))
-    names = _names(header, columns or {}, needed)
+    units = _units(header, columns or {}, quantities or {})
+    spelled = {name: (*others, *units.get(name, ())) for name, others in (columns or {}).items()}
+    names = _names(header, spelled, needed)
     if set(map(len, map(_cells, body))) - {len(names)}:
         least = max((names.index(name) for name in needed), default=len(names) - 1) + 1
         body = [_fit(row, len(names), least) for row in body]
@@ -189,7 +200,25 @@ def read_table(
         spare = [next(iter((columns or {}).get(name, ())), name) for name in needed]
         raise no_header(header, needed, spare)
     write_points(body, [names.index(name) for name in numbers if name in names], separator)
-    return Table(names, header, body, separator, has_index)
+    headings = zip(names, header.cells, strict=True)
+    found = {name: units[name][cell] for name, cell in headings if cell in units.get(name, ())}
+    full = (row for row in rows[:place] if len(row.cells) >= len(names) + has_index)
+    above = [row.line for row in full if ends and all(row.cells[at + has_index] for at in ends)]
+    return Table(names, header, body, separator, has_index, found, above)
+
+
+def _units(
+    header: Row, columns: Mapping[str, Collection[str]], quantities: Mapping[str, Dimension]
+) -> dict[str, dict[str, str]]:
+    """Return, for each quantity, the headings that name it with a unit, and these units."""
+    found: dict[str, dict[str, str]] = {name: {} for name in quantities}
+    for match in filter(None, (_UNIT.fullmatch(cell[:200]) for cell in header.cells)):
+        stem, unit = filter(None, match.groups())
+        for name, dimension in quantities.items():
+            is_named = {fold(stem), fold(match[0])} & _known(columns, name)
+            if is_named and dimension.meaning(unit) is not None:
+                found[name][match[0]] = unit
+    return found
 
 
 def find_separator(
