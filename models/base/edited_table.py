@@ -39,6 +39,8 @@ class EditedTable:
 
     def __init__(self, headings: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
         self._rows = rows
+        self.unread = dict(enumerate(headings))
+        """The headings of the columns that no reader has asked for, by position."""
         self._position: dict[str, int] = {}
         self._unit: dict[str, str | None] = {}
         for position, heading in enumerate(headings):
@@ -63,6 +65,7 @@ class EditedTable:
         if name not in self._position:
             fix = "Start from `result.to_frame()`, and keep the names of its columns."
             raise refuse("plan-table", f"the table has no column `{name}`", fix)
+        self.unread.pop(self._position[name], None)
         cells = (row[self._position[name]] for row in self._rows)
         return [_text(cell) for cell in cells]
 

@@ -4,6 +4,7 @@ Only model types whose parameter count was compared with `transformers` are read
 give BERT 39 % too many parameters, without any sign.
 """
 
+import difflib
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -11,10 +12,12 @@ from planner.models.descriptions.hf_keys import Config, invalid, model_types, un
 from planner.models.descriptions.hf_settings import layers_without_rope, read_settings
 from planner.models.descriptions.variants import MAX_LAYERS
 
-__all__ = ["is_hf_config", "longest_sequence", "model_types", "read_hf_config"]
+__all__ = ["is_hf_config", "longest_sequence", "model_types", "read_hf_config", "unread_keys"]
 
 Fields = dict[str, Any]
 
+_MISSPELT = 0.93
+"""Likeness from which a key that is not used is taken for a misspelling of an absent one."""
 _LETTERS = {
     "attention": "*",
     "full_attention": "*",
@@ -38,12 +41,27 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
     Raises the validation errors `architecture-unknown` and `hf-config`.
     """
     config = Config(data)
+    fields = _fields(config)
+    absent = config.values.asked.difference(config.inner)
+    for key in config.unread():
+        for meant in difflib.get_close_matches(key[:100], absent, n=1, cutoff=_MISSPELT):
+            config.notes.append(f"The key `{key[:100]}` is not used. Did you mean `{meant}`?")
+    return {field: value for field, value in fields.items() if value is not None}, config.notes
+
+
+def unread_keys(data: Mapping[str, Any]) -> list[str]:
+    """Return the keys of the language model on which no field depends."""
+    _fields(config := Config(data))
+    return config.unread()
+
+
+def _fields(config: Config) -> Fields:
     fields = _dense(config)
     for part in config.traits.get("parts", ()):
         fields |= _PARTS[part](config, fields)
     fields["settings"] = read_settings(config, fields)
     _note_omissions(config)
-    return {field: value for field, value in fields.items() if value is not None}, config.notes
+    return fields
 
 
 def longest_sequence(data: Mapping[str, Any]) -> int | None:
@@ -268,7 +286,7 @@ def _gemma4(config: Config, fields: Fields) -> Fields:
 def _as_global_keys(config: Config, full_layers: int) -> None:
     """Read `per_layer_config`, in which transformers 5 saves the heads of full attention."""
     names = {"head_dim": "global_head_dim", "num_key_value_heads": "num_global_key_value_heads"}
-    given = config.values["per_layer_config"]
+    given = config.values.get("per_layer_config")
     layers = list(given.values()) if isinstance(given, Mapping) else []
     is_uniform = bool(layers) and layers == layers[:1] * full_layers
     if not is_uniform or not isinstance(layers[0], Mapping) or layers[0].keys() - names.keys():

@@ -60,6 +60,17 @@ def place_of(error: PydanticCustomError, data: Mapping[str, Any]) -> tuple[str, 
     return path if path[0] in data else ()
 
 
+class _Values(dict[str, Any]):
+    """A mapping that records which keys were asked for."""
+
+    asked: frozenset[str] = frozenset({"model_type", "architectures"})
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Return a value, or the default."""
+        self.asked |= {key}
+        return super().get(key, default)
+
+
 class Config:
     """The keys of the language model, checked as they are read."""
 
@@ -75,8 +86,8 @@ class Config:
             raise uncountable(f"the model type `{str(written)[:60]}` is not known")
         self.traits = model_types()[self.type]
         self.outer = outer
-        self.values = {**self.traits.get("defaults", {})}
-        self.values |= inner
+        self.inner = inner
+        self.values = _Values({**self.traits.get("defaults", {}), **inner})
         # transformers saves Qwen3-VL-MoE with an inner value that it does not use.
         places = (outer, inner) if self.type.startswith("qwen3") else (inner, outer)
         ties = [each.get("tie_word_embeddings") for each in places]
@@ -85,6 +96,10 @@ class Config:
         self.notes: list[str] = []
         self.unsupported: list[str] = []
         """The keys whose values neither the shape nor the settings can hold."""
+
+    def unread(self) -> list[str]:
+        """Return the keys of the file that were not asked for so far."""
+        return [key for key in self.inner if key not in self.values.asked]
 
     def optional(self, *keys: str, least: int = 0) -> int | None:
         """Return the integer under the first of the keys that is present."""

@@ -90,7 +90,7 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     _multipliers(settings, config, shape)
     if "use_qk_norm" in config.traits.get("defaults", {}) and not config.flag("use_qk_norm"):
         del settings.fields["qk_norm"]
-    if config.type == "gpt2" and config.values["embd_pdrop"] != config.values["resid_pdrop"]:
+    if config.type == "gpt2" and config.values.get("embd_pdrop") != config.values["resid_pdrop"]:
         config.unsupported.append("embd_pdrop")
     if config.traits["settings"].get("rope_share") != 0:
         _rope(settings, config, shape)

@@ -46,6 +46,8 @@ WARNINGS = {
 KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 """The field of a calibration with the expected error of each kind of run."""
 
+POOR_FIT = 0.25
+"""Expected error above which a user's own constants are reported."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -195,8 +197,12 @@ def _unmeasured_layout(played: Iteration) -> Iterator[str]:
     plan = played.plan
     features = view.transformer.features
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
-    if expected_error(played) is None:
+    if (error := expected_error(played)) is None:
         return  # The constants were not fitted here, so their range is not known.
+    if error > POOR_FIT and any(
+        view.constants[at].name != SHIPPED for at in _used_clusters(played)
+    ):
+        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
     if len(_used_clusters(played)) > 1:
         yield "a job across clusters"
     if plan.shard_group not in (None, played.layouts[0].replicas):

@@ -94,7 +94,7 @@ def plan_of(source: PlanSource, instance: Instance) -> Plan:
         listed: Plan | None = resolve(problem.from_text)(instance, text)
         if listed is not None:
             return listed
-    values = None if path.suffix.lower() in _TABLES else load_document(path).data
+    values = None if path.suffix.lower() in _TABLES else load_document(path).with_unique_keys().data
     if not isinstance(values, Mapping):
         message = f"{quote(path.name)} contains a table or text, not a plan"
         fix = "Give the result file, or the output of `planner export plan-json`."

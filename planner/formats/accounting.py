@@ -7,11 +7,11 @@ adds it to the header of the instance.
 import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 
-from planner.loading.data_files.tables import Table
-from planner.loading.words import choices, in_lines, with_values
+from planner.loading.data_files.tables import Row, Table
+from planner.loading.words import choices, in_lines, printable, shorten, with_values
 
 log = logging.getLogger(__name__)
 
@@ -35,17 +35,11 @@ def note(text: str, *, is_warning: bool = True) -> None:
         log.warning("%s", text)
 
 
-def note_unused(table: Table, used: Collection[str]) -> None:
-    """Name the other columns, with a few values, and what looks like entries above the header."""
-    unused = [
-        with_values(name, (row.cells[at] for row in table.rows))
-        for at, name in enumerate(table.columns)
-        if name not in used
-    ]
-    if unused:
-        note(f"Columns not used: {'; '.join(unused)}.")
-    if table.above:
-        note(f"Not used, as the header comes later: {in_lines(table.above)}.")
+def note_unused(columns: Sequence[str], rows: Sequence[Row], unused: Collection[str]) -> None:
+    """Name the unused columns of a table, each with a few of its values."""
+    places = [at for at, name in enumerate(columns) if name in unused]
+    if shown := [with_values(columns[at], (row.cells[at] for row in rows)) for at in places]:
+        note(f"Columns not used: {'; '.join(shown)}.")
 
 
 def empty_cells(
@@ -64,3 +58,24 @@ def empty_cells(
     for reading, headings in filled.items():
         note(f"Empty cells of {choices(headings, len(headings))} {reading}.")
     return dict(sorted(refused.items()))
+
+
+def unknown_keys(
+    value: object, known: Collection[str], named: Mapping[str, int], levels: int = 0
+) -> Iterator[str]:
+    """Yield the keys that are not `known`; below a key of `named`, so many levels are names."""
+    if isinstance(value, list):
+        for item in value:
+            yield from unknown_keys(item, known, named)
+    for key, item in value.items() if isinstance(value, dict) else ():
+        if levels or key in known or key in named:
+            yield from unknown_keys(item, known, named, levels - 1 if levels else named.get(key, 0))
+        else:
+            yield key
+
+
+def note_unused_keys(keys: Iterable[str], what: str = "Keys", *, is_warning: bool = True) -> None:
+    """Name keys of a file that were not read, each once."""
+    if distinct := dict.fromkeys(keys):
+        text = f"{what} not used: {choices(map(shorten, distinct), most=30)}."
+        note(printable(text), is_warning=is_warning)

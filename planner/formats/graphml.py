@@ -6,10 +6,10 @@ with its unit. Nodes are named by their labels, including those of yEd, if all l
 and otherwise by their IDs.
 """
 
-import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.graphs.graph_instance import OPTIONS, PROBLEMS
 from planner.formats.options import Options
@@ -35,7 +35,6 @@ FORMAT = Format(
     signature="planner.formats.graphml:signature",
     options=OPTIONS,
 )
-log = logging.getLogger(__name__)
 _FORM = "Write GraphML: `graph` with `node id` and `edge source target`, without entities."
 
 
@@ -80,9 +79,9 @@ def read(source: Path, options: Options) -> InstanceData:
     of_node = _Attributes(keys, "node")
     rows = [of_node.row(node) for node in nodes]
     labels = [_label(node, row) for node, row in zip(nodes, rows, strict=True)]
-    notes = [f"Edge labels are ignored, such as {quote(unread[0])}."] if unread else []
-    for note in notes:
-        log.warning(note)
+    if unread:
+        note(f"Edge labels are ignored, such as {quote(unread[0])}.")
+    notes = []
     if len(set(labels)) < len(labels):
         labels = [str(node.get("id")) for node in nodes]
         notes.append("Some nodes share a label, so all nodes are named by their IDs.")

@@ -2,15 +2,23 @@
 
 import re
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
-from planner.formats.accounting import empty_cells, note, note_unused
+from planner.formats.accounting import (
+    empty_cells,
+    note,
+    note_unused,
+    note_unused_keys,
+    unknown_keys,
+)
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.decimal_signs import ambiguous_points
 from planner.loading.data_files.tables import Table, TableError, read_table
+from planner.loading.documents.json_reader import read_json
 from planner.loading.documents.text import TextError
-from planner.loading.words import choices
+from planner.loading.words import choices, in_lines
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.quantities import Dimension
 
@@ -116,7 +124,7 @@ class Source:
         quantities: Mapping[str, Dimension] | None = None,
         empty: Mapping[str, str] | None = None,
         empty_fix: str = "Fill in every row; a spreadsheet saves merged cells as empty ones.",
-        is_used: Callable[[str], bool] | None = None,
+        is_used: Callable[[str], object] | None = None,
     ) -> Table:
         """Return the text as a table, see `planner.loading.data_files.tables.read_table`.
 
@@ -134,12 +142,33 @@ class Source:
         self.note_ambiguous_points(table.separator)
         further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
         used = {*columns, *needed, *further}
-        note_unused(table, used)
+        note_unused(table.columns, table.rows, set(table.columns) - used)
+        if table.above:
+            note(f"Not used, as the header comes later: {in_lines(table.above)}.")
         for line, headings in empty_cells(table, used, {**further, **(empty or {})}).items():
             message = f"{choices(headings)} {'are' if headings[1:] else 'is'} empty"
             self.fault("import-syntax", message, empty_fix, line=line)
         self.stop_if_faulty()
         return table
+
+    def json(
+        self, fix: str, keys: Collection[str] | None, named: Mapping[str, int] | None = None
+    ) -> Any:
+        """Return the text as JSON; raises `InputError` (`import-syntax`, `duplicate-key`).
+
+        Keys other than `keys` are named in a note, unless that is `None`. `named` holds the keys
+        below which some levels are keyed by the user's names, with the number of these levels.
+        """
+        try:
+            reading = read_json(self.text)
+        except InputError as error:
+            first = error.findings[0]
+            self.stop("import-syntax", f"this is not JSON: {first.message}", fix, line=first.line)
+        self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
+        self.stop_if_faulty()
+        if keys is not None:
+            note_unused_keys(unknown_keys(reading.data, keys, named or {}))
+        return reading.data
 
     def note_ambiguous_points(self, separator: str) -> None:
         """Say how `6.100` is read in a table with semicolons, where it often means 6100."""

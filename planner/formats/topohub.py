@@ -6,20 +6,22 @@ undirected edge becomes two arcs.
 """
 
 import importlib.util
-import json
 import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.links import OPTIONS as NETWORK_OPTIONS
 from planner.formats.graphs.demand_network import OPTIONS as DEMAND_OPTIONS
 from planner.formats.graphs.demand_network import DemandNetwork, demand_instance
+from planner.formats.graphs.figures import FigureError, bare_rate, fault_of, meaning
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import LINKS
 from planner.models.base.errors import refuse
 
 PROBLEMS = ("flow_splitting", "gossip_rates")
@@ -37,6 +39,8 @@ FORMAT = Format(
     },
 )
 
+_KEYS = (*LINKS, "source", "target", "nodes", "id", "name", "label")
+_GRAPH_KEYS = ("graph", "directed", "multigraph")
 _FORM = "Write node-link JSON: `nodes` with `id`, `edges` with `source` and `target`."
 
 
@@ -65,6 +69,8 @@ def read(source: Path, options: Options) -> InstanceData:
         values, origin = _parse(file), f"{source.name} (node-link JSON)"
     reader = _Reader(file, values)
     reader.stop_if_faulty()
+    others = unknown_keys(values, _KEYS + _GRAPH_KEYS, {"demands": 2})
+    note_unused_keys(key for key in others if not meaning(key))
     if problem == "gossip_rates":
         return reader.workers(source.stem, origin, options)
     network = DemandNetwork(
@@ -103,13 +109,7 @@ def _packaged(source: Path) -> tuple[dict[str, Any], str] | None:
 
 
 def _parse(file: Source) -> dict[str, Any]:
-    try:
-        network = json.loads(file.text)
-    except json.JSONDecodeError as error:
-        message = f"this is not JSON: {error.msg}"
-        file.stop("import-syntax", message, _FORM, line=error.lineno)
-    except (RecursionError, ValueError):
-        file.stop("import-syntax", "the JSON is nested too deeply", _FORM)
+    network = file.json(_FORM, keys=None)
     if not isinstance(network, dict):
         file.stop("import-syntax", "this is not a JSON object", _FORM)
     return network
@@ -139,8 +139,6 @@ class _Reader:
 
         `notes` tell what edges measure besides.
         """
-        from planner.formats.graphs.figures import FigureError, bare_rate, meaning
-
         found: list[tuple[int, int, float | None]] = []
         kinds: set[str] = set()
         for where, a, b, edge in self._edges():
@@ -160,7 +158,6 @@ class _Reader:
         """Return a network of workers with what the edges measure."""
         from planner.formats.gossip_rates.gossip.attributes import links_of
         from planner.formats.gossip_rates.gossip.links import network
-        from planner.formats.graphs.figures import fault_of
 
         edges = []
         for where, a, b, edge in self._edges():

@@ -1,6 +1,7 @@
 """The plan of a result as a table in the user's names, as text cells or as a pandas DataFrame."""
 
 import json
+import logging
 from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -11,6 +12,7 @@ from pydantic import ValidationError
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.loading.documents.paths import format_path
+from planner.loading.words import choices
 from planner.models.base.artefacts import Plan
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.base.errors import AuditError, CapabilityError, refuse
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 
 LONGEST = 10_000_000
 """Rows of a whole table; a rule may stand for billions."""
+
+log = logging.getLogger(__name__)
 
 
 def plan_table(result: "Result", instance: Instance | None = None) -> Table:
@@ -73,7 +77,7 @@ def own_table(plan: Plan) -> Table:
 
 
 def read_plan_table(instance: Instance, table: EditedTable) -> Plan:
-    """Return the plan that an edited table holds; columns that follow from the plan are ignored.
+    """Return the plan that an edited table holds; columns that it does not need are logged.
 
     Raises `InputError`: `plan-table`, or `plan-table-summary` where the table is only a summary.
     """
@@ -88,6 +92,8 @@ def read_plan_table(instance: Instance, table: EditedTable) -> Plan:
         raise refuse(
             "plan-table", message, "Correct the cell.", format_path(first["loc"])
         ) from None
+    if table.unread:
+        log.warning("Columns not used for the plan: %s.", choices(table.unread.values(), most=30))
     return plan
 
 

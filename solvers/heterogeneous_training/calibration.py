@@ -5,7 +5,6 @@ runs. The logarithms of the factors minimise a robust loss of log(predicted / me
 squares in units of how far each is expected to move. So few runs move only what they determine.
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -29,7 +28,8 @@ OUTLIER = 0.2
 """Relative error above which it counts only by its logarithm."""
 FOLDS = 5
 FEWEST_FOR_ERROR = 3
-"""Runs of a kind from which their left-out error may lower the shipped one."""
+"""Groups of a kind from which their left-out error may lower the shipped one. Runs of one group
+share their errors, so that leaving out one of them says little about another model."""
 OWN_SPREAD = 0.4
 """How far the logarithm of a site's constant is expected to lie from the shipped one."""
 OWN_EFFICIENCY_SPREAD = 0.2
@@ -269,7 +269,8 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
         folds = folds_of(groups if has_groups else [str(at) for at in range(len(runs))])
         unseen = np.expm1(regression.left_out(folds)[:, 0])
         kinds = [kind_of(run.instance.view.transformer, run.plan) for run in runs]
-        for kind, count in Counter(kinds).items():
+        for kind in dict.fromkeys(kinds):
+            count = len({group for group, own in zip(groups, kinds, strict=True) if own == kind})
             mean = float(np.abs(unseen[np.array(kinds) == kind]).mean())
             published = getattr(samples[kinds.index(kind)].start, KINDS[kind]) or NOISE
             expected[KINDS[kind]] = max(mean, NOISE if count >= FEWEST_FOR_ERROR else published)

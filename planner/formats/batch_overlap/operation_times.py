@@ -6,11 +6,11 @@ same name and size is an error, unless `repeats=median` marks it as a repeated m
 that some operation lacks are left out, with a warning.
 """
 
-import logging
 from pathlib import Path
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -46,8 +46,6 @@ _TIMES = {
 _FORM = "Write `operation,resource,tokens,time_us`, then rows such as `attention,compute,64,50`."
 _Seconds = dict[int, dict[str, list[float]]]
 
-log = logging.getLogger(__name__)
-
 
 def signature(sample: Sample) -> Match:
     """Match a table with operations, resources and token counts."""
@@ -73,8 +71,8 @@ def read(source: Path, options: Options) -> InstanceData:
         for name in resources
         if (missing := [size for size, own in found.items() if name not in own])
     ]
-    for note in notes:
-        log.warning(note)
+    for each in notes:
+        note(each)
     operations = []
     for name in found[common[0]]:
         times = {str(at): f"{median(found[at][name]) * 1e6:.12g} us" for at in common}
@@ -82,7 +80,7 @@ def read(source: Path, options: Options) -> InstanceData:
     head = {"problem": "batch_overlap", "schema_version": 1, "name": source.stem}
     values = {**head, "source": source.name, "operations": operations, "slowdown": {}}
     hint = "Slowdown factors while the batch is split, as in {compute: 1.21, network: 1.07}."
-    return InstanceData(values, header=notes, comments={"slowdown": hint})
+    return InstanceData(values, comments={"slowdown": hint})
 
 
 def _rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Seconds]:

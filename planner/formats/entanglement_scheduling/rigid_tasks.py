@@ -5,7 +5,7 @@
 "edges": [{"u": "0", "v": "1", "length_km": 5}], "tasks": [{"src": "0", "dst": "1", "f_min": 0.6,
 "rate_hz": 6.25, "period_slots": 16, "length_slots": 7, "busy": {"0-C0": [[0, 7]]}}]}}`.
 
-The key `instance` may be left out, and unknown keys are ignored. Qubits are called
+The key `instance` may be left out, and unknown keys are named in a warning. Qubits are called
 `<node>-C<i>` and `<node>-S<i>`, i from 0. `busy` lists the half-open intervals of slots, from
 the
 start of the task, in which each qubit is held. `name`, `hyperperiod_slots` (a multiple of every
@@ -13,7 +13,6 @@ period), `edges`, `end_node` (true), `storage`, `length_km` (5), `id`, `f_min` a
 pair per period) may be left out.
 """
 
-import json
 import math
 from collections.abc import Mapping
 from pathlib import Path
@@ -137,10 +136,8 @@ def _task(task: _Task) -> dict[str, Any]:
 
 
 def _parse(file: Source) -> _Set:
-    try:
-        found = json.loads(file.text)
-    except (ValueError, RecursionError) as error:
-        file.stop("import-syntax", f"this is not JSON: {error}", _FORM)
+    keys = [name for part in _Part.__subclasses__() for name in part.model_fields]
+    found = file.json(_FORM, ("instance", *keys), {"busy": 1, "nodes": 1})
     if isinstance(found, dict) and isinstance(found.get("instance"), dict):
         found = found["instance"]
     try:

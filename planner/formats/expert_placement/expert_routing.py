@@ -5,7 +5,6 @@ headers (`e0`, `e1`, ...) give the order of the columns; others, such as `total`
 note. A count such as `6.100` between semicolons or tabs is refused as ambiguous.
 """
 
-import logging
 import re
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from planner.formats.accounting import note_unused
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_bytes,
@@ -34,7 +34,7 @@ from planner.loading.data_files.decimal_signs import ambiguous_points, write_poi
 from planner.loading.data_files.npz import read_npy, read_npz
 from planner.loading.data_files.tables import Row, TableError, find_separator, read_rows, trimmed
 from planner.loading.limits import CELL
-from planner.loading.words import choices, fold, quote
+from planner.loading.words import fold
 from planner.models.base.sidecar import SidecarContent
 from planner.models.expert_placement import labels
 from planner.models.expert_placement.fields import MOST
@@ -62,8 +62,6 @@ _KINDS = ("trace", "loads", "transitions")
 _EXPERT_COLUMNS = ("expert_id", "e0", "expert0", "token", "token_id")
 """A table of routing data has one of these columns next to the layer."""
 _NUMBER = re.compile(r"[-+.\d][-+.,\deE\s'\u2019]*")
-
-log = logging.getLogger(__name__)
 
 
 def signature(sample: Sample) -> Match:
@@ -95,10 +93,9 @@ def _is_count_table(sample: Sample) -> bool:
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance of an array; raises `InputError`."""
     kind = options.choice("kind", _KINDS, "") if "kind" in options else None
-    note = ""
     with reading(source, "a trace, loads or transitions as an array of numbers"):
         if _is_table(Sample(source)):
-            kind, array, note = _table(source, kind, options)
+            kind, array = _table(source, kind, options)
         else:
             arrays, names = (
                 _arrays(source),
@@ -106,7 +103,7 @@ def read(source: Path, options: Options) -> InstanceData:
             )
             kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
             array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
-        return instance_of(source, options, kind, array, note=note)
+        return instance_of(source, options, kind, array)
 
 
 def _is_table(sample: Sample) -> bool:
@@ -138,8 +135,8 @@ def _arrays(path: Path) -> dict[str, NDArray[Any]]:
     return {str(name): np.asarray(value) for name, value in values.items()}
 
 
-def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray[Any], str]:
-    """Return kind and array of a table, with or without a header, and a note on unused columns."""
+def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray[Any]]:
+    """Return kind and array of a table, with or without a header."""
     text = pasted_text(read_bytes(path))
     if not re.search(r"^[^#\n]*[,;\t]", text, re.MULTILINE):
         text = re.sub(r"(?<=[^\s#]) +(?=\S)", ",", text)
@@ -165,11 +162,8 @@ def _table(path: Path, kind: str | None, options: Options) -> tuple[str, NDArray
     if points and points.may_affect(array):
         raise TableError(points.message, points.fix, points.line)
     # pandas writes its index as a first column without a name.
-    unused = [name for name in columns.unused() if name]
-    note = f"Ignored in {quote(path.name)}: {choices(unused)}." if unused else ""
-    if note:
-        log.warning(note)
-    return kind, array, note
+    note_unused(names, rows, set(filter(None, columns.unused())))
+    return kind, array
 
 
 def _header_and_rows(text: str, separator: str, options: Options) -> tuple[list[str], list[Row]]:

@@ -13,6 +13,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.tables import TableError
+from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import TextError
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.faults import fix_of
@@ -87,7 +88,7 @@ def read_values(path: Path) -> Any:
     """Return what a JSON or `.pt` file holds. torch reads tensors and plain values only."""
     raw = read_bytes(path)
     if path.suffix.lower() not in (".pt", ".pth") and not raw.startswith(b"PK\x03\x04"):
-        return json.loads(pasted_text(raw))
+        return json.loads(pasted_text(raw), object_pairs_hook=unique_keys)
     try:
         torch = importlib.import_module("torch")
     except ImportError:

@@ -11,6 +11,7 @@ import numpy as np
 from planner.formats.expert_placement.files import read_bytes, read_values, reading
 from planner.formats.options import MissingOptionError, Options
 from planner.loading.data_files.npz import read_npy
+from planner.loading.documents.document import from_text
 from planner.loading.documents.text import decode
 from planner.loading.output import write_file
 from planner.models.base.arrays import IntArray
@@ -123,13 +124,8 @@ def from_json(path: Path) -> IntArray:
 
 def from_yaml(path: Path) -> IntArray:
     """Return the rows of a placement of TensorRT-LLM."""
-    import yaml
-
-    try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(decode(read_bytes(path)))
-        layers = loader.get_single_data()["initial_global_assignments"]
-    except yaml.YAMLError as error:
-        raise ValueError(" ".join(str(error).split())) from None
+    document = from_text(decode(read_bytes(path)), str(path)).with_unique_keys()
+    layers = document.data["initial_global_assignments"]
     return np.array([layers[layer] for layer in sorted(layers, key=int)])
 
 

@@ -31,6 +31,7 @@ from planner.formats.pasted import pasted_text
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.npz import read_npy
+from planner.loading.documents.json_reader import unique_keys
 from planner.models.expert_placement.fields import MOST, Split
 
 FORMAT = Format(
@@ -87,7 +88,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
 def _documents(text: str) -> Iterator[tuple[int, Any]]:
     """Yield the JSON values that follow one another in a text, each with its line."""
-    decoder, start, end, line = json.JSONDecoder(), 0, 0, 1
+    decoder, start, end, line = json.JSONDecoder(object_pairs_hook=unique_keys), 0, 0, 1
     while (between := _BETWEEN.match(text, end)) and between.end() < len(text):
         line, start = line + text.count("\n", start, between.end()), between.end()
         document, end = decoder.raw_decode(text, start)

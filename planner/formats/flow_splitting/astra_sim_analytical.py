@@ -10,6 +10,7 @@ from pathlib import Path
 
 import yaml
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
 from planner.formats.fabrics.general import as_graph
 from planner.formats.fabrics.wiring import Cable, Wiring
@@ -96,7 +97,11 @@ def _fields(file: Source) -> dict[str, tuple[list[str], int]]:
     for key, value in root.value:
         items = value.value if isinstance(value, yaml.SequenceNode) else [value]
         words = [str(item.value) for item in items]
-        fields[str(key.value)] = words, value.start_mark.line + 1
+        name, line = str(key.value), value.start_mark.line + 1
+        if name in fields:
+            file.fault("duplicate-key", f"`{name[:60]}` occurs twice", "Keep one.", line=line)
+        fields[name] = words, line
+    note_unused_keys(name for name in fields if name not in KEYS)
     for key in KEYS:
         if key not in fields:
             file.fault("import-syntax", f"`{key}` is missing", _FORM, path=key)

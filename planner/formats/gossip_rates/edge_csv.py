@@ -15,17 +15,19 @@ latencies of the file are always kept; if the costs ignore them, a comment in th
 instance and a line on stderr say so.
 """
 
-import logging
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.links import OPTIONS
+from planner.formats.graphs.figures import FigureError, fault_of, figure, meaning
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import choices
 from planner.models.base.lookalikes import lookalike_notes
 
 if TYPE_CHECKING:
@@ -44,11 +46,7 @@ FORMAT = Format(
     signature="planner.formats.gossip_rates.edge_csv:signature",
     options=OPTIONS,
 )
-SILENT = ("Type", "Id", "Label", "timeset")
-"""Columns that Gephi writes in any case."""
 _FORM = "Write a header such as `a,b,bandwidth,latency` and one edge per line."
-
-log = logging.getLogger(__name__)
 
 
 def signature(sample: Sample) -> Match:
@@ -70,30 +68,36 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.loading.data_files.tables import FIRST_END, SECOND_END
 
     file = Source(source)
-    table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"))
+    table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"), is_used=_is_used)
     if {"rate", "share"} <= set(table.columns):
         # The export `gossip-rates` counts averages per second there, and not bits.
         columns = ["planned rate" if name == "rate" else name for name in table.columns]
         table = replace(table, columns=tuple(columns))
-    notes = _write_points(file, table)
+        note("Columns not used: `rate`, which is a planned rate next to `share`.")
+    _write_points(file, table)
+    kinds = {name: found.kind for name in table.columns if (found := meaning(name))}
+    if rivals := [name for name in kinds if list(kinds.values()).count(kinds[name]) > 1]:
+        note(f"Only one column per quantity is used in each row, of {choices(rivals)}.")
     names: dict[str, int] = {}
     edges = _edges(file, table, names)
     if not edges:
         file.fault("import-syntax", "there are no edges", _FORM)
     file.stop_if_faulty()
-    for note in lookalike_notes(names, "workers"):
-        log.warning(note)
-        notes.append(note)
+    for similar in lookalike_notes(names, "workers"):
+        note(similar)
     # Gephi says of each edge whether it has a direction.
     is_directed = not any(cells.get("Type") == "Undirected" for _, _, cells in edges)
     links, taken = links_of(edges, {}, options, is_directed=is_directed)
     origin = f"{source.name} (edge list)"
-    return network(source.stem, origin, list(names), links, options, notes=[*notes, *taken])
+    return network(source.stem, origin, list(names), links, options, notes=taken)
 
 
-def _write_points(file: Source, table: "Table") -> list[str]:
-    """Give the figures decimal points; return a sentence on columns that are no figures."""
-    from planner.formats.graphs.figures import fault_of, meaning
+def _is_used(column: str) -> bool:
+    return column == "Type" or meaning(column) is not None
+
+
+def _write_points(file: Source, table: "Table") -> None:
+    """Give the figures decimal points."""
     from planner.loading.data_files.decimal_signs import write_points
     from planner.loading.data_files.tables import TableError
 
@@ -107,25 +111,13 @@ def _write_points(file: Source, table: "Table") -> list[str]:
         write_points(table.rows, columns, table.separator)
     except TableError as error:
         file.stop("import-syntax", error.message, error.fix, line=error.line)
-    left = [name for name, is_figure in known.items() if not is_figure and name not in SILENT]
-    if not left:
-        return []
-    several = "columns" if len(left) > 1 else "column"
-    note = f"Not used: the {several} {', '.join(f'`{name}`' for name in left)}."
-    log.warning(note)
-    return [note]
 
 
 def _edges(file: Source, table: "Table", names: dict[str, int]) -> "list[Edge]":
     """Return the edges and number their ends in `names`; note every cell that cannot be used."""
-    from planner.formats.graphs.figures import FigureError, figure
-
     edges: list[Edge] = []
     for line, cells in table.records():
         a, b = cells.pop("a"), cells.pop("b")
-        if not a or not b:
-            file.fault("import-syntax", "an end has no name", _FORM, line=line)
-            continue
         for name, cell in cells.items():
             try:
                 figure(name, cell, is_strict=True)

@@ -10,6 +10,7 @@ import re
 from itertools import combinations
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.attributes import number
 from planner.formats.gossip_rates.gossip.links import OPTIONS
@@ -21,6 +22,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
 from planner.loading.data_files.tables import find_separator, read_rows, trimmed
+from planner.loading.words import in_lines
 
 FORMAT = Format(
     name="link-matrix",
@@ -150,9 +152,11 @@ def _table(file: Source) -> tuple[list[str], list[list[float | None]]]:
             message = f"`{row.cells[0]}` and {len(row.cells) - 1} entries; expected `{name}`"
             file.fault("import-count", message, _FORM, line=row.line)
             continue
-        row.cells[place] = ""
+        row.cells[place] = "-"
         found.append([_entry(file, cell, row.line) for cell in row.cells[1:]])
     file.stop_if_faulty()
+    if lines := [row.line for row in rows[1:] if "" in row.cells]:
+        note(f"Empty cells of `{file.name}` in {in_lines(lines)} are read as 0.")
     return names, found
 
 

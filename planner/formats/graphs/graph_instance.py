@@ -1,7 +1,9 @@
 """The instance that a graph file becomes, for each problem that reads graphs."""
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.entanglement_scheduling.quantum.options import OPTIONS as QUANTUM_OPTIONS
 from planner.formats.gossip_rates.gossip.links import OPTIONS as WORKER_OPTIONS
+from planner.formats.graphs.figures import meaning
 from planner.formats.graphs.flow_network import OPTIONS as FLOW_OPTIONS
 from planner.formats.graphs.flow_network import flow_network
 from planner.formats.graphs.graph_file import GraphFile, first_values
@@ -27,6 +29,7 @@ OPTIONS = {
     },
 }
 """Options of every format that reads a graph for any of these problems."""
+_ALSO_READ = ("source", "target", "id", "key", "LinkSpeed", "LinkSpeedUnits")
 QUBITS = ("comm_qs", "communication_qubits")
 """Node attributes that make a network a quantum network."""
 
@@ -43,6 +46,8 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
             if name in options and name not in _OPTIONS_OF[problem]:
                 fix = f"Leave it out, or write `problem={other}`."
                 raise options.refuse(name, f"it does not apply to `{problem}`", fix)
+    attributes = (name for _, _, row in graph.edges for name in row if not meaning(name))
+    note_unused_keys((name for name in attributes if name not in _ALSO_READ), "Edge attributes")
     if problem == "flow_splitting":
         return flow_network(graph, options)
     if problem == "entanglement_scheduling":

@@ -1,6 +1,5 @@
 """Regions with matrices of delay and bandwidth, in the units of DT-FM (Yuan et al. 2022)."""
 
-import json
 from pathlib import Path
 
 from planner.formats.format import Format
@@ -8,6 +7,7 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import choices
 
 FORMAT = Format(
     name="dt-fm",
@@ -18,7 +18,8 @@ FORMAT = Format(
     signature="planner.formats.heterogeneous_training.dt_fm:signature",
 )
 
-_FORM = "Write JSON with `delay_ms`, `bandwidth_gbps`, `pp_groups`, `dp_size`, `grad_GB`, `act_GB`."
+_NEEDED = ("delay_ms", "bandwidth_gbps", "pp_groups", "dp_size", "grad_GB", "act_GB")
+_FORM = f"Write JSON with {choices(_NEEDED)}."
 
 
 def signature(sample: Sample) -> Match:
@@ -29,8 +30,8 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return scattered devices; without `regions` (`name`, `devices`) each row is one device."""
     file = Source(source)
+    given = file.json(_FORM, (*_NEEDED, "regions", "name", "devices"))
     try:
-        given = json.loads(file.text)
         delays, rates = given["delay_ms"], given["bandwidth_gbps"]
         named = given.get("regions") or [{"name": f"device{at}"} for at in range(len(delays))]
         regions = [
@@ -51,13 +52,8 @@ def read(source: Path, options: Options) -> InstanceData:
         }
     except KeyError as error:
         file.stop("import-syntax", f"{error} is missing", _FORM)
-    except (AttributeError, RecursionError, TypeError, ValueError) as error:
-        file.stop(
-            "import-syntax",
-            "this is not JSON with one row of each matrix per region",
-            _FORM,
-            line=getattr(error, "lineno", None),
-        )
+    except (AttributeError, TypeError, ValueError):
+        file.stop("import-syntax", "this is not JSON with one row of each matrix per region", _FORM)
     return InstanceData(
         {
             "problem": "heterogeneous_training",

@@ -1,7 +1,6 @@
 """A Hugging Face `config.json` becomes a training instance."""
 
 import importlib
-import logging
 import math
 import re
 from pathlib import Path
@@ -9,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -60,8 +60,6 @@ STATE_SHARE = 0.4
 
 _REPOSITORY = re.compile(r"\w[\w.-]*/\w[\w.-]*", re.ASCII)
 
-log = logging.getLogger(__name__)
-
 
 def signature(sample: Sample) -> Match:
     """Match the keys of a model configuration, in a file or in a folder's `config.json`."""
@@ -83,8 +81,8 @@ def read(source: Path, options: Options) -> InstanceData:
     cluster = _cluster(shape, options)
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_unset=True)
     model["sequence"] = sequence
-    for note in notes:
-        log.warning(note)
+    for each in notes:
+        note(each)
 
     size = f"{shape.parameters:,} parameters"
     if shape.moe_layers:
@@ -104,7 +102,7 @@ def read(source: Path, options: Options) -> InstanceData:
             "model": model,
             "training": {"global_batch": global_batch},
         },
-        header=[f"From {printable(source.as_posix())}", f"{size}.", *notes],
+        header=[f"From {printable(source.as_posix())}", f"{size}."],
         comments={key: comment for key, comment in comments.items() if comment},
     )
 
@@ -127,11 +125,13 @@ def name_of(source: Path) -> str:
 def read_model(source: Path) -> "tuple[Transformer, list[str], int | None]":
     """Return the shape, the notes on the file, and the longest sequence that the model takes."""
     from planner.loading.shared.sources import read_description
-    from planner.models.descriptions.hf_config import longest_sequence
+    from planner.models.descriptions.hf_config import is_hf_config, longest_sequence, unread_keys
     from planner.models.descriptions.transformer import Transformer
 
     document = load_document(_local_file(source))
     described, shape = read_description(document, Transformer)
+    if is_hf_config(document.data):  # Every config.json has some, such as `bos_token_id`.
+        note_unused_keys(unread_keys(document.data), is_warning=False)
     return shape, list(described.notes), shape.positions or longest_sequence(document.data)
 
 

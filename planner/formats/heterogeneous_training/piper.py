@@ -1,6 +1,5 @@
 """The input of Piper (Tarnawski et al., NeurIPS 2021): a graph of layers, in bytes and seconds."""
 
-import json
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,11 @@ FORMAT = Format(
     suffixes=(".json",),
     read="planner.formats.heterogeneous_training.piper:read",
     signature="planner.formats.heterogeneous_training.piper:signature",
+)
+_KEYS = (
+    *("maxDevices", "maxMemoryPerDevice", "bandwidth", "mbsInBatch"),
+    *("edges", "sourceId", "destId", "communicationCost"),
+    *("nodes", "id", "name", "timePerSample", "parameterSize", "memoryUsageA", "memoryUsageB"),
 )
 
 
@@ -72,8 +76,8 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return the graph, each layer after its inputs; raises `InputError` for another form."""
     file, fix = Source(source), "Give Piper's JSON: `nodes` with `TMPCs`, `edges`, and the devices."
+    given = file.json(fix, _KEYS, {"TMPCs": 1, "syncTimeFw": 1, "syncTimeBw": 1})
     try:
-        given = json.loads(file.text)
         graph = {
             "devices": given["maxDevices"],
             "memory": f"{given['maxMemoryPerDevice']} B",
@@ -85,8 +89,8 @@ def read(source: Path, options: Options) -> InstanceData:
         file.stop("import-syntax", f"the key or node {error} is missing", fix)
     except CycleError as error:
         file.stop("import-syntax", f"{error.args[1][0]} is on a cycle", "Give forward edges only.")
-    except (AttributeError, RecursionError, TypeError, ValueError) as error:
+    except (AttributeError, TypeError, ValueError):
         message = "this is not JSON with a list of nodes and one of distinct edges"
-        file.stop("import-syntax", message, fix, line=getattr(error, "lineno", None))
+        file.stop("import-syntax", message, fix)
     head = {"problem": "heterogeneous_training", "schema_version": 1, "name": source.stem}
     return InstanceData({**head, "source": f"{source.name} (Piper)", "graph": graph})

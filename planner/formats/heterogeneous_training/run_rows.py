@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from planner.formats.accounting import note
 from planner.formats.options import Options
 from planner.formats.source import Source, whole_cell
 from planner.loading.words import quote
@@ -81,6 +82,18 @@ _COLUMNS: Columns = {
     "gpu": ("gpu_type",),
     "precision": ("dtype",),
 }
+_COLUMN_OF = {"bandwidth": "nic_gbps", "sharded_optimizer": "sharding"}
+"""The columns that replace an option of another name."""
+_EMPTY = {
+    **dict.fromkeys((*_ZERO_MEANS_NONE, *_LISTS), "none"),
+    **dict.fromkeys(("overlap_experts", "offload"), "0"),
+    **dict.fromkeys(("interleave", "context", "expert", "expert_tensor"), "1"),
+    **dict.fromkeys(("head_size", "gpus", "shard_group", "group"), "what the other cells imply"),
+    **dict.fromkeys(("dispatcher", "cuda_graphs", "loss_chunks"), "the default of `training`"),
+    **dict.fromkeys(("memory_gib", "memory_kind"), "not measured"),
+}
+"""What an empty cell means. In any other column a default would change the fit unnoticed."""
+_FILL = "Fill in every row, also below merged cells, or give the column's option if it has one."
 _SIGNS_OF_TODAY = {"framework", "sharding", "precision", "context", "expert"}
 """A table with one of these columns describes software that has both `_KERNELS`."""
 MOST_STAGES = 512
@@ -94,7 +107,7 @@ class Runs(NamedTuple):
     cells: list[dict[str, str]]
     """Of each run, by column."""
     notes: list[str]
-    """What was assumed, and what was not used."""
+    """What was assumed."""
 
 
 class _RowError(Exception):
@@ -104,7 +117,10 @@ class _RowError(Exception):
 def read_runs(source: Path, options: Options) -> Runs:
     """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
     file = Source(source)
-    table = file.table(_COLUMNS, needed=NEEDED, numbers=(*_COUNTS, *_FIGURES))
+    given = {x: quote(options.text(x, "")) for x in _defaults(options, ()) if x in options}
+    empty = _EMPTY | given | {_COLUMN_OF.get(name, name): text for name, text in given.items()}
+    numbers = (*_COUNTS, *_FIGURES)
+    table = file.table(_COLUMNS, needed=NEEDED, numbers=numbers, empty=empty, empty_fix=_FILL)
     column = next((name for name in _TIMES if name in table.columns), None)
     if column is None or not table.rows:
         file.stop(
@@ -114,10 +130,13 @@ def read_runs(source: Path, options: Options) -> Runs:
         )
     defaults = _defaults(options, table.columns)
     found = Runs([], [], _notes(table.columns, options, defaults))
+    for first, second in (tuple(_TIMES), ("sharding", "sharded_optimizer")):
+        if first in table.columns and second in table.columns:
+            note(f"Columns not used: `{second}`, as there is `{first}`.")
     spellings: dict[str, str] = {}
     for line, cells in table.records():
         try:
-            row = defaults | _values(cells, needed=(*NEEDED, column))
+            row = defaults | _values(cells)
             row["gpu"] = spellings.setdefault(_catalog_name(row["gpu"]), row["gpu"])
             found.runs.append(_run(row, row[column] * _TIMES[column]))
             found.cells.append(cells)
@@ -152,24 +171,21 @@ def _defaults(options: Options, columns: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _notes(columns: tuple[str, ...], options: Options, defaults: Mapping[str, Any]) -> list[str]:
-    replaced = {"bandwidth": "nic_gbps", "sharded_optimizer": "sharding"}
     shown = {**defaults, "bandwidth": f"{defaults['bandwidth'] * 8e-9:g} Gbit/s"}
     assumed = [
         f"{name}={str(value).lower() if isinstance(value, bool) else value}"
         for name, value in shown.items()
-        if name not in options and name not in columns and replaced.get(name) not in columns
+        if name not in options and name not in columns and _COLUMN_OF.get(name) not in columns
     ]
-    unused = [quote(name) for name in columns if name and name not in _COLUMNS]
-    notes = [f"Assumed, as no column or option gives it: {', '.join(assumed)}."] * bool(assumed)
-    return notes + [f"Columns not used: {', '.join(unused)}."] * bool(unused)
+    return [f"Assumed, as no column or option gives it: {', '.join(assumed)}."] * bool(assumed)
 
 
-def _values(cells: Mapping[str, str], needed: tuple[str, ...]) -> dict[str, Any]:
+def _values(cells: Mapping[str, str]) -> dict[str, Any]:
     """Return the cells of the known columns that say something."""
     row = {}
     for name, cell in cells.items():
         is_absent = not cell or (name in _ZERO_MEANS_NONE and whole_cell(cell) == 0)
-        if name in _COLUMNS and (name in needed or not is_absent):
+        if name in _COLUMNS and not is_absent:
             row[name] = _value(name, cell)
     return row
 
@@ -192,7 +208,7 @@ def _value(name: str, cell: str) -> Any:
         value = None if None in indices else indices
         fix = "Write the layer indices, counted from 0 and separated by spaces."
     if value is None:
-        raise _RowError(f"`{name}` is {quote(cell) if cell else 'empty'}", fix)
+        raise _RowError(f"`{name}` is {quote(cell)}", fix)
     return value
 
 

@@ -5,7 +5,6 @@ it are `layers_MODEL.json` (`[tensor][layer]`, counts of 4-byte floats) and `net
 (`[gpu][count][gpu][count]`). A file of zones has such a table for each `[zone][zone]`.
 """
 
-import json
 from itertools import groupby, product
 from pathlib import Path
 from typing import Any
@@ -47,16 +46,7 @@ _GIBIBYTES = {"RTX-2080": 11, "RTX-3090": 24, "Titan-RTX": 24}
 
 
 def _parsed(path: Path) -> Any:
-    file = Source(path)
-    try:
-        return json.loads(file.text)
-    except (RecursionError, ValueError) as error:
-        file.stop(
-            "import-syntax",
-            "this is not JSON",
-            f"Give {FORMAT.summary}",
-            line=getattr(error, "lineno", None),
-        )
+    return Source(path).json(f"Give {FORMAT.summary}", keys=None)
 
 
 def _clusters(options: Options, known: list[str], zones: list[str]) -> list[dict[str, Any]]:

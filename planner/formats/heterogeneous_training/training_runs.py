@@ -1,8 +1,10 @@
 """Calibrate a cluster's constants on measured iteration times, one run per row."""
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.heterogeneous_training.run_rows import NEEDED, read_runs
 from planner.formats.options import Options
@@ -64,6 +66,8 @@ def read(source: Path, options: Options) -> InstanceData:
     runs, _, notes = read_runs(source, options)
     fit = calibrate(runs)
     told = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *notes]
+    for each in (*notes, *_doubts(fit)):
+        note(each)
     by_size = sorted(runs, key=lambda run: -run.instance.view.gpus)
     largest = by_size[0].instance
     clusters: dict[str, dict[str, Any]] = {}
@@ -110,6 +114,17 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
     if not has_groups:
         told.append("The error on other models is unknown: all runs use the same model.")
     return told
+
+
+def _doubts(fit: "Fit") -> Iterator[str]:
+    """Yield a warning if the runs are far from the fit, or only implausible constants fit them."""
+    for what, errors, most in (("fitted", fit.errors, 0.1), ("shipped", fit.before, 0.25)):
+        if (mean := abs(errors).mean()) > most:
+            yield (
+                f"The {what} constants miss the runs by {mean:.0%} on average. Check the table "
+                "(GPU, recomputation, batch sizes, unit of time) before you rely on this fit."
+            )
+            return
 
 
 def _written(name: str, value: str | float) -> str | float:

@@ -17,6 +17,7 @@ from planner.formats.options import Options
 from planner.formats.pasted import uncomment
 from planner.formats.sample import HEAD_BYTES, Match, Sample
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.documents.json_reader import unique_keys
 from planner.models.base.errors import Finding, InputError
 
 FORMAT = Format(
@@ -184,7 +185,7 @@ def _read(source: Path) -> _Log:
                 is_commented = uncomment(text) != text
             try:
                 if text := uncomment(text) if is_commented else text:
-                    log.add(json.loads(text))
+                    log.add(json.loads(text, object_pairs_hook=unique_keys))
             except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
                 is_broken = isinstance(error, json.JSONDecodeError)
                 if is_broken and number > 1 and not line.endswith(b"\n"):
@@ -193,7 +194,8 @@ def _read(source: Path) -> _Log:
                 why = f"{error} is missing" if isinstance(error, KeyError) else str(error)
                 message = "the line is not JSON" if is_broken else f"the event is unusable: {why}"
                 fix = "Give the event log of one Spark application, or remove a damaged line."
-                raise refusal("import-syntax", message, fix, file, number) from None
+                code = getattr(error, "type", "import-syntax")
+                raise refusal(code, message, fix, file, number) from None
     # A stage that starts late on an idle cluster waits for the driver, not for a core.
     busy = 0
     for stage in sorted((each for each in log.stages.values() if each.tasks), key=_Stage.span):

@@ -11,12 +11,12 @@ place
 `row_column`, or `y_x`. Steps on one cell are one visit of one step: waiting is replanned.
 """
 
-import logging
 import re
 from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -48,8 +48,6 @@ _CELL = re.compile(r"\((-?\d+),(-?\d+)(,[\w.+-]+)?\)")
 """Two coordinates and an optional heading."""
 _STEP = re.compile(rf"(?P<step>\d{{1,15}}):(?:{_CELL.pattern},?)+")
 _SETTING = re.compile(r"(\w[\w-]*)=(.*)")
-
-log = logging.getLogger(__name__)
 
 
 def signature(sample: Sample) -> Match:
@@ -96,7 +94,7 @@ def _lines(file: Source) -> Paths:
     else:
         paths = _line_per_robot(file, lines)
     if any(cell[3] for text in texts for cell in _CELL.finditer(text)):
-        log.warning("The third value of a cell is read as a heading: turns take no time.")
+        note("The third value of a cell is read as a heading: turns take no time.")
     return paths
 
 

@@ -118,6 +118,12 @@ class Document:
         """Return an error with that one finding."""
         return InputError([self.finding(code, path, message, fix)])
 
+    def with_unique_keys(self) -> "Document":
+        """Return the document, for readers that ignore its other findings; raises `InputError`."""
+        if repeated := [found for found in self.findings if found.code == "duplicate-key"]:
+            raise InputError(repeated)
+        return self
+
     def part(self, path: Path) -> "Document":
         """Return what stands at `path` as a document of its own, with the lines of this file."""
         root = self._root

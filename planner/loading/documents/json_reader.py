@@ -1,15 +1,20 @@
 """Reads JSON as strictly as its standard says, and refuses repeated keys."""
 
+import functools
 import json
 import math
 import re
 import unicodedata
+from collections import Counter
 from typing import Any
+
+from pydantic_core import PydanticCustomError
 
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.places import Lines, Reading, Spot
 from planner.loading.limits import DEPTH, DIGITS, VALUES
 from planner.models.base.errors import Finding, InputError
+from planner.models.base.faults import fault
 
 FAULTS = {
     "too-deep": (
@@ -44,9 +49,8 @@ def read_json(text: str) -> Reading:
             "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
         )
         raise InputError([Finding(code="too-many-values", message=message, fix=fix)])
-    builder = _Builder()
     try:
-        data = json.loads(text, object_pairs_hook=builder.mapping, parse_int=_integer)
+        data, has_repeated = _loads(text)
     except json.JSONDecodeError as error:
         message = error.msg[:1].lower() + error.msg[1:]
         fix = (
@@ -69,26 +73,27 @@ def read_json(text: str) -> Reading:
         fix = "Write the instance with fewer levels."
         raise InputError([Finding(code="too-deep", message=message, fix=fix)]) from None
     scanner = _Scanner(text)
-    if builder.has_repeated:
+    if has_repeated:
         scanner.scan()
     return Reading(data, lambda: _Scanner(text).scan(), tuple(scanner.findings))
 
 
-class _Builder:
-    """Builds mappings that keep the first of repeated keys, and remembers that there were some."""
+def unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Return a mapping or raise the fault `duplicate-key`, as an `object_pairs_hook`."""
+    values = dict(pairs)
+    if len(values) < len(pairs):
+        key, _ = Counter(key for key, _ in pairs).most_common(1)[0]
+        raise fault("duplicate-key", f"the key `{key[:60]}` occurs twice", "Keep one of the two.")
+    return values
 
-    def __init__(self) -> None:
-        self.has_repeated = False
 
-    def mapping(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        """Return the mapping of the pairs."""
-        values = dict(pairs)
-        if len(values) < len(pairs):
-            self.has_repeated = True
-            values = {}
-            for key, value in pairs:
-                values.setdefault(key, value)
-        return values
+def _loads(text: str) -> tuple[Any, bool]:
+    """Return the data, with the first value of each repeated key, and whether there is one."""
+    loads = functools.partial(json.loads, text, parse_int=_integer)
+    try:
+        return loads(object_pairs_hook=unique_keys), False
+    except PydanticCustomError:
+        return loads(object_pairs_hook=lambda pairs: dict(pairs) | dict(reversed(pairs))), True
 
 
 def _integer(text: str) -> int | float:

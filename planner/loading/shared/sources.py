@@ -148,7 +148,7 @@ def _typed(document: Document, record: type[Description]) -> tuple[Document, Des
     data = document.data
     if kind == "transformer" and is_hf_config(data):
         try:
-            fields, notes = read_hf_config(data)
+            fields, notes = read_hf_config(document.with_unique_keys().data)
         except PydanticCustomError as error:
             raise _placed(error, document, place_of(error, data)) from None
         # Findings such as `Infinity` are in keys that were not read.

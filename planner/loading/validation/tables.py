@@ -199,6 +199,11 @@ def _records(
     keys = [name.partition(".")[0] for name in columns if name != before]
     used = reading.used_keys(keys, form, "column")
     records = [_record(columns, row, used) for row in rows]
+    for at, name in enumerate(columns):
+        empty = [str(number) for number, row in enumerate(rows) if row[at] is None]
+        if empty and name.partition(".")[0] in used:
+            rest = f"rows {choices(empty, 8)}, counted from 0, take the default"
+            reading.unused[f"the empty cells of column `{name}` ({rest})"] = None
     if before is not None:
         cells = [row[columns.index(before)] for row in rows]
         precedences.add(records, before, cells, form, reading)

@@ -17,7 +17,6 @@ from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import build_record, log
 from planner.loading.validation.spelling import respelled_head, spelling_note
 from planner.loading.validation.versions import migrate, problem_of
-from planner.loading.words import choices, quote
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -113,12 +112,10 @@ def _require_figures(document: Document, instance: Instance) -> None:
 
 
 def _unused_columns(instance: Instance) -> Iterator[str]:
-    """Yield a note per side-car of which a part was not looked at."""
+    """Yield notes on the parts of side-cars that were not looked at, and on their empty cells."""
     for car in instance.sidecars():
-        arrays = car.content.arrays
-        unused = arrays.unused() if isinstance(arrays, Columns) else []
-        if unused:
-            yield f"Not used of {quote(car.file)}: {choices(unused)}."
+        if isinstance(car.content.arrays, Columns):
+            yield from car.content.arrays.notes(car.file, car.content.lines)
 
 
 def _cross_check(document: Document, instance: Instance) -> list[Finding]:

@@ -9,8 +9,6 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
 
 from planner.formats.source import Source
-from planner.loading.documents.json_reader import read_json
-from planner.models.base.errors import InputError
 
 Probability = Annotated[float, Field(gt=0, le=1)]
 Distance = Annotated[float, Field(ge=0, le=1e8)]
@@ -154,15 +152,9 @@ class TopologyFile(_Part):
 
 def parse(file: Source) -> TopologyFile:
     """Return a topology file, or the topology inside our own export; raises `InputError`."""
-    try:
-        reading = read_json(file.text)
-    except InputError as error:
-        first = error.findings[0]
-        file.stop("import-syntax", f"this is not JSON: {first.message}", _FIX, line=first.line)
-    for repeated in reading.findings:
-        file.fault("import-syntax", repeated.message, repeated.fix, line=repeated.line)
-    file.stop_if_faulty()
-    values = reading.data
+    fields = (field for part in _Part.__subclasses__() for field in part.model_fields.items())
+    keys = [field.alias or name for name, field in fields]
+    values = file.json(_FIX, ("topology", *keys), {"templates": 1})
     if isinstance(values, dict) and "nodes" not in values:
         values = values.get("topology", values)
     try:

@@ -1,15 +1,13 @@
 """Makes links of workers from the attributes of networks that others published."""
 
-import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from planner.formats.accounting import note
 from planner.formats.gossip_rates.gossip.links import Link, great_circle
 from planner.formats.graphs.figures import LEAST, MOST, assumed, figures, writes_bytes
 from planner.formats.options import Options
 from planner.models.base.quantities import LINK_RATE, RATE
-
-log = logging.getLogger(__name__)
 
 LEAST_RATE = 1e6
 """Bits per second below which a bare number is rather a rate in another unit."""
@@ -63,14 +61,13 @@ def links_of(
         f"`{name}` of links has no unit and is read in {unit}." for name, unit in units.items()
     ]
     for doubt in _doubtful_rates(edges):
-        log.warning(doubt)
+        note(doubt)
     if is_directed:
         links, is_uneven = _both_ways(links)
         notes += ["The slower direction of a link counts."] if is_uneven else []
     if is_weighted and options.text("costs", "unit") == "unit":
         # A weight may as well say how strong a link is.
-        notes.append("The weight of a link is used as the cost of an exchange.")
-        log.warning(notes[-1])
+        note("The weight of a link is used as the cost of an exchange.")
     return links, notes
 
 

@@ -14,15 +14,19 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from pydantic_core import PydanticCustomError
+
 from planner.formats.gossip_rates.gpus.matrices import find_matrices, only_matrix, read_entries
 from planner.formats.gossip_rates.gpus.tools import ROCM_LINK, refuse_known
 from planner.formats.source import Source, whole
+from planner.loading.documents.json_reader import unique_keys
 
 _AMD_TOOL, _ROCM_TOOL = "amd-smi topology", "rocm-smi --showtopo"
 _GIVE = f"Give the whole output of `{_AMD_TOOL}` or `{_ROCM_TOOL}`."
 _RATES = re.compile(r"([0-9]{1,9})-([0-9]{1,9})")
 _ROCM = re.compile(rf'"{ROCM_LINK}"\s*:\s*"(\w+)"')
 _ROCM_WEIGHT = re.compile(r'Weight between DRM devices (\d{1,6}) and (\d{1,6})"\s*:\s*"?(\d+)')
+_COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
 _LINK_WEIGHT = 15
 """Per XGMI link. Partitions of an MI300 have 13 within a socket and 41 across one link."""
 
@@ -77,7 +81,7 @@ def read_machine(source: Source) -> Machine:
             machine.set_weight(f"GPU{int(a)}", f"GPU{int(b)}", weight)
         return machine
     if "link_type_gpu_" in source.text:
-        rows = source.table({}, needed=("gpu",)).records()
+        rows = source.table({}, needed=("gpu",), is_used=_COLUMN.match).records()
         return _from_records(source, [_unflatten(cells) for _, cells in rows])
     if '"link_type"' in source.text:
         return _from_records(source, _json(source))
@@ -106,7 +110,10 @@ def _json(source: Source) -> Any:
     """Return the JSON in a text, which may begin with a command or a warning."""
     start = re.search(r"^\s*[\[{]", source.text, re.MULTILINE)
     try:
-        return json.JSONDecoder().raw_decode(source.text, start.end() - 1 if start else 0)[0]
+        decoder = json.JSONDecoder(object_pairs_hook=unique_keys)
+        return decoder.raw_decode(source.text, start.end() - 1 if start else 0)[0]
+    except PydanticCustomError as error:
+        source.stop(error.type, error.message(), _GIVE)
     except (ValueError, RecursionError):
         source.stop("import-syntax", "the JSON is incomplete", _GIVE)
 

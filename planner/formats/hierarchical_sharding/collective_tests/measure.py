@@ -84,6 +84,8 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
 
 def _read(source: Source) -> list[Test]:
     tests = read_report(source.text)
+    if tests:
+        source.json("Give the report as it was written.", keys=None)  # Refuses repeated keys.
     tests = read_tests(source.text) if tests is None else tests
     if not tests:
         fix = "Give the output of all_gather_perf or a similar test, including its table."
