@@ -43,7 +43,7 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
     config = Config(data)
     fields = _fields(config)
     absent = config.values.asked.difference(config.inner)
-    for key in config.unread():
+    for key in sorted(config.inner.keys() - config.values.asked):
         for meant in difflib.get_close_matches(key[:100], absent, n=1, cutoff=_MISSPELT):
             config.notes.append(f"The key `{key[:100]}` is not used. Did you mean `{meant}`?")
     return {field: value for field, value in fields.items() if value is not None}, config.notes
@@ -52,7 +52,7 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
 def unread_keys(data: Mapping[str, Any]) -> list[str]:
     """Return the keys of the language model on which no field depends."""
     _fields(config := Config(data))
-    return config.unread()
+    return sorted(config.inner.keys() - config.values.asked)
 
 
 def _fields(config: Config) -> Fields:

@@ -97,10 +97,6 @@ class Config:
         self.unsupported: list[str] = []
         """The keys whose values neither the shape nor the settings can hold."""
 
-    def unread(self) -> list[str]:
-        """Return the keys of the file that were not asked for so far."""
-        return [key for key in self.inner if key not in self.values.asked]
-
     def optional(self, *keys: str, least: int = 0) -> int | None:
         """Return the integer under the first of the keys that is present."""
         for key in keys:

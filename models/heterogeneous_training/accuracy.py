@@ -199,9 +199,7 @@ def _unmeasured_layout(played: Iteration) -> Iterator[str]:
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
     if (error := expected_error(played)) is None:
         return  # The constants were not fitted here, so their range is not known.
-    if error > POOR_FIT and any(
-        view.constants[at].name != SHIPPED for at in _used_clusters(played)
-    ):
+    if error > POOR_FIT and any(view.constants[x].name != SHIPPED for x in _used_clusters(played)):
         yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
     if len(_used_clusters(played)) > 1:
         yield "a job across clusters"

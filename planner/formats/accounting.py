@@ -6,7 +6,6 @@ adds it to the header of the instance.
 
 import contextlib
 import logging
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 
@@ -42,22 +41,15 @@ def note_unused(columns: Sequence[str], rows: Sequence[Row], unused: Collection[
         note(f"Columns not used: {'; '.join(shown)}.")
 
 
-def empty_cells(
-    table: Table, used: Collection[str], defaults: Mapping[str, str]
-) -> dict[int, list[str]]:
-    """Name the defaults of empty cells; return by line the headings of those that have none."""
-    refused: defaultdict[int, list[str]] = defaultdict(list)
-    filled: defaultdict[str, list[str]] = defaultdict(list)
-    for at, (name, heading) in enumerate(zip(table.columns, table.header.cells, strict=True)):
-        lines = [row.line for row in table.rows if not row.cells[at]] if name in used else []
-        if name not in defaults:
-            for line in lines:
-                refused[line].append(heading)
-        elif lines:
-            filled[f"in {in_lines(lines)} are read as {defaults[name]}"].append(heading)
+def note_defaults(table: Table, defaults: Mapping[str, str]) -> None:
+    """Name the empty cells of the columns that have a default, and what they are read as."""
+    filled: dict[str, list[str]] = {}
+    for at, name in enumerate(table.columns):
+        if name in defaults and (lines := [row.line for row in table.rows if not row.cells[at]]):
+            reading = f"in {in_lines(lines)} are read as {defaults[name]}"
+            filled.setdefault(reading, []).append(table.header.cells[at])
     for reading, headings in filled.items():
         note(f"Empty cells of {choices(headings, len(headings))} {reading}.")
-    return dict(sorted(refused.items()))
 
 
 def unknown_keys(

@@ -83,8 +83,7 @@ def import_file(
 ) -> InstanceData:
     """Read `source` and return the data of an instance, ready for `write_instance`.
 
-    Its `header` names what was not used, and the defaults of empty cells. The data has not been
-    validated against the problem. Raises `InputError` for an unusable
+    The data has not been validated against the problem. Raises `InputError` for an unusable
     format (`file-format-unknown`, `file-format-import`) or option (`option-unknown`,
     `option-value`) and, with file and line, for everything wrong in the source.
     """

@@ -6,13 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NoReturn
 
-from planner.formats.accounting import (
-    empty_cells,
-    note,
-    note_unused,
-    note_unused_keys,
-    unknown_keys,
-)
+from planner.formats import accounting
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.decimal_signs import ambiguous_points
 from planner.loading.data_files.tables import Table, TableError, read_table
@@ -142,12 +136,16 @@ class Source:
         self.note_ambiguous_points(table.separator)
         further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
         used = {*columns, *needed, *further}
-        note_unused(table.columns, table.rows, set(table.columns) - used)
+        accounting.note_unused(table.columns, table.rows, set(table.columns) - used)
         if table.above:
-            note(f"Not used, as the header comes later: {in_lines(table.above)}.")
-        for line, headings in empty_cells(table, used, {**further, **(empty or {})}).items():
-            message = f"{choices(headings)} {'are' if headings[1:] else 'is'} empty"
-            self.fault("import-syntax", message, empty_fix, line=line)
+            accounting.note(f"Not used, as the header comes later: {in_lines(table.above)}.")
+        defaults = {**further, **(empty or {})}
+        accounting.note_defaults(table, defaults)
+        required = [at for at, name in enumerate(table.columns) if name in used - defaults.keys()]
+        for line, cells in table.rows:
+            if missing := [table.header.cells[at] for at in required if not cells[at]]:
+                message = f"{choices(missing)} {'are' if missing[1:] else 'is'} empty"
+                self.fault("import-syntax", message, empty_fix, line=line)
         self.stop_if_faulty()
         return table
 
@@ -167,13 +165,13 @@ class Source:
         self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
         self.stop_if_faulty()
         if keys is not None:
-            note_unused_keys(unknown_keys(reading.data, keys, named or {}))
+            accounting.note_unused_keys(accounting.unknown_keys(reading.data, keys, named or {}))
         return reading.data
 
     def note_ambiguous_points(self, separator: str) -> None:
         """Say how `6.100` is read in a table with semicolons, where it often means 6100."""
         if separator == ";" and (ambiguous := ambiguous_points(self.text)):
-            note(ambiguous.note(self.name))
+            accounting.note(ambiguous.note(self.name))
 
     def fault(
         self, code: str, message: str, fix: str, *, line: int | None = None, path: str = ""

@@ -338,8 +338,7 @@ def test_columns_of_predecessors_and_resources_are_read(columns: dict[str, Any])
     loaded = pl.load(site_work(crew=[1, 2, 1], **columns))
     fields = {"demand.crew": [1, 2, 1], "successors": [["wire", "wall"], ["wall"], None]}
     assert loaded.data() == pl.load(site_work(**fields)).data()
-    [note] = loaded.origin.notes
-    assert "`crew` as `demand.crew`" in note
+    assert "`crew` as `demand.crew`" in loaded.origin.notes[0]
 
 
 def test_an_unknown_predecessor_is_an_error() -> None:

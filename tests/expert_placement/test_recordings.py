@@ -39,7 +39,7 @@ def test_layouts_of_loads(loads, caplog):
         "e0;e1;e2;mean\n61;8;35;34.667\n5;70;9;28\n",
     ):
         assert loads(text) == LOADS, text
-    assert "`a.csv`: `total`." in caplog.text
+    assert "`total` (`104`, `84`)" in caplog.text
 
 
 def test_steps_are_not_layers(loads):

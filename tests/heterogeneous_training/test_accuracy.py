@@ -28,7 +28,7 @@ EXPERTS = {"num_experts": 16, "top_k": 2, "expert_feed_forward": 1024, "ep": 8}
 def table(tmp_path):
     def write(*changes):
         rows = [ROW | each for each in changes]
-        columns = list(dict.fromkeys(name for row in rows for name in row))
+        columns = list(dict.fromkeys(x for row in rows for x in row if row[x] is not None))
         lines = [columns, *([row.get(name, "") for name in columns] for row in rows)]
         path = tmp_path / "runs.csv"
         path.write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
@@ -54,7 +54,7 @@ def test_a_run_of_torchtitan_has_a_chunked_loss_only_if_its_row_says_so(table, c
     assert "as_exported" not in read(path, Options(FORMAT))["training"]
 
 
-def test_every_column_reaches_the_run(table):
+def test_every_column_reaches_the_run(table, caplog):
     changes = {"cp": 2, "pp": 2, "vpp": 2, "etp": 2, "gpus": 32, "gpus_per_node": 4, "tied": 0}
     changes |= {"precision": "FP8", "dispatcher": "deepep", "overlap_experts": 1, "offload": 0}
     changes |= {"dense_layers": "0 1", "recompute_modules": "layernorm moe_act", "note": "x"}
@@ -76,7 +76,7 @@ def test_every_column_reaches_the_run(table):
     assert (cluster.nodes, cluster.nics[0].count, cluster.nics[0].bandwidth) == (8, 4, 50e9)
     assert (run.memory, run.is_reserved) == (20 * 2**30, True)
     assert "flash_attention=true" in notes[0]
-    assert notes[1] == "Columns not used: `note`."
+    assert "Columns not used: `note` (`x`)." in caplog.messages
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,8 @@ def test_every_column_reaches_the_run(table):
 )
 def test_a_row_that_cannot_be_is_refused(table, changes, message):
     with pytest.raises(pl.InputError) as error:
-        first_run(table({}, changes))
+        clean = {"precision": "bf16", "gated": 0}
+        first_run(table(clean, clean | changes))
     (finding,) = error.value.findings
     assert finding.line == 3
     assert message in finding.message
@@ -194,7 +195,7 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
             {"outside-validated-range": "hybrid sharding"},
         ),
         ({"tp": 2, "pp": 2}, "dense_error", {}),
-        ({"tp": 2, "pp": 2, "nic_gbps": ""}, "dense_error", {"pipelines-share-nics": "vTrain"}),
+        ({"tp": 2, "pp": 2, "nic_gbps": None}, "dense_error", {"pipelines-share-nics": "vTrain"}),
     ],
 )
 def test_expected_error_and_warnings(table, changes, error, warnings):

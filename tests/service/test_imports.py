@@ -172,3 +172,10 @@ def test_the_curl_example_of_the_manual_downloads_a_launch_file(client, tmp_path
     environment = {**os.environ, "no_proxy": "127.0.0.1"}
     subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=120)
     assert "torchrun" in (tmp_path / "launch.sh").read_text(encoding="utf-8")
+
+
+def test_an_import_names_the_columns_that_it_does_not_use(client):
+    found = imported(client, "edge-csv", {"a.csv": "a,b,Status\nx,y,up\ny,z,down\n"}).json()
+    note = "Columns not used: `Status` (`up`, `down`)."
+    assert found["notes"] == [note]
+    assert found["instance"].count(note) == 1

@@ -9,13 +9,13 @@ SNDlib 1.0, Networks 55, 2010). Where every link has a reverse link, as in janos
 sun, each is one arc; otherwise each is two. The option `directed` overrides this.
 """
 
-import logging
 import math
 import re
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.graphs.demand_network import (
     OPTIONS,
@@ -55,8 +55,6 @@ _FORM = "Give a network file of SNDlib, as XML or in the native form."
 _SECTION = re.compile(r"([A-Z_]+)\s*\(\s*\)?")
 _ROW = re.compile(r"(\S+)\s*\(\s*(\S+)\s+(\S+)\s*\)\s*(.*)")
 
-log = logging.getLogger(__name__)
-
 
 @dataclass(slots=True)
 class _Parts:
@@ -94,22 +92,20 @@ def read(source: Path, options: Options) -> InstanceData:
         file.fault("import-syntax", "there are no links", _FORM)
     edges = _amounts(file, index, "link", [(*link, "1") for link in parts.links])
     file.stop_if_faulty()
-    is_directed, notes = options.flag("directed"), []
+    is_directed = options.flag("directed")
     ways = {(a, b) for a, b, _ in edges}
     if "directed" not in options and all((b, a) in ways for a, b in ways):
         is_directed = True
-        notes.append(
+        note(
             "Every link has a reverse link, so each is read as a single arc. "
             "`directed=false` makes each two arcs, which doubles the capacity."
         )
-        log.warning(notes[-1])
     if installed := sum(rate > 0 for _, _, rate in edges):
         if "capacity" not in options:
-            notes.append(
+            note(
                 f"The installed capacities of {installed} of {len(edges)} links are ignored: "
                 "every arc has capacity 1. Use the option `capacity=installed` to keep them."
             )
-            log.warning(notes[-1])
     elif is_installed:
         fix = "Leave `capacity` out for a rate of 1, or write a number."
         raise options.refuse("capacity", "no link has an installed capacity", fix)
@@ -124,7 +120,7 @@ def read(source: Path, options: Options) -> InstanceData:
     demands = _amounts(asked, index, "demand", parts.demands)
     asked.stop_if_faulty()
     if parts.is_restricted:
-        notes.append("Hop limits and admissible paths are ignored: demands may use any path.")
+        note("Hop limits and admissible paths are ignored: demands may use any path.")
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
@@ -132,7 +128,6 @@ def read(source: Path, options: Options) -> InstanceData:
         edges=edges,
         demands=demands,
         is_directed=is_directed,
-        notes=notes,
     )
     return demand_instance(network, options, capacity=capacity)
 

@@ -27,12 +27,13 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.data_files.decimal_signs import write_points
+from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table, TableError
 from planner.loading.words import choices
 from planner.models.base.lookalikes import lookalike_notes
 
 if TYPE_CHECKING:
     from planner.formats.gossip_rates.gossip.attributes import Edge
-    from planner.loading.data_files.tables import Table
 
 FORMAT = Format(
     name="edge-csv",
@@ -51,8 +52,6 @@ _FORM = "Write a header such as `a,b,bandwidth,latency` and one edge per line."
 
 def signature(sample: Sample) -> Match:
     """Match a table with a column for each end of an edge."""
-    from planner.loading.data_files.tables import FIRST_END, SECOND_END
-
     has_ends = sample.has_columns({"a": FIRST_END, "b": SECOND_END})
     # With a column `c` as well, `a` and `b` are more likely the names of workers or experts.
     return Match.of(has_ends and not sample.has_columns({"c": ()}), possible=has_ends)
@@ -65,7 +64,6 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     from planner.formats.gossip_rates.gossip.attributes import links_of
     from planner.formats.gossip_rates.gossip.links import network
-    from planner.loading.data_files.tables import FIRST_END, SECOND_END
 
     file = Source(source)
     table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"), is_used=_is_used)
@@ -96,11 +94,8 @@ def _is_used(column: str) -> bool:
     return column == "Type" or meaning(column) is not None
 
 
-def _write_points(file: Source, table: "Table") -> None:
+def _write_points(file: Source, table: Table) -> None:
     """Give the figures decimal points."""
-    from planner.loading.data_files.decimal_signs import write_points
-    from planner.loading.data_files.tables import TableError
-
     known = {name: meaning(name) is not None for name in table.columns if name not in ("a", "b")}
     for name in known:
         # Any number shows whether the unit in the name has one meaning.
@@ -113,7 +108,7 @@ def _write_points(file: Source, table: "Table") -> None:
         file.stop("import-syntax", error.message, error.fix, line=error.line)
 
 
-def _edges(file: Source, table: "Table", names: dict[str, int]) -> "list[Edge]":
+def _edges(file: Source, table: Table, names: dict[str, int]) -> "list[Edge]":
     """Return the edges and number their ends in `names`; note every cell that cannot be used."""
     edges: list[Edge] = []
     for line, cells in table.records():

@@ -130,6 +130,8 @@ def read_runs(source: Path, options: Options) -> Runs:
         )
     defaults = _defaults(options, table.columns)
     found = Runs([], [], _notes(table.columns, options, defaults))
+    for each in found.notes:
+        note(each)
     for first, second in (tuple(_TIMES), ("sharding", "sharded_optimizer")):
         if first in table.columns and second in table.columns:
             note(f"Columns not used: `{second}`, as there is `{first}`.")

@@ -1,6 +1,5 @@
 """Calibrate a cluster's constants on measured iteration times, one run per row."""
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -66,8 +65,7 @@ def read(source: Path, options: Options) -> InstanceData:
     runs, _, notes = read_runs(source, options)
     fit = calibrate(runs)
     told = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *notes]
-    for each in (*notes, *_doubts(fit)):
-        note(each)
+    _note_poor_fit(fit)
     by_size = sorted(runs, key=lambda run: -run.instance.view.gpus)
     largest = by_size[0].instance
     clusters: dict[str, dict[str, Any]] = {}
@@ -116,15 +114,12 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
     return told
 
 
-def _doubts(fit: "Fit") -> Iterator[str]:
-    """Yield a warning if the runs are far from the fit, or only implausible constants fit them."""
+def _note_poor_fit(fit: "Fit") -> None:
+    """Warn if the runs are far from the fit, or if only implausible constants fit them."""
+    check = "Check the GPU, the recomputation, the batch sizes and the unit of time in the table."
     for what, errors, most in (("fitted", fit.errors, 0.1), ("shipped", fit.before, 0.25)):
         if (mean := abs(errors).mean()) > most:
-            yield (
-                f"The {what} constants miss the runs by {mean:.0%} on average. Check the table "
-                "(GPU, recomputation, batch sizes, unit of time) before you rely on this fit."
-            )
-            return
+            note(f"The {what} constants miss the runs by {mean:.0%} on average. {check}")
 
 
 def _written(name: str, value: str | float) -> str | float:

@@ -152,7 +152,7 @@ def test_tables_of_gephi_and_spreadsheets(read, caplog):
     data = read("edge-csv", text)
     (edge,) = data["topology"]["edges"]
     assert edge == {"a": "x", "b": "y", "cost": 2.5, "latency": "0.5 ms"}
-    assert "Not used: the column `colour`." in caplog.text
+    assert "Columns not used: `colour` (`red`)." in caplog.text
 
 
 def test_letters_of_gml(read):

@@ -1,0 +1,317 @@
+"""Every column, cell and key of an input is used, refused or named, and so is every default."""
+
+import json
+import logging
+
+import numpy as np
+import pandas as pd
+import pytest
+from click.testing import CliRunner
+
+import planner as pl
+from planner.cli.main import main
+from planner.formats import formats
+from planner.loading.data_files.tables import TableError, read_table
+from planner.models.base.quantities import DURATION, LINK_RATE, SIZE
+
+RUNS = (
+    "gpu,nic_gbps,framework,layers,hidden,heads,key_value_heads,feed_forward,vocabulary,gated,"
+    "sequence,gbs,mbs,tp,pp,dp,cp,sharding,recompute,gradient_bytes,experts,iteration_time_s\n"
+    "H100,400,megatron,4,2048,16,8,4096,32000,1,4096,32,1,1,1,8,1,optimizer,none,4,0,0.1\n"
+)
+AMD = "gpu,link_type_gpu_0,link_type_gpu_1,weight_gpu_0,weight_gpu_1\n0,SELF,XGMI,0,15\n1,XGMI,SELF,15,0\n"
+TABLES = {
+    "amd-smi-topo": AMD,
+    "cable-csv": (
+        "StartDevice,StartPort,EndDevice,EndPort,BandWidth\n"
+        "gpu1,1,leaf1,1,400000\ngpu2,1,leaf1,2,400000\ngpu3,1,leaf1,3,400000\n"
+    ),
+    "edge-csv": "a,b,bandwidth,latency_ms,cost\nx,y,10 Gbit/s,2,3\ny,z,40 Gbit/s,4,5\n",
+    "expert-routing": "layer,expert,count\n0,0,5\n0,1,7\n0,2,1\n0,3,2\n",
+    "link-matrix": "site,x,y,z\nx,-,10,5\ny,10,-,2\nz,5,2,-\n",
+    "operation-times": (
+        "operation,resource,tokens,time_us\nattention,compute,64,50\ndispatch,network,64,30\n"
+    ),
+    "rocm-smi-topo": AMD,
+    "training-runs": RUNS,
+}
+"""A clean sample of each importer that reads tables."""
+TABULAR = sorted(
+    {kind.name for kind in formats() if kind.reads and {".csv", ".tsv"} & set(kind.suffixes)}
+    | TABLES.keys()
+)
+
+CONFIG = {
+    **{"model_type": "llama", "num_hidden_layers": 8, "hidden_size": 512, "vocab_size": 1000},
+    **{"num_attention_heads": 8, "intermediate_size": 1024, "bos_token_id": 1},
+}
+TASK = {"src": "0", "dst": "1", "period_slots": 4, "length_slots": 1, "busy": {"0-C0": [[0, 1]]}}
+VARIANT = {"id": "v", "timePerSample": 1, "parameterSize": 1, "memoryUsageA": 1, "memoryUsageB": 1}
+DOCUMENTS = {
+    "astra-sim-analytical": {"topology": "Ring", "npus_count": 4, "bandwidth": 5, "latency": 1},
+    "dt-fm": {
+        **{"delay_ms": [[0, 5], [5, 0]], "bandwidth_gbps": [[0, 1], [1, 0]]},
+        **{"pp_groups": 2, "dp_size": 1, "grad_GB": 1, "act_GB": 1},
+    },
+    "piper": {
+        **{"maxDevices": 1, "maxMemoryPerDevice": 9, "bandwidth": 1, "mbsInBatch": 1, "edges": []},
+        "nodes": [{"id": 0, "TMPCs": {"1": [VARIANT | {"syncTimeFw": {}, "syncTimeBw": {}}]}}],
+    },
+    "rigid-tasks": {
+        "slot_s": 0.01,
+        "nodes": {"0": {"comm": ["0-C0"]}, "1": {"comm": ["1-C0"]}},
+        "tasks": [TASK],
+    },
+    "sequence": {
+        "nodes": [{"name": name, "type": "QuantumRouter", "memo_size": 2} for name in "ab"],
+        "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}],
+    },
+    "topohub": {
+        "graph": {"demands": {"0": {"1": 3}}},
+        "nodes": [{"id": 0}, {"id": 1}],
+        "edges": [{"source": 0, "target": 1, "capacity": 4}],
+    },
+}
+"""Clean samples of the importers that name unknown keys."""
+
+
+@pytest.fixture
+def imported(tmp_path, caplog):
+    def read(format, text, **options):
+        path = tmp_path / ("sample.json" if text.startswith(("{", "[")) else "sample.csv")
+        path.write_text(text)
+        caplog.clear()
+        return pl.import_(format, path, options)
+
+    return read
+
+
+def named(data, caplog, *words):
+    """Return whether one warning has all the words, and stands in the file's header too."""
+    return any(all(x in note for x in words) and note in data.header for note in caplog.messages)
+
+
+def plain(data):
+    return json.dumps(data, default=np.ndarray.tolist)
+
+
+def changed_cell(text, row, column, cell):
+    rows = [line.split(",") for line in text.splitlines()]
+    rows[row][column if isinstance(column, int) else rows[0].index(column)] = cell
+    return "".join(",".join(cells) + "\n" for cells in rows)
+
+
+@pytest.mark.parametrize("format", TABULAR)
+def test_a_further_column_is_named_or_refused(format, imported, caplog):
+    clean = imported(format, TABLES[format])
+    assert not named(clean, caplog, "not used")
+    header, *rows = TABLES[format].splitlines()
+    text = "\n".join([f"{header},Owner", *(f"{row},ops" for row in rows)])
+    if format == "link-matrix":  # Its columns are its workers.
+        with pytest.raises(pl.InputError, match="3 lines for"):
+            imported(format, text)
+        return
+    data = imported(format, text)
+    assert plain(data) == plain(clean)
+    assert named(data, caplog, "not used", "`Owner` (`ops`)")
+
+
+@pytest.mark.parametrize("format", TABULAR)
+def test_an_empty_cell_is_refused_or_its_default_named(format, imported, caplog):
+    header, first, *_ = TABLES[format].splitlines()
+    for column, heading in enumerate(header.split(",")):
+        if first.split(",")[column] == "-":
+            continue  # The diagonal of a matrix holds no value.
+        try:
+            data = imported(format, changed_cell(TABLES[format], 1, column, ""))
+        except pl.InputError as error:
+            first_finding = error.findings[0]
+            is_placed = first_finding.line == 2 or "line 2" in first_finding.message
+            assert is_placed, (heading, first_finding)
+        else:
+            place = "sample.csv" if format == "link-matrix" else heading
+            assert named(data, caplog, "Empty cells", f"`{place}`", "line 2 "), heading
+
+
+@pytest.mark.parametrize("format", TABULAR)
+def test_a_repeated_heading_and_a_cell_beyond_the_header_are_refused(format, imported):
+    lines = TABLES[format].splitlines()
+    repeated = [f"{line},{line.rpartition(',')[2]}" for line in lines]
+    for changed in (repeated, [*lines[:-1], f"{lines[-1]},7"]):
+        with pytest.raises(pl.InputError):
+            imported(format, "\n".join(changed))
+
+
+@pytest.mark.parametrize(
+    ("format", "text", "words"),
+    [
+        ("edge-csv", "a,b,source\nx,y,p\ny,z,q\n", "`source` (`p`, `q`)"),
+        ("edge-csv", "a,b,cost,weight\nx,y,1,2\ny,z,1,2\n", "`cost`, `weight`"),
+        ("edge-csv", "p,q,2\nfrom,to,cost\nq,r,3\n", "header comes later: line 1"),
+        (
+            "training-runs",
+            RUNS.replace("experts", "iteration_time_ms").replace(",0,", ",9,"),
+            "_ms",
+        ),
+    ],
+)
+def test_a_second_column_for_a_field_and_rows_above_the_header_are_named(
+    format, text, words, imported, caplog
+):
+    assert named(imported(format, text), caplog, words)
+
+
+@pytest.mark.parametrize(
+    ("heading", "dimension", "unit"),
+    [
+        ("Bandwidth (GBps)", LINK_RATE, "GBps"),
+        ("Speed (Gb/s)", LINK_RATE, "Gb/s"),
+        ("BandWidthGBps", LINK_RATE, "GBps"),
+        ("speed in Gbit/s", LINK_RATE, "Gbit/s"),
+        ("size [MB]", SIZE, "MB"),
+        ("time_ms", DURATION, "ms"),
+        ("time_max", DURATION, None),
+    ],
+)
+def test_units_in_headings_keep_their_case(heading, dimension, unit):
+    columns = {"amount": ("bandwidth", "speed", "size", "time")}
+    table = read_table(f"name,{heading}\nx,4\n", columns, quantities={"amount": dimension})
+    assert table.units.get("amount") == unit
+    assert table.columns[1] == ("amount" if unit else heading)
+
+
+def test_one_quantity_in_two_units_is_refused():
+    with pytest.raises(TableError, match="both match `time`"):
+        read_table("time_ms,time_s\n1,2\n", {"time": ()}, quantities={"time": DURATION})
+
+
+@pytest.mark.parametrize("format", DOCUMENTS)
+def test_an_unknown_key_is_named(format, imported, caplog):
+    clean = imported(format, json.dumps(DOCUMENTS[format]))
+    assert not named(clean, caplog, "not used")
+    data = imported(format, json.dumps(DOCUMENTS[format] | {"owner": "ops"}))
+    assert plain(data) == plain(clean)
+    assert named(data, caplog, "Keys not used: `owner`.")
+
+
+def with_repeated_key(values):
+    return f'{json.dumps(values)[:-1]}, "{next(iter(values))}": 16}}\n'
+
+
+NCCL_ROW = {"size": 8, "count": 2, "type": "float", "in_place": {"alg_bw": 1, "bus_bw": 1}}
+OTHER_DOCUMENTS = {
+    "amd-smi-topo": {"gpus": [{"gpu": 0, "links": [{"gpu": 1, "link_type": "XGMI"}]}]},
+    "expert-routing": {"loads": [[1, 2]]},
+    "hf-config": CONFIG,
+    "nccl-tests": {"version": 1, "args": ["all_gather_perf"], "results": [NCCL_ROW]},
+    "routed-experts": {"routed_experts": [[[0, 1]]]},
+    "sailor": {"A100-40": {}},
+    "sglang-recorder": {"logical_count": [[1, 2]]},
+    "spark-events": {"Event": "SparkListenerLogStart"},
+}
+
+
+@pytest.mark.parametrize(("format", "values"), (DOCUMENTS | OTHER_DOCUMENTS).items())
+def test_a_repeated_key_is_refused(format, values, imported):
+    with pytest.raises(pl.InputError) as caught:
+        imported(format, with_repeated_key(values))
+    assert caught.value.findings[0].code == "duplicate-key"
+
+
+def test_a_repeated_key_of_a_model_or_a_plan_is_refused(tmp_path):
+    path = tmp_path / "config.json"
+    path.write_text(json.dumps(CONFIG)[:-1] + ',\n"num_hidden_layers": 16}')
+    data = {"problem": "heterogeneous_training", "model": {"file": path.name}}
+    for action in (
+        lambda: pl.train(str(path), gpus="H100:1", batch=1, sequence=256),
+        lambda: pl.load(data | {"cluster": "dgx_h100"}, folder=tmp_path),
+        lambda: pl.evaluate(PROJECT, path),
+    ):
+        with pytest.raises(pl.InputError) as caught:
+            action()
+        (finding,) = caught.value.findings
+        assert (finding.code, finding.path, finding.line) == (
+            "duplicate-key",
+            "num_hidden_layers",
+            2,
+        )
+
+
+def test_a_config_lists_its_unused_keys_quietly_and_warns_of_a_misspelt_one(imported, caplog):
+    assert "Keys not used: `bos_token_id`." in imported("hf-config", json.dumps(CONFIG)).header
+    assert not caplog.records
+    data = imported("hf-config", json.dumps(CONFIG | {"num_key_value_head": 2}))
+    assert named(data, caplog, "`num_key_value_head` is not used", "`num_key_value_heads`?")
+
+
+def test_an_unknown_attribute_of_an_edge_is_named(imported, caplog):
+    text = 'graph [ node [ id 0 ] node [ id 1 ] edge [ source 0 target 1 status "down" ] ]'
+    assert named(imported("gml", text), caplog, "Edge attributes not used: `status`.")
+
+
+def test_the_command_names_a_column_on_stderr_and_in_the_file(tmp_path):
+    (tmp_path / "a.csv").write_text("a,b,Status\nx,y,up\ny,z,down\n")
+    run = CliRunner().invoke(main, ["import", str(tmp_path / "a.csv")])
+    note = "Columns not used: `Status` (`up`, `down`)."
+    assert note in run.stderr
+    assert f"# {note}" in run.stdout
+
+
+@pytest.mark.parametrize(
+    "column", ["gpu", "nic_gbps", "framework", "recompute", "vocabulary", "gated", "feed_forward"]
+)
+def test_an_empty_cell_that_would_change_a_fit_is_refused(column, imported):
+    with pytest.raises(pl.InputError, match=f"`{column}` is empty"):
+        imported("training-runs", changed_cell(RUNS, 1, column, ""))
+
+
+@pytest.mark.parametrize(
+    ("column", "option", "value"),
+    [("recompute", "recompute", "none"), ("nic_gbps", "bandwidth", "3200 Gbit/s")],
+)
+def test_an_option_fills_empty_cells_of_runs(column, option, value, imported, caplog):
+    clean = imported("training-runs", RUNS)
+    data = imported("training-runs", changed_cell(RUNS, 1, column, ""), **{option: value})
+    assert named(data, caplog, f"`{column}` in line 2 are read as `{value}`")
+    assert data["clusters"][0]["calibration"] == clean["clusters"][0]["calibration"]
+
+
+def test_a_fit_that_is_far_from_its_runs_warns_at_import_and_in_plans(imported, caplog):
+    row = RUNS.splitlines()[1]
+    assert not named(imported("training-runs", f"{RUNS}{row}\n"), caplog, "miss the runs")
+    data = imported("training-runs", f"{RUNS}{row.removesuffix('0.1')}0.3\n")
+    assert named(data, caplog, "The fitted constants miss the runs by")
+    warnings = [warning.message for warning in pl.solve(data).warnings]
+    assert any("a calibration that is expected to miss such runs by" in x for x in warnings)
+
+
+def test_runs_of_one_model_do_not_lower_the_expected_error(imported):
+    def error(text):
+        return imported("training-runs", text)["clusters"][0]["calibration"]["dense_error"]
+
+    header, row = RUNS.splitlines()
+    assert error("\n".join([header, row, row, row])) == error(RUNS) > 0.1
+    assert error("\n".join([f"{header},group", *(f"{row},{x}" for x in "abc")])) == 0.03
+
+
+PROJECT = {
+    "problem": "rcpsp",
+    "resources": [{"name": "crew", "capacity": 2}],
+    "activities": [{"name": "dig", "duration": 2}, {"name": "wall", "duration": 3}],
+}
+
+
+def test_empty_cells_of_a_frame_are_named():
+    frame = pd.DataFrame({"name": ["dig", "wall"], "duration": [2, 3], "demand.crew": [1, None]})
+    (note,) = pl.load(PROJECT | {"activities": frame}).origin.notes
+    assert "column `demand.crew` (rows `1`, counted from 0, take the default)" in note
+
+
+def test_columns_of_a_plan_table_that_are_not_read_are_named(caplog):
+    result = pl.solve(PROJECT)
+    frame = result.to_frame().assign(owner="ops")
+    with caplog.at_level(logging.WARNING):
+        assert pl.evaluate(PROJECT, frame).objective.value == result.value
+    (note,) = caplog.messages
+    assert "`owner`" in note
+    assert "`start" not in note
