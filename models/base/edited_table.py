@@ -15,7 +15,7 @@ FAULTS = {
     "plan-table": (
         "A plan table lacks a column or a row, or a cell is not valid in its column.",
         "a `start` of 1.5",
-        "Start from `result.to_frame()`, and keep the names of its columns.",
+        "Start from `planner export table` or `result.to_frame()`, and keep the headings.",
     ),
     "plan-table-summary": (
         "The table only summarises its plan, so it cannot be evaluated.",
@@ -30,15 +30,18 @@ _LARGEST_INTEGER = 2**53
 
 def only_a_summary(missing: str) -> InputError:
     """Return the error for a table that does not determine its plan; `missing` says why."""
-    fix = "Edit `result.plan.model_dump()` and evaluate that mapping instead."
+    fix = "Edit and evaluate `result.plan.model_dump()`, or the file of `planner export plan-json`."
     return refuse("plan-table-summary", f"the table does not determine the plan: {missing}", fix)
 
 
 class EditedTable:
     """Columns by name, without their units. Every reader raises `InputError` (`plan-table`)."""
 
-    def __init__(self, headings: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+    def __init__(
+        self, headings: Sequence[str], rows: Sequence[Sequence[Any]], lines: Sequence[int] = ()
+    ) -> None:
         self._rows = rows
+        self._lines = lines
         self._position: dict[str, int] = {}
         self._unit: dict[str, str | None] = {}
         for position, heading in enumerate(headings):
@@ -55,13 +58,14 @@ class EditedTable:
         return name in self._position
 
     def error(self, row: int, name: str, message: str, fix: str) -> InputError:
-        """Return the error of one cell; rows count from 0."""
-        return refuse("plan-table", message, fix, path=f"row {row}, column `{name}`")
+        """Return the error of one cell; rows count from 0, and a file's go by their lines."""
+        place = f"line {self._lines[row]}" if self._lines else f"row {row}"
+        return refuse("plan-table", message, fix, path=f"{place}, column `{name}`")
 
     def texts(self, name: str) -> list[str]:
         """Return a column as text, empty where a cell is; 3.0 is `3`, as pandas widens integers."""
         if name not in self._position:
-            fix = "Start from `result.to_frame()`, and keep the names of its columns."
+            fix = "Start from `planner export table` or `result.to_frame()`, and keep the headings."
             raise refuse("plan-table", f"the table has no column `{name}`", fix)
         cells = (row[self._position[name]] for row in self._rows)
         return [_text(cell) for cell in cells]
@@ -74,7 +78,7 @@ class EditedTable:
             raise refuse("plan-table", message, f"Give it in `{unit_name(unit)}`.")
         values = np.empty(len(texts))
         for row, text in enumerate(texts):
-            number = _number(text) if text else empty
+            number = empty if text in ("", "nan") else _number(text)
             if number is None:
                 message = f"`{text[:60]}` is not a number" if text else "the cell is empty"
                 raise self.error(row, name, message, "Write a number without a unit.")
@@ -92,7 +96,7 @@ class EditedTable:
         """Return a column of truth values; an empty cell, or no such column, is false."""
         if name not in self:
             return [False] * len(self)
-        words = ("", "False", "false", "0", "True", "true", "1")
+        words = ("", "False", "false", "FALSE", "0", "True", "true", "TRUE", "1")
         return [position >= words.index("True") for position in self.positions(name, words)]
 
     def positions(self, name: str, known: Iterable[object]) -> IntArray:

@@ -1,6 +1,7 @@
 """What a user may hand to a verb: objects already loaded, or the paths of their files."""
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Union
@@ -9,15 +10,19 @@ from planner.catalog import Problem, get
 from planner.catalog.problem import resolve
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
+from planner.loading.data_files.decimal_signs import TableError, write_points
+from planner.loading.data_files.tables import read_table
 from planner.loading.documents.files import read_text
 from planner.loading.documents.objects import as_data
 from planner.loading.documents.text import tidy
 from planner.loading.limits import DOCUMENT_BYTES
 from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
+from planner.models.base.edited_table import EditedTable
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.results.document import Stored, artefact, read
+from planner.results.plan_table import read_plan_table
 from planner.results.result import Result
 
 if TYPE_CHECKING:
@@ -39,6 +44,7 @@ PlanSource = Union[Plan, Result, str, Path, Mapping[str, Any], "Array"]
 _TABLES = (".csv", ".tsv")
 _DOCUMENTS = (".json", ".yaml", ".yml", ".toml")
 _RESULT_KEYS = {"format", "instance", "provenance"}
+_NUMBER_OR_EMPTY = re.compile(r"[-+\d.,\s'\u2019eE]*|nan")
 
 
 def instance_of(
@@ -73,8 +79,8 @@ def stored_result(path: Path) -> Stored | None:
 def plan_of(source: PlanSource, instance: Instance) -> Plan:
     """Return the plan that `source` is, names or holds.
 
-    Files hold a plan as JSON, YAML or TOML, or a whole result; a DataFrame is a plan table. Raises
-    `InputError` (`plan-malformed`, `plan-table`) for what is no plan of the instance's problem.
+    Files hold a plan as JSON, YAML or TOML, or a whole result; a DataFrame or a CSV file is a plan
+    table. Raises `InputError` (`plan-malformed`, `plan-table`) for what is no plan of the problem.
     """
     problem = problem_of(instance)
     if isinstance(source, Plan):
@@ -86,18 +92,20 @@ def plan_of(source: PlanSource, instance: Instance) -> Plan:
     if not isinstance(source, str | os.PathLike):
         return _plan_in_table(source, instance)
     path = Path(source)
+    if path.suffix.lower() in _TABLES:
+        return read_plan_table(instance, _table_in_file(path))
     stored = stored_result(path)
     if stored is not None:
         return _plan_in(stored.result(), problem)
-    if problem.from_text is not None and path.suffix.lower() not in _TABLES + _DOCUMENTS:
+    if problem.from_text is not None and path.suffix.lower() not in _DOCUMENTS:
         text = tidy(read_text(path, DOCUMENT_BYTES))
         listed: Plan | None = resolve(problem.from_text)(instance, text)
         if listed is not None:
             return listed
-    values = None if path.suffix.lower() in _TABLES else load_document(path).data
+    values = load_document(path).data
     if not isinstance(values, Mapping):
-        message = f"{quote(path.name)} contains a table or text, not a plan"
-        fix = "Give the result file, or the output of `planner export plan-json`."
+        message = f"{quote(path.name)} contains a list or text, not a plan"
+        fix = "Give the result file, or the output of `planner export plan-json` or `table`."
         raise refuse("plan-malformed", message, fix)
     return _plan_from(values, problem, npz=path.with_suffix(".npz"))
 
@@ -119,8 +127,6 @@ def _plan_from(values: Any, problem: Problem, npz: Path | None = None) -> Plan:
 
 def _plan_in_table(source: object, instance: Instance) -> Plan:
     from planner.loading.validation.tables import is_table
-    from planner.models.base.edited_table import EditedTable
-    from planner.results.plan_table import read_plan_table
 
     frame = as_data(source)
     if not is_table(frame):
@@ -133,6 +139,19 @@ def _plan_in_table(source: object, instance: Instance) -> Plan:
         headings += map(str, levels)
         rows = [[*row, *label] for label, row in zip(labels, rows, strict=True)]
     return read_plan_table(instance, EditedTable(headings, rows))
+
+
+def _table_in_file(path: Path) -> EditedTable:
+    """Return what `planner export table` wrote, also after a spreadsheet has saved it."""
+    try:
+        table = read_table(tidy(read_text(path, DOCUMENT_BYTES)))
+        rows = [row.cells for row in table.rows]
+        columns = enumerate(zip(*rows, strict=True))
+        numeric = [at for at, cells in columns if all(map(_NUMBER_OR_EMPTY.fullmatch, cells))]
+        write_points(table.rows, numeric, table.separator)
+    except TableError as error:
+        raise refuse("plan-table", error.message, error.fix, f"line {error.line}") from None
+    return EditedTable(table.header.cells, rows, [row.line for row in table.rows])
 
 
 def _plan_in(result: Result, problem: Problem) -> Plan:

@@ -86,3 +86,13 @@ def test_bits_that_differ_between_states_are_refused() -> None:
     table.loc[table["state"] == "gradients", column] = 2
     with pytest.raises(pl.InputError, match="the rows of all states"):
         pl.evaluate(instance, table)
+
+
+def test_csv_file_saved_by_a_spreadsheet(tmp_path: Path) -> None:
+    file = tmp_path / "plan.csv"
+    text = f"My plan;;\r\nactivity;{START};\r\nb;1.000,0;\r\n;;\r\na;0;\r\n"
+    file.write_text(text, encoding="utf-8-sig")
+    assert pl.evaluate(PROJECT, str(file)).value == 1002
+    file.write_text(text.replace("a;0", "a;soon").replace("1.000,0", "3"))
+    with pytest.raises(pl.InputError, match="line 5, column `start`: `soon`"):
+        pl.evaluate(PROJECT, file)

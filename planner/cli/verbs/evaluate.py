@@ -20,7 +20,8 @@ from planner.cli.options import FILE, set_option, verb
 def command(*, file: Path, plan: Path, overrides: tuple[str, ...], as_json: bool) -> int:
     """Compute the objective and metrics of a given plan.
 
-    PLAN is a plan as JSON, YAML or TOML, or a result file; for `rank_placement` also a host file.
+    PLAN is a plan as JSON, YAML or TOML, a result file, or the CSV file of `export table`, edited
+    or not; for `rank_placement` also a host file.
     The exit code is 5 if the plan violates constraints; each violation is listed.
     """
     import planner as pl
