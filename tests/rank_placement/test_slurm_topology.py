@@ -202,3 +202,18 @@ def test_public_files():
             options = {"sinfo": folder / "leonardo.sinfo", "partition": partition}
             data = import_file("slurm-topology", folder / "leonardo.topology", options)
             assert len(expand_hostlist(data["pools"][0]["hosts"])) == states["idle"]
+
+
+def test_placeholders_are_left_out_unless_selected(imported):
+    text = "BlockName=a Nodes=n[1-2]\nBlockName=b Nodes=n3,fake001\nBlockName=c Nodes=fake-[2-3]\n"
+    cluster = imported(text)
+    assert cluster["groups"] == {"a": "n[1-2]", "b": "n3"}
+    assert "placeholder nodes `fake001,fake-[2-3]`" in " ".join(cluster.header)
+    assert imported(text, hosts="n1,fake001")["groups"] == {"a": "n1", "b": "fake001"}
+
+
+def test_topology_yaml_is_recognised_and_names_scontrol(imported, tmp_path):
+    text = "---\n- topology: t\n  tree:\n    switches:\n      - {switch: a, nodes: n1}\n"
+    with pytest.raises(InputError, match=r"topology.yaml.*scontrol show topology"):
+        imported(text)
+    assert [kind.name for kind in recognise(tmp_path / "site.txt")] == ["slurm-topology"]

@@ -1,8 +1,10 @@
 """Slurm's topology as groups of nodes. It has no cables or rates, so it gives no fabric."""
 
 import logging
+import re
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.fabrics.hosts import hostlist, selected_hosts
 from planner.formats.fabrics.outputs import (
     CLUSTER_OPTIONS,
@@ -14,7 +16,7 @@ from planner.formats.fabrics.outputs import (
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.rank_placement.slurm.sinfo import free_nodes
-from planner.formats.rank_placement.slurm.switches import Tree, read_tree
+from planner.formats.rank_placement.slurm.switches import YAML_ENTRY, Tree, read_tree
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
@@ -47,8 +49,8 @@ log = logging.getLogger(__name__)
 
 
 def signature(sample: Sample) -> Match:
-    """Match a line that defines a switch or block."""
-    return Match.of(sample.has(r"(?i)^[ \t]*(SwitchName|BlockName)[ \t]*="))
+    """Match a line that defines a switch, a block or a topology."""
+    return Match.of(sample.has(rf"(?i)^[ \t]*(SwitchName|BlockName)[ \t]*=|{YAML_ENTRY}"))
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -102,7 +104,13 @@ def _selected(tree: Tree, options: Options) -> tuple[dict[str, str], str]:
     if "sinfo" not in options:
         refuse_unused(options, ["partition"], "with `sinfo`")
         everything = sorted(known, key=natural)
-        names = selected_hosts(options, everything) or {name: name for name in everything}
+        # NVIDIA's Topograph pads blocks to equal size with the nodes of a partition `fake`.
+        real = {name: name for name in everything if not re.fullmatch(r"fake[-_]?\d+", name)}
+        names = selected_hosts(options, everything)
+        if not names and 0 < len(real) < len(everything):
+            padding = quote(hostlist(name for name in everything if name not in real))
+            note(f"Left out the placeholder nodes {padding}; `sinfo` or `hosts` selects nodes.")
+        names = names or real or {name: name for name in everything}
         return names, counted(len(names), "node")
     refuse_unused(options, ["hosts", "hostfile"], "without `sinfo`")
     partition, free = free_nodes(options)

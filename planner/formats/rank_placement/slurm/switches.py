@@ -16,6 +16,8 @@ from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, nat
 COMMAND = re.compile(r"[^=]*[$#%>]\s*(sudo\s+)?(scontrol|sinfo|cat)(\s|$)")
 """A command line that was copied with its output."""
 COPY_AGAIN = "Correct the line, or copy the file again if it is cut off."
+YAML_ENTRY = r"^[ \t]*-[ \t{]+topology[ \t]*:"
+"""How a topology begins in `topology.yaml`."""
 
 _KEYS = {
     "switchname": ("switchname", "nodes", "switches", "linkspeed", "level"),
@@ -131,6 +133,9 @@ def _switch(source: Source, line: int, name: str, fields: Mapping[str, str]) -> 
 
 def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield the first line and the fields of each entry, with keys in lower case."""
+    if re.search(YAML_ENTRY, source.text, re.MULTILINE):
+        fix = "Import the output of `scontrol show topology` instead."
+        source.stop("import-unsupported", "Slurm's `topology.yaml` is not read", fix)
     text = ""
     first = 0
     for number, line in enumerate(source.text.rstrip().split("\n"), start=1):
