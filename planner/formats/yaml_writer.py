@@ -109,6 +109,9 @@ def _entry(key: object, value: object, width: int) -> str:
     if not value or (_is_flat(value) and not isinstance(value, Mapping) and not is_list):
         return _emitted(_pair(key, value), width)
     head = _emitted(_pair(key, []), width).removesuffix(" []\n")
+    if key == "interfaces" and isinstance(value, Mapping):  # One row per switch, not per link.
+        rows = (f"{_word(name)}: {_flow(row, width, len(name) + 4)}" for name, row in value.items())
+        return f"{head}\n{_indented(''.join(rows))}"
     if is_list and _is_flat(value):
         return f"{head} {_flow(value, width, len(head) + 1)}"
     return f"{head}\n{_indented(_block(value, width - 2))}"
@@ -131,7 +134,7 @@ def _row(value: object, width: int) -> str:
 def _flow(value: object, width: int, start: int = 0) -> str:
     """Return a flat value behind `start` signs, wrapped between its entries and never in them."""
     if isinstance(value, Mapping):
-        items, ends = [f"{_word(key)}: {_word(item)}" for key, item in value.items()], "{}"
+        items, ends = [f"{_word(key)}: {_inline(item)}" for key, item in value.items()], "{}"
     elif isinstance(value, list | tuple):
         items, ends = [_word(item) for item in value], "[]"
     else:
@@ -144,6 +147,10 @@ def _flow(value: object, width: int, start: int = 0) -> str:
         lines[-1] += f"{item}, "
     text = "\n  ".join(line.rstrip() for line in lines)
     return f"{ends[0]}{text.removesuffix(',')}{ends[1]}\n"
+
+
+def _inline(value: object) -> str:
+    return f"[{', '.join(map(_word, value))}]" if isinstance(value, list | tuple) else _word(value)
 
 
 @functools.lru_cache(maxsize=2**16, typed=True)

@@ -98,6 +98,8 @@ def fabric_data(
         origin["source"] += f", {path.name}"
     shape = shape_of(fabric.wiring, has_detours=has_detours)
     topology = {**shape.topology, **routing}
+    if protocol != "ib" and topology["kind"] == "leaf_spine" and (names := fabric.interfaces()):
+        topology["interfaces"] = names
     found = [finding for finding in found if finding.items]
     header = [summary(fabric), *shape.notes]
     for finding in found:

@@ -17,6 +17,8 @@ from planner.models.descriptions.routes import device_names
 
 MOST_PORTS = 32
 """Adapters with the same one-word description that can still belong to one server."""
+UNNAMED_PORT = "(line"
+"""How the stand-in for a port begins that a cable sheet does not name."""
 
 _FACTORY_TEXT = re.compile(
     r"$|MT\d{4,5}\s|localhost\b|\(none\)|.*Mellanox Technologies"
@@ -50,6 +52,21 @@ class Inventory:
         """Return the cable of each host, and its line."""
         pairs = zip(self.wiring.cables, self.links, strict=True)
         return {cable.a: (cable, link) for cable, link in pairs if link.near.kind == "adapter"}
+
+    def interfaces(self) -> dict[str, dict[str, list[str]]]:
+        """Return the field `interfaces`; the k-th names of two switches are ends of one cable."""
+        ports: defaultdict[tuple[int, int], list[str]] = defaultdict(list)
+        for cable, link in zip(self.wiring.cables, self.links, strict=True):
+            if link.near.kind == "switch":
+                ports[cable.a, cable.b].append(link.near.port)
+                ports[cable.b, cable.a].append(link.far.port)
+        names = self.wiring.names
+        found: dict[str, dict[str, list[str]]] = {}
+        for (switch, peer), own in sorted(ports.items()):
+            if not any(port.startswith(UNNAMED_PORT) for port in own):
+                written = [re.sub(r"[\s,;]", "", port) for port in own]
+                found.setdefault(names[switch], {})[names[peer]] = written
+        return found
 
 
 def clean_name(text: str) -> str:

@@ -95,14 +95,14 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
     Raises `InputError` (`import-reference`) at the first line that contradicts an earlier one.
     """
     at_port: dict[tuple[str, str], Link] = {}
-    cables: dict[int, Link] = {}
+    cables: dict[End, Link] = {}
     confirmed = set()
     for link in links:
         near = (link.near.device, link.near.port)
         far = (link.far.device, link.far.port)
         earlier = at_port.get(near) or at_port.get(far)
         if earlier is None:
-            at_port[near] = at_port[far] = cables[link.line] = link
+            at_port[near] = at_port[far] = cables[link.near] = link
             continue
         listed = [(end.device, end.port) for end in (earlier.near, earlier.far)]
         message = None
@@ -118,17 +118,17 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
             file.stop("import-reference", message, fix, line=link.line)
         # FDR10 is a vendor's extension: a port that cannot be asked about it shows QDR.
         if link.speed.endswith("FDR10"):
-            cables[earlier.line] = cables[earlier.line]._replace(speed=link.speed)
+            cables[earlier.near] = cables[earlier.near]._replace(speed=link.speed)
         if near == listed[1]:
-            confirmed.add(earlier.line)
+            confirmed.add(earlier.near)
             # A node name map is applied to the peer of a line, but not to an adapter's heading.
             described = earlier.near._replace(description=link.far.description)
             if described != earlier.near:
-                cables[earlier.line] = cables[earlier.line]._replace(near=described)
+                cables[earlier.near] = cables[earlier.near]._replace(near=described)
     if not cables:
         fix = "Check that the file is the complete output of the program."
         file.stop("import-syntax", "the file lists no cables", fix, line=last_line(file))
-    return list(cables.values()), [link for line, link in cables.items() if line not in confirmed]
+    return list(cables.values()), [link for end, link in cables.items() if end not in confirmed]
 
 
 def check_speed(file: Source, link: Link) -> Link:

@@ -1,0 +1,189 @@
+"""Counts, statuses, port ranges, units and port names in cable sheets."""
+
+import pytest
+
+import planner as pl
+from planner.formats.yaml_writer import instance_text
+
+SERVERS = """\
+leaf1,1,gpu1,eth0,400G
+leaf1,2,gpu2,eth0,400G
+leaf2,1,gpu3,eth0,400G
+leaf2,2,gpu4,eth0,400G
+"""
+HEADER = "Device A,Port A,Device B,Port B,Speed"
+TWO_UPLINKS = "leaf1,31,spine1,1,400G\nleaf1,32,spine2,1,400G\nleaf2,31,spine1,2,400G\n"
+ALL_TO_ALL = {"workload": "all_to_all", "size": "1GB"}
+
+
+@pytest.fixture
+def read(tmp_path):
+    def run(text, **options):
+        (tmp_path / "cables.csv").write_text(text, encoding="utf-8")
+        return pl.import_("cable-csv", tmp_path / "cables.csv", options=options)
+
+    return run
+
+
+def sheet(rows, column="", value=""):
+    """Return the servers and further rows, with an optional last column."""
+    servers = SERVERS.replace("\n", f",{value}\n") if column else SERVERS
+    return f"{HEADER}{column and ','}{column}\n{servers}{rows}\n"
+
+
+def uplinks(near, far, count=""):
+    rows = f'leaf1,"{near}",spine1,"{far}",100G,{count}\nleaf2,99,spine1,99,100G,'
+    return sheet(rows, "Qty", "1")
+
+
+def milliseconds(data):
+    return pytest.approx(1000 * pl.solve(data).value)
+
+
+def refusal(read, text, **options):
+    with pytest.raises(pl.InputError) as error:
+        read(text, **options)
+    return error.value.findings[0]
+
+
+@pytest.mark.parametrize("heading", ["Qty", "Quantity", "count", "# Cables", "Number of links"])
+def test_a_count_gives_parallel_links(read, heading):
+    """With 8 x 100G the NIC limits: 0.75 GB at 50 GB/s."""
+    data = read(sheet("leaf1,,spine1,,100G,8\nleaf2,,spine1,,100G,8.0", heading, "1"), **ALL_TO_ALL)
+    assert data["topology"]["parallel_links"] == 8
+    assert "interfaces" not in data["topology"]
+    assert milliseconds(data) == 15
+
+
+@pytest.mark.parametrize("status", ["down", "Planned", "Decommissioning", "not connected", "No"])
+def test_a_cable_that_is_not_connected_is_left_out(read, status):
+    """Then 1 GB leaves `leaf2` over one uplink of 50 GB/s."""
+    rows = TWO_UPLINKS.replace("\n", ",\n") + f"leaf2,32,spine2,2,400G,{status}"
+    data = read(sheet(rows, "Status", "Connected"), **ALL_TO_ALL)
+    assert milliseconds(data) == 20
+    header = " ".join(data.header)
+    assert f"(`{status}`): line 9" in header
+    assert "lines 6, 7, 8 are read as connected" in header
+
+
+def test_unknown_status_and_a_cable_that_is_down_at_one_end(read):
+    rows = TWO_UPLINKS.replace("\n", ",up\n") + "leaf2,32,spine2,2,400G,up\nspine2,2,leaf2,32,,odd"
+    text = sheet(rows, "State", "up")
+    assert (refusal(read, text).line, refusal(read, text).message) == (
+        10,
+        "the status `odd` is unknown",
+    )
+    topology = read(text, connected="Up", **ALL_TO_ALL)["topology"]
+    assert topology["failed_links"] == [{"leaf": "leaf2", "spine": "spine2"}]
+
+
+@pytest.mark.parametrize(
+    ("cell", "names"),
+    [
+        ("25-27", "25 26 27"),
+        ("25 \u2013 27", "25 26 27"),
+        ("swp25-27", "swp25 swp26 swp27"),
+        ("swp25 to swp27", "swp25 swp26 swp27"),
+        ("swp[08-09,11]", "swp08 swp09 swp11"),
+        ("swp1-2, 7", "swp1 swp2 swp7"),
+        ("swp1;swp2;swp10", "swp1 swp2 swp10"),
+        ("Ethernet 1/1-3", "Ethernet1/1 Ethernet1/2 Ethernet1/3"),
+        ("Ethernet1/1-1/3", "Ethernet1/1 Ethernet1/2 Ethernet1/3"),
+        ("et-0/0/1..3", "et-0/0/1 et-0/0/2 et-0/0/3"),
+    ],
+)
+def test_port_ranges(read, cell, names):
+    data = read(uplinks(cell, "3,2,1", 3), **ALL_TO_ALL)
+    interfaces = pl.load(data).topology.interfaces
+    assert interfaces["leaf1"]["spine1"] == tuple(names.split())
+    assert interfaces["spine1"]["leaf1"] == ("3", "2", "1")
+    assert "Read as 3 cables of 100 Gbit/s each: line 6." in data.header
+
+
+@pytest.mark.parametrize(
+    ("ports", "options"),
+    [
+        (["et-0/0/1", "et-0/0/2"], {}),
+        (["xe-0-1", "xe-0-5"], {}),
+        (["Ethernet1-1", "Ethernet1-2"], {}),
+        (["1-2", "1-4"], {"single_ports": True}),
+    ],
+)
+def test_port_names_with_dashes(read, ports, options):
+    rows = "".join(f"leaf1,{port},spine1,{port},100G\n" for port in ports)
+    data = read(sheet(rows + "leaf2,9,spine1,9,100G"), **ALL_TO_ALL, **options)
+    assert data["topology"]["interfaces"]["leaf1"] == {"spine1": ports}
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        ("25-32", "1-4", ""),
+        ("25-32", "1", ""),
+        ("25-32", "1-8", "4"),
+        ("25", "1", "8"),
+        ("swp[8-1]", "swp[8-1]", ""),
+        ("3-99999999999", "3-99999999999", ""),
+        ("", "", "1e12"),
+        ("", "", "2.5"),
+        ("", "", "-1"),
+    ],
+)
+def test_numbers_of_cables_that_disagree_or_are_invalid(read, row):
+    finding = refusal(read, uplinks(*row))
+    assert (finding.code, finding.line) == ("import-count", 6)
+
+
+def test_limits_on_devices_and_on_all_cables(read, monkeypatch):
+    assert "several devices" in refusal(read, sheet("leaf1,,gpu[5-8],,1G,4", "Qty", "1")).message
+    monkeypatch.setattr("planner.formats.flow_splitting.cable_csv.MOST_ADDED", 10)
+    assert refusal(read, uplinks("", "", 20)).code == "import-size"
+
+
+@pytest.mark.parametrize(
+    ("heading", "gigabits"),
+    [
+        ("Bandwidth (GBps)", 400),
+        ("Bandwidth (GB/s)", 400),
+        ("GBps rate", 400),
+        ("Speed (Gb/s)", 50),
+        ("speed_gbps", 50),
+        ("Link speed [Gbit/s]", 50),
+    ],
+)
+def test_units_in_headings(read, heading, gigabits):
+    text = sheet(TWO_UPLINKS).replace("400G", "50").replace("Speed", heading)
+    assert read(text, **ALL_TO_ALL)["topology"]["link_rate"] == f"{gigabits} Gbit/s"
+
+
+def test_netbox_import_and_export(read):
+    cables = [row.split(",")[:4] for row in (SERVERS + TWO_UPLINKS).split()]
+    imported = "side_a_device,side_a_name,side_b_device,side_b_name,side_b_type,status\n"
+    imported += "".join(f"{','.join(cable)},dcim.interface,connected\n" for cable in cables)
+    imported += "gpu1,A,pdu1,7,dcim.poweroutlet,connected\n"
+    imported += "leaf1,c,ts1,1,dcim.consoleserverport,connected\n"
+    imported += "leaf1,64,,Z,circuits.circuittermination,connected\n"
+    exported = "ID,Device A,Termination A,Device B,Termination B,Status,Type\n"
+    exported += "".join(f"{at},{','.join(cable)},Connected,\n" for at, cable in enumerate(cables))
+    exported += "8,gpu1,A,pdu1,7,Connected,Power\n9,leaf1,mgmt0,oob-sw,1,Connected,CAT6\n"
+    expected = read(sheet(TWO_UPLINKS))["fabrics"]
+    assert read(imported, rate="400G")["fabrics"] == expected
+    assert read(exported, rate="400G")["fabrics"] == expected
+    finding = refusal(read, imported + "leaf2,32,p1,1,dcim.frontport,connected\n", rate="400G")
+    assert (finding.line, finding.message) == (12, "`dcim.frontport` is a patch panel")
+
+
+def test_port_names_reach_an_instance_through_a_cluster_file(read, tmp_path):
+    cluster = read(sheet("spine1,1-2,leaf1,9-10,100G\nleaf2,swp9,spine1,3,100G"))
+    text = instance_text(cluster)
+    assert "leaf1: {spine1: ['9', '10']}" in text
+    (tmp_path / "site.yaml").write_text(text)
+    (tmp_path / "job.yaml").write_text(
+        "problem: flow_splitting\nschema_version: 1\ncluster: site.yaml\n"
+        "workload: {collective: {operation: all_to_all, size: 1 GB}}\n"
+    )
+    assert pl.load(tmp_path / "job.yaml").topology.interfaces == {
+        "leaf1": {"spine1": ("9", "10")},
+        "leaf2": {"spine1": ("swp9",)},
+        "spine1": {"leaf1": ("1", "2"), "leaf2": ("3",)},
+    }
