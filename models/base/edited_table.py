@@ -42,6 +42,8 @@ class EditedTable:
     ) -> None:
         self._rows = rows
         self._lines = lines
+        self.unread = dict(enumerate(headings))
+        """The headings of the columns that no reader has asked for, by position."""
         self._position: dict[str, int] = {}
         self._unit: dict[str, str | None] = {}
         for position, heading in enumerate(headings):
@@ -67,6 +69,7 @@ class EditedTable:
         if name not in self._position:
             fix = "Start from `planner export table` or `result.to_frame()`, and keep the headings."
             raise refuse("plan-table", f"the table has no column `{name}`", fix)
+        self.unread.pop(self._position[name], None)
         cells = (row[self._position[name]] for row in self._rows)
         return [_text(cell) for cell in cells]
 

@@ -102,7 +102,7 @@ def plan_of(source: PlanSource, instance: Instance) -> Plan:
         listed: Plan | None = resolve(problem.from_text)(instance, text)
         if listed is not None:
             return listed
-    values = load_document(path).data
+    values = load_document(path).with_unique_keys().data
     if not isinstance(values, Mapping):
         message = f"{quote(path.name)} contains a list or text, not a plan"
         fix = "Give the result file, or the output of `planner export plan-json` or `table`."
