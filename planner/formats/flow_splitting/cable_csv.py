@@ -54,7 +54,7 @@ FORMAT = Format(
 SERVER_PORTS = 8
 """Most cables to a single neighbour with which a device is still guessed to be a server."""
 MOST_PER_ROW = 1024
-MOST_ADDED = 200_000
+MOST_ADDED = 100_000
 """Most cables that counts and ranges may add to the rows of a sheet."""
 
 
@@ -178,17 +178,18 @@ def _links(file: Source, table: Table, options: Options, rates: dict[str, Fracti
             readings[f"Left out as no working network cable ({quote(reason)})"].append(line)
             continue
         rate = _rate(file, line, cells["rate_column"], unit, options)
-        rates[rate_text(rate)] = rate
+        speed = rate_text(rate)
+        rates[speed] = rate
         pairs = _port_pairs(file, line, cells, dashed)
         if len(pairs) > 1:
-            readings[f"Read as {len(pairs)} cables of {rate_text(rate)} each"].append(line)
+            readings[f"Read as {len(pairs)} cables of {speed} each"].append(line)
         elif dashed is not None and any(map(may_be_range, pairs[0])):
             readings["Read as one cable, not as a port range such as `swp[1-8]`"].append(line)
         for number, (near, far) in enumerate(pairs):
             unnamed = f"{UNNAMED_PORT} {line}{f'.{number}' if number else ''})"
             first = _end(file, line, cells["from_column"], near or unnamed)
             second = _end(file, line, cells["to_column"], far or unnamed)
-            links.append(Link(first, second, rate_text(rate), line))
+            links.append(Link(first, second, speed, line))
         if len(links) > len(rows) + MOST_ADDED:
             message = f"counts and ranges add more than {MOST_ADDED:,} cables"
             file.stop("import-size", message, "Check them, or import a part.", line=line)
