@@ -130,7 +130,8 @@ class Rows:
                 values[cell] = read(f"{cell} {unit}" if unit and str(cell)[-1:].isdigit() else text)
             except ValidationError as error:
                 values[cell] = field.default
-                if cell == "" and not field.is_required():
+                if cell == "" and not field.is_required() and isinstance(self._source, Sidecar):
+                    self._source.content.defaulted.add(heading)
                     continue
                 first = error.errors()[0]
                 context = first.get("ctx", {})

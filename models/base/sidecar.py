@@ -89,6 +89,8 @@ class SidecarContent:
     """Numbers of a table that were read as decimals and may have thousands separators."""
     document: bytes | None = field(default=None, compare=False, repr=False)
     """The bytes of a YAML, JSON or TOML file, which holds a description and no arrays."""
+    defaulted: set[str] = field(default_factory=set, compare=False)
+    """Columns in which a reader has replaced empty cells by the default of their field."""
 
     def place(self, row: int) -> str:
         """Return where a row stands, for messages."""

@@ -28,7 +28,7 @@ def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides
         An instance, the path of its file, or its data.
     plan
         A plan, its data, a result, or the path of a file with one of these. Or its table from
-        `Result.to_frame` or as a CSV file, edited or not; derived columns are ignored.
+        `Result.to_frame` or as a CSV file, edited or not; other columns are logged as unused.
     overrides
         Changes to the instance: values by path, or `path=value` texts; see `load`.
 

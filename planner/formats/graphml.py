@@ -81,13 +81,12 @@ def read(source: Path, options: Options) -> InstanceData:
     labels = [_label(node, row) for node, row in zip(nodes, rows, strict=True)]
     if unread:
         note(f"Edge labels are ignored, such as {quote(unread[0])}.")
-    notes = []
     if len(set(labels)) < len(labels):
         labels = [str(node.get("id")) for node in nodes]
-        notes.append("Some nodes share a label, so all nodes are named by their IDs.")
+        note("Some nodes share a label, so all nodes are named by their IDs.")
     origin = f"{source.name} (GraphML)"
     is_directed = graphs[0].get("edgedefault") == "directed"
-    graph = GraphFile(source.stem, origin, labels, rows, edges, notes, is_directed)
+    graph = GraphFile(source.stem, origin, labels, rows, edges, is_directed=is_directed)
     return instance_data(graph, options)
 
 

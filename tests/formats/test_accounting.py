@@ -19,7 +19,10 @@ RUNS = (
     "sequence,gbs,mbs,tp,pp,dp,cp,sharding,recompute,gradient_bytes,experts,iteration_time_s\n"
     "H100,400,megatron,4,2048,16,8,4096,32000,1,4096,32,1,1,1,8,1,optimizer,none,4,0,0.1\n"
 )
-AMD = "gpu,link_type_gpu_0,link_type_gpu_1,weight_gpu_0,weight_gpu_1\n0,SELF,XGMI,0,15\n1,XGMI,SELF,15,0\n"
+AMD = (
+    "gpu,link_type_gpu_0,link_type_gpu_1,weight_gpu_0,weight_gpu_1\n"
+    "0,SELF,XGMI,0,15\n1,XGMI,SELF,15,0\n"
+)
 TABLES = {
     "amd-smi-topo": AMD,
     "cable-csv": (
@@ -28,7 +31,7 @@ TABLES = {
     ),
     "edge-csv": "a,b,bandwidth,latency_ms,cost\nx,y,10 Gbit/s,2,3\ny,z,40 Gbit/s,4,5\n",
     "expert-routing": "layer,expert,count\n0,0,5\n0,1,7\n0,2,1\n0,3,2\n",
-    "link-matrix": "site,x,y,z\nx,-,10,5\ny,10,-,2\nz,5,2,-\n",
+    "link-matrix": ",x,y,z\nx,-,10,5\ny,10,-,2\nz,5,2,-\n",
     "operation-times": (
         "operation,resource,tokens,time_us\nattention,compute,64,50\ndispatch,network,64,30\n"
     ),
@@ -150,7 +153,7 @@ def test_a_repeated_heading_and_a_cell_beyond_the_header_are_refused(format, imp
         ("edge-csv", "p,q,2\nfrom,to,cost\nq,r,3\n", "header comes later: line 1"),
         (
             "training-runs",
-            RUNS.replace("experts", "iteration_time_ms").replace(",0,", ",9,"),
+            RUNS.replace("gradient_bytes", "iteration_time_ms"),
             "_ms",
         ),
     ],
@@ -249,11 +252,11 @@ def test_an_unknown_attribute_of_an_edge_is_named(imported, caplog):
     assert named(imported("gml", text), caplog, "Edge attributes not used: `status`.")
 
 
-def test_the_command_names_a_column_on_stderr_and_in_the_file(tmp_path):
+def test_the_command_names_a_column_in_a_warning_and_in_the_file(tmp_path, caplog):
     (tmp_path / "a.csv").write_text("a,b,Status\nx,y,up\ny,z,down\n")
     run = CliRunner().invoke(main, ["import", str(tmp_path / "a.csv")])
     note = "Columns not used: `Status` (`up`, `down`)."
-    assert note in run.stderr
+    assert note in caplog.messages
     assert f"# {note}" in run.stdout
 
 
@@ -278,11 +281,20 @@ def test_an_option_fills_empty_cells_of_runs(column, option, value, imported, ca
 
 def test_a_fit_that_is_far_from_its_runs_warns_at_import_and_in_plans(imported, caplog):
     row = RUNS.splitlines()[1]
-    assert not named(imported("training-runs", f"{RUNS}{row}\n"), caplog, "miss the runs")
     data = imported("training-runs", f"{RUNS}{row.removesuffix('0.1')}0.3\n")
     assert named(data, caplog, "The fitted constants miss the runs by")
     warnings = [warning.message for warning in pl.solve(data).warnings]
     assert any("a calibration that is expected to miss such runs by" in x for x in warnings)
+
+
+@pytest.mark.parametrize(("recompute", "warns"), [("none", False), ("full", True)])
+def test_runs_that_only_implausible_constants_fit_warn(recompute, warns, imported, caplog):
+    """Llama 3 8B, measured without recomputation."""
+    header = RUNS.splitlines()[0]
+    model = "H100,400,megatron,32,4096,32,8,14336,128256,1,8192"
+    row = f"{model},128,1,2,1,4,1,optimizer,{recompute},4,0,13.1"
+    data = imported("training-runs", f"{header}\n{row}")
+    assert named(data, caplog, "constants miss the runs by") == warns
 
 
 def test_runs_of_one_model_do_not_lower_the_expected_error(imported):
@@ -299,6 +311,17 @@ PROJECT = {
     "resources": [{"name": "crew", "capacity": 2}],
     "activities": [{"name": "dig", "duration": 2}, {"name": "wall", "duration": 3}],
 }
+
+
+def test_a_data_file_has_its_unused_columns_and_its_defaults_named(tmp_path):
+    (tmp_path / "a.csv").write_text(
+        "layer,choice,size,error,encode_ms,owner\nfc,dense,8,0,,ops\nfc,rank1,2,1,3,ml\n"
+    )
+    data = {"problem": "gradient_compression", "choices": "a.csv", "uniform": "dense"}
+    assert pl.load(data, folder=tmp_path).origin.notes == (
+        "Not used of `a.csv`: `owner` (`ops`, `ml`).",
+        "Empty cells of `encode_ms` in line 2 of `a.csv` take the default.",
+    )
 
 
 def test_empty_cells_of_a_frame_are_named():

@@ -95,8 +95,8 @@ def test_every_column_reaches_the_run(table, caplog):
     ],
 )
 def test_a_row_that_cannot_be_is_refused(table, changes, message):
+    clean = {"precision": "bf16", "gated": 0}
     with pytest.raises(pl.InputError) as error:
-        clean = {"precision": "bf16", "gated": 0}
         first_run(table(clean, clean | changes))
     (finding,) = error.value.findings
     assert finding.line == 3

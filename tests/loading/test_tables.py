@@ -165,10 +165,10 @@ def test_columns_by_other_names() -> None:
     """A model finds its columns, and what nobody asked for is known."""
     arrays: Any = {"Source": 1, "dst": 2, "Size": 3, "Remark": 4}
     columns = Columns(arrays)
-    assert columns.unused() == []
+    assert list(columns.unused()) == []
     assert (columns["from"], columns["to"], columns["size"]) == (1, 2, 3)
     assert "cost" not in columns
-    assert columns.unused() == ["Remark"]
+    assert list(columns.unused()) == ["Remark"]
     assert "from" not in Columns({"src": arrays, "source": arrays})
 
 

@@ -1,12 +1,12 @@
 """The arrays of a side-car, looked up by what people call them."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from numpy.typing import NDArray
 
 from planner.loading.data_files.tables import same_end
-from planner.loading.words import in_lines, quote, same_word, with_values
+from planner.loading.words import same_word
 
 
 class Columns(Mapping[str, NDArray[Any]]):
@@ -34,14 +34,6 @@ class Columns(Mapping[str, NDArray[Any]]):
     def __len__(self) -> int:
         return len(self._arrays)
 
-    def unused(self) -> list[str]:
+    def unused(self) -> dict[str, NDArray[Any]]:
         """Return the arrays that nobody asked for, once any was."""
-        return [name for name in self._arrays if self._asked and name not in self._asked]
-
-    def notes(self, file: str, lines: Sequence[int]) -> Iterator[str]:
-        """Yield what was not used, and the empty cells that were accepted in the other columns."""
-        if unused := [with_values(name, self._arrays[name].flat[:200]) for name in self.unused()]:
-            yield f"Not used of {quote(file)}: {'; '.join(unused)}."
-        for name in sorted(self._asked) if lines else ():
-            if empty := [lines[at] for at in (self._arrays[name] == "").nonzero()[0]]:
-                yield f"Empty cells of `{name}` in {in_lines(empty)} of `{file}` take the default."
+        return {x: self._arrays[x] for x in self._arrays if self._asked and x not in self._asked}

@@ -17,6 +17,7 @@ from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import build_record, log
 from planner.loading.validation.spelling import respelled_head, spelling_note
 from planner.loading.validation.versions import migrate, problem_of
+from planner.loading.words import in_lines, quote, with_values
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -114,8 +115,13 @@ def _require_figures(document: Document, instance: Instance) -> None:
 def _unused_columns(instance: Instance) -> Iterator[str]:
     """Yield notes on the parts of side-cars that were not looked at, and on their empty cells."""
     for car in instance.sidecars():
-        if isinstance(car.content.arrays, Columns):
-            yield from car.content.arrays.notes(car.file, car.content.lines)
+        arrays, file = car.content.arrays, quote(car.file)
+        unused = arrays.unused() if isinstance(arrays, Columns) else {}
+        if shown := [with_values(name, cells.flat[:200]) for name, cells in unused.items()]:
+            yield f"Not used of {file}: {'; '.join(shown)}."
+        for name in sorted(car.content.defaulted) if car.content.lines else ():
+            lines = [car.content.lines[at] for at in (arrays[name] == "").nonzero()[0]]
+            yield f"Empty cells of `{name}` in {in_lines(lines)} of {file} take the default."
 
 
 def _cross_check(document: Document, instance: Instance) -> list[Finding]:
