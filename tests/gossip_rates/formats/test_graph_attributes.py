@@ -93,7 +93,7 @@ def test_repeated_labels_give_way_to_ids(read):
     """Where a label stands for two nodes, the ids are the names, and the file says so."""
     data = read("graphml", graphml("Router", "Router", "Switch"))
     assert data["topology"]["nodes"] == ["n0", "n1", "n2"]
-    assert "named by their IDs" in data.comments["topology"]
+    assert "named by their IDs" in " ".join(data.header)
 
 
 @pytest.mark.parametrize(
