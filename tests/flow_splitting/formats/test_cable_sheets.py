@@ -179,7 +179,7 @@ def test_port_names_reach_an_instance_through_a_cluster_file(read, tmp_path):
     assert "leaf1: {spine1: ['9', '10']}" in text
     (tmp_path / "site.yaml").write_text(text)
     (tmp_path / "job.yaml").write_text(
-        "problem: flow_splitting\nschema_version: 1\ncluster: site.yaml\n"
+        "problem: flow_splitting\nschema_version: 1\nname: job\ncluster: {file: site.yaml}\n"
         "workload: {collective: {operation: all_to_all, size: 1 GB}}\n"
     )
     assert pl.load(tmp_path / "job.yaml").topology.interfaces == {
