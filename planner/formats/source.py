@@ -1,16 +1,20 @@
 """A text file that is being imported: its lines, and every fault found in them."""
 
-import logging
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
+from planner.formats import accounting
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.decimal_signs import ambiguous_points
 from planner.loading.data_files.tables import Table, TableError, read_table
+from planner.loading.documents.json_reader import read_json
 from planner.loading.documents.text import TextError
+from planner.loading.words import choices, in_lines
 from planner.models.base.errors import Finding, InputError
+from planner.models.base.quantities import Dimension
 
 FAULTS = {
     "import-missing": (
@@ -54,8 +58,6 @@ LARGEST = 64 * 2**20
 """Bytes; a topology or plan file above this size is not read."""
 SHOWN = 50
 """Faults reported for one file; the rest are counted."""
-
-log = logging.getLogger(__name__)
 
 
 def whole(word: str) -> int | None:
@@ -113,22 +115,63 @@ class Source:
         *,
         needed: Collection[str] = (),
         numbers: Collection[str] = (),
+        quantities: Mapping[str, Dimension] | None = None,
+        empty: Mapping[str, str] | None = None,
+        empty_fix: str = "Fill in every row; a spreadsheet saves merged cells as empty ones.",
+        is_used: Callable[[str], object] | None = None,
     ) -> Table:
         """Return the text as a table, see `planner.loading.data_files.tables.read_table`.
 
+        Columns that the caller does not declare are named in a note. An empty cell is refused,
+        unless `empty` says what it is read as; that is then named with its lines. `is_used` accepts
+        further columns by their heading, in which an empty cell is an unknown value.
         Raises `InputError` (`import-syntax`) with the line of what is wrong.
         """
         try:
-            table = read_table(self.text, columns, needed=needed, numbers=numbers)
+            table = read_table(
+                self.text, columns, needed=needed, numbers=numbers, quantities=quantities
+            )
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
         self.note_ambiguous_points(table.separator)
+        further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
+        used = {*columns, *needed, *further}
+        accounting.note_unused(table.columns, table.rows, set(table.columns) - used)
+        if table.above:
+            accounting.note(f"Not used, as the header comes later: {in_lines(table.above)}.")
+        defaults = {**further, **(empty or {})}
+        accounting.note_defaults(table, defaults)
+        required = [at for at, name in enumerate(table.columns) if name in used - defaults.keys()]
+        for line, cells in table.rows:
+            if missing := [table.header.cells[at] for at in required if not cells[at]]:
+                message = f"{choices(missing)} {'are' if missing[1:] else 'is'} empty"
+                self.fault("import-syntax", message, empty_fix, line=line)
+        self.stop_if_faulty()
         return table
 
+    def json(
+        self, fix: str, keys: Collection[str] | None, named: Mapping[str, int] | None = None
+    ) -> Any:
+        """Return the text as JSON; raises `InputError` (`import-syntax`, `duplicate-key`).
+
+        Keys other than `keys` are named in a note, unless that is `None`. `named` holds the keys
+        below which some levels are keyed by the user's names, with the number of these levels.
+        """
+        try:
+            reading = read_json(self.text)
+        except InputError as error:
+            first = error.findings[0]
+            self.stop("import-syntax", f"this is not JSON: {first.message}", fix, line=first.line)
+        self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
+        self.stop_if_faulty()
+        if keys is not None:
+            accounting.note_unused_keys(accounting.unknown_keys(reading.data, keys, named or {}))
+        return reading.data
+
     def note_ambiguous_points(self, separator: str) -> None:
-        """Log how `6.100` is read in a table with semicolons, where it often means 6100."""
+        """Say how `6.100` is read in a table with semicolons, where it often means 6100."""
         if separator == ";" and (ambiguous := ambiguous_points(self.text)):
-            log.warning("%s", ambiguous.note(self.name))
+            accounting.note(ambiguous.note(self.name))
 
     def fault(
         self, code: str, message: str, fix: str, *, line: int | None = None, path: str = ""

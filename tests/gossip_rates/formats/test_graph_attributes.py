@@ -93,7 +93,7 @@ def test_repeated_labels_give_way_to_ids(read):
     """Where a label stands for two nodes, the ids are the names, and the file says so."""
     data = read("graphml", graphml("Router", "Router", "Switch"))
     assert data["topology"]["nodes"] == ["n0", "n1", "n2"]
-    assert "named by their IDs" in data.comments["topology"]
+    assert "named by their IDs" in " ".join(data.header)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_tables_of_gephi_and_spreadsheets(read, caplog):
     data = read("edge-csv", text)
     (edge,) = data["topology"]["edges"]
     assert edge == {"a": "x", "b": "y", "cost": 2.5, "latency": "0.5 ms"}
-    assert "Not used: the column `colour`." in caplog.text
+    assert "Columns not used: `colour` (`red`)." in caplog.text
 
 
 def test_letters_of_gml(read):
