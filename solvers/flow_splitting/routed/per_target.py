@@ -12,7 +12,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.next_hops import link_tails, targets
-from planner.models.flow_splitting.routes import NO_WAY, Routed, Routes
+from planner.models.flow_splitting.routes import NO_LINK, NO_WAY, Routed, Routes
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
@@ -97,22 +97,19 @@ class TargetSearch:
         self._start(route)
 
     def _start(self, route: IntArray) -> None:
-        """Offer route[flow] of the first flow of each group, moved off links that are down."""
-        working = hashed(self.routes, Routed(self.first, route[self.first], self.size), self.rng)
-        self._offer(self._merged(working.route, np.arange(len(self.first))))
-
-    def _merged(self, route: IntArray, groups: IntArray) -> IntArray:
-        """Make `groups` follow the first of them that has their target and passes their switch."""
-        flow, own = self.first[groups], route[groups]
-        # A leaf decides the whole route, and a spine its last digit, the lane down.
+        """Offer route[flow] of each group's first flow, moved off failed links and conflicts."""
+        parts = Routed(self.first, route[self.first], self.size.sum(axis=1))
+        route = hashed(self.routes, parts, self.rng).route
+        # Groups follow the first with their target at their leaf, which decides the whole route,
+        # and at their spine, which decides its last digit: the lane down.
         for tier, choices in enumerate((self.routes.count, self.routes.shape[3])):
-            link = self.routes.links(flow, own)[tier]
-            key = self.target[groups] * len(self.tail) + self.tail[link]
-            key = np.where(link > NO_WAY, key, -1 - flow)
+            link = self.routes.links(self.first, route)[tier]
+            key = np.where(
+                link > NO_WAY, self.target * len(self.tail) + self.tail[link], ~self.first
+            )
             _, leader, place = np.unique(key, return_index=True, return_inverse=True)
-            own += own[leader[place]] % choices - own % choices
-        route[groups] = own
-        return route
+            route += route[leader[place]] % choices - route % choices
+        self._offer(route)
 
     def _offer(self, route: IntArray) -> tuple[FloatArray, IntArray]:
         """Keep faster routes; return busy time[step, link] and link[tier, group]."""
@@ -138,13 +135,13 @@ class TargetSearch:
             least, idle = (cost, 0) if cost < 0.99 * least else (least, idle + 1)
             weight[is_late] += PENALTY
             late = self.rng.permutation(group[is_late[step, links[:, group]].any(axis=0)])
-            route = self._move(route, late[:CANDIDATES], busy - goal, scale * weight)
+            self._move(route, late[:CANDIDATES], busy - goal, scale * weight)
             self.rounds -= 1
 
     def _move(
         self, route: IntArray, groups: IntArray, excess: FloatArray, weight: FloatArray
-    ) -> IntArray:
-        """Make the best moves of `groups`; one per leaf, so that their gains are independent."""
+    ) -> None:
+        """Make the best moves of `groups`; one per leaf, so that they are independent."""
         options, rows = self.routes.every(self.first[groups]), np.arange(len(groups))
         row, step = np.nonzero(self.size[groups])
         links, here = options[:, row], options[:, row, route[groups[row]], None]
@@ -153,17 +150,24 @@ class TargetSearch:
         rise = weight[step[:, None], links] * (_squared(rest + time) - _squared(rest))
         cost = np.add.reduceat(rise.sum(axis=0), np.searchsorted(row, rows))
         cost += 1e-12 * cost.max() * self.rng.random(cost.shape)
-        # A detour from the target's own leaf would be a second next hop beside the target's port.
-        is_detour = (self.routes.ends[0][self.first[groups], None] < 0) & (options[0] > NO_WAY)
-        is_detour[rows, route[groups]] = False
-        cost[is_detour | (self.routes.rate[options] == 0).any(axis=0)] = np.inf
+        fixed = self._hops_of_others(route, groups)[rows[:, None], self.tail[options]]
+        is_barred = (self.routes.rate[options] == 0) | ((fixed != NO_LINK) & (fixed != options))
+        cost[is_barred.any(axis=0)] = np.inf
         change = cost.min(axis=1) - cost[rows, route[groups]]
         chosen = np.argsort(change)[: (change < 0).sum()]
         for leaf in (self.routes.flows.source, self.routes.flows.target):
             chosen = chosen[rank_by(leaf[self.first[groups[chosen]]]) == 0]
         route[groups[chosen]] = cost[chosen].argmin(axis=1)
-        affected = np.flatnonzero(np.isin(self.target, self.target[groups[chosen]]))
-        return self._merged(route, np.concatenate([groups[chosen], affected]))
+
+    def _hops_of_others(self, route: IntArray, groups: IntArray) -> IntArray:
+        """Return link[one of `groups`, switch] that other groups take to its target, if any."""
+        others = np.flatnonzero(np.isin(self.target, self.target[groups]))
+        own = groups[:, None]
+        row, at = np.nonzero((self.target[own] == self.target[others]) & (own != others))
+        links = self.routes.links(self.first[others], route[others])[:, at]
+        hops = np.full((len(groups), self.tail.max() + 2), NO_LINK)
+        hops[row, self.tail[links]] = links
+        return hops
 
     def _step_by_step(self) -> None:
         """Halve the gap of one step at a time, since not all steps may reach their bounds."""
