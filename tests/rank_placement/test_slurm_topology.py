@@ -210,6 +210,8 @@ def test_placeholders_are_left_out_unless_selected(imported):
     assert cluster["groups"] == {"a": "n[1-2]", "b": "n3"}
     assert "placeholder nodes `fake001,fake-[2-3]`" in " ".join(cluster.header)
     assert imported(text, hosts="n1,fake001")["groups"] == {"a": "n1", "b": "fake001"}
+    job = imported(text, workload="training", pipeline=2)["workload"]["training"]
+    assert (job["hosts"], job["nodes"]) == ("n[1-3]", 2)
 
 
 def test_topology_yaml_is_recognised_and_names_scontrol(imported, tmp_path):

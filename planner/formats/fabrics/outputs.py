@@ -6,6 +6,7 @@ from fractions import Fraction
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note
 from planner.formats.fabrics.hosts import HOST_OPTIONS, hostlist
 from planner.formats.fabrics.units import size_text
 from planner.formats.options import Options
@@ -23,7 +24,7 @@ CLUSTER_OPTIONS = {
     "gpus_per_node": f"for a cluster description: GPUs per node (default: {DEFAULT_GPUS_PER_NODE})",
 }
 JOB_OPTIONS = {
-    "nodes": "training: nodes of the job (default: all selected servers)",
+    "nodes": "training: nodes of the job (default: all servers that fill equal stages)",
     "pipeline": "training: pipeline stages (default: 1)",
     "expert_group": "training: consecutive nodes that exchange tokens all-to-all (default: 1)",
     "data_size": "training: bytes per port and step in the data-parallel ring (default: 8 GB)",
@@ -48,8 +49,12 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     A size that is needed and not given gets a default and a warning. Raises `InputError`
     (`option-value`).
     """
-    nodes = options.whole("nodes", len(hosts), least=1, most=len(hosts))
     pipeline = options.whole("pipeline", 1, least=1, most=MAX_HOSTS)
+    is_chosen = any(name in options for name in ("nodes", *HOST_OPTIONS))
+    spare = 0 if is_chosen or pipeline > len(hosts) else len(hosts) % pipeline
+    nodes = options.whole("nodes", len(hosts) - spare, least=1, most=len(hosts))
+    if spare:
+        note(f"The job takes {nodes} of {len(hosts)} servers, for {pipeline} equal stages.")
     expert_group = options.whole("expert_group", 1, least=1, most=MAX_HOSTS)
     fix = "Change it, or choose the job's servers with `hosts` or `nodes`."
     if nodes % pipeline:
@@ -65,7 +70,7 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
         return size_text(Fraction(options.quantity(name, SIZE, default)))
 
     training: dict[str, object] = {"hosts": hostlist(hosts)}
-    if "nodes" in options:
+    if "nodes" in options or spare:
         training["nodes"] = nodes
     if nodes > pipeline or "data_size" in options:
         training["data_size"] = size("data_size", "8 GB")
@@ -113,8 +118,8 @@ def cluster_data(
     gpus = {"gpu": gpu, "gpus_per_node": count}
     comments = dict(comments or {})
     if assumed := [f"`{name}={value}`" for name, value in gpus.items() if name not in options]:
-        note = f"assumed {' and '.join(assumed)}, because the file does not describe the GPUs"
-        log.warning("warning: %s", note)
-        comments["pools"] = f"The import {note}. {comments.get('pools', '')}"
+        text = f"assumed {' and '.join(assumed)}, because the file does not describe the GPUs"
+        log.warning("warning: %s", text)
+        comments["pools"] = f"The import {text}. {comments.get('pools', '')}"
     values = {"kind": "cluster", "schema_version": 1, "pools": [{**pool, **gpus} for pool in pools]}
     return InstanceData(values | dict(fields), header=header, comments=comments)
