@@ -50,11 +50,7 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     (`option-value`).
     """
     pipeline = options.whole("pipeline", 1, least=1, most=MAX_HOSTS)
-    is_chosen = any(name in options for name in ("nodes", *HOST_OPTIONS))
-    spare = 0 if is_chosen or pipeline > len(hosts) else len(hosts) % pipeline
-    nodes = options.whole("nodes", len(hosts) - spare, least=1, most=len(hosts))
-    if spare:
-        note(f"The job takes {nodes} of {len(hosts)} servers, for {pipeline} equal stages.")
+    nodes = _job_nodes(options, len(hosts), pipeline)
     expert_group = options.whole("expert_group", 1, least=1, most=MAX_HOSTS)
     fix = "Change it, or choose the job's servers with `hosts` or `nodes`."
     if nodes % pipeline:
@@ -70,7 +66,7 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
         return size_text(Fraction(options.quantity(name, SIZE, default)))
 
     training: dict[str, object] = {"hosts": hostlist(hosts)}
-    if "nodes" in options or spare:
+    if "nodes" in options or nodes < len(hosts):
         training["nodes"] = nodes
     if nodes > pipeline or "data_size" in options:
         training["data_size"] = size("data_size", "8 GB")
@@ -85,6 +81,15 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     else:
         raise options.refuse("expert_group", "its traffic is missing", "Add `expert_size`.")
     return {"training": training}
+
+
+def _job_nodes(options: Options, servers: int, pipeline: int) -> int:
+    """Return the option `nodes`; unless the user chose the servers, as many as fill the stages."""
+    is_chosen = any(name in options for name in ("nodes", *HOST_OPTIONS))
+    spare = 0 if is_chosen or pipeline > servers else servers % pipeline
+    if spare:
+        note(f"The job takes {servers - spare} of {servers} servers, for {pipeline} equal stages.")
+    return options.whole("nodes", servers - spare, least=1, most=servers)
 
 
 def cluster_data(
