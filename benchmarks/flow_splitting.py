@@ -2,10 +2,12 @@
 
 NetGraph 0.24.1 simulates routing policies and does not claim an optimum; its time here includes
 writing and parsing its scenario. ECMP, WCMP and Ethereal are our implementations. The LP (HiGHS,
-interior point) and the CP-SAT model (one thread, no presolve) are our own formulations.
+interior point) and the CP-SAT models are our own formulations. CP-SAT runs on fat-trees with one
+thread and no presolve, and for routes per target with 8 workers and its defaults.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -16,6 +18,7 @@ import yaml
 
 import planner as pl
 from benchmarks.driver import Case, Figure
+from planner.models.flow_splitting.traffic import nic_load
 
 INSTANCES = Path(__file__).parents[1] / "instances" / "flow_splitting"
 RATE = "400 Gbit/s"
@@ -35,6 +38,8 @@ def cases(*, quick: bool) -> Iterator[Case]:
     for leaves in [8] if quick else [8, 32]:
         yield _clos_as_graph(leaves, "free")
         yield _clos_as_graph(leaves, "whole")
+    for leaves in [16] if quick else [16, 128]:
+        yield _per_target(leaves)
     yield _fluid(4 if quick else 20)
     for name in ["a2av_1024", "uniform_2048x64_failures"]:
         yield Case("shipped", name, {"topoplan": partial(solve, INSTANCES / f"{name}.yaml")})
@@ -188,6 +193,54 @@ def _all_paths(view: Any) -> Figure:
     solver.parameters.cp_model_presolve = False
     is_found = solver.solve(model) in (cp_model.OPTIMAL, cp_model.FEASIBLE)
     return Figure(solver.objective_value if is_found else None, word=solver.best_objective_bound)
+
+
+def _per_target(leaves: int) -> Case:
+    """A training job on shuffled servers with 8 NICs and some links down, as routes per target."""
+    rng, hosts, spines = np.random.default_rng(2024), 32, 16
+    down = rng.choice(leaves * spines, leaves // 8, replace=False)
+    failed = [{"leaf": f"leaf{at // spines}", "spine": f"spine{at % spines}"} for at in down]
+    ports = np.arange(leaves * hosts).reshape(-1, 8)
+    servers = {f"node{at}": [f"host{port}" for port in own] for at, own in enumerate(ports)}
+    topology = fabric(leaves, hosts, spines, nic_rate=RATE, failed_links=failed, servers=servers)
+    sizes = {"data_size": "10 GB", "pipeline_size": "2 GB", "expert_size": "4 GB"}
+    job = {"hosts": rng.permutation(list(servers)).tolist(), "pipeline": 8, "expert_group": 8}
+    data = instance("job", topology, routes="per_target", training=job | sizes)
+    contenders = {"topoplan": partial(solve, data), "CP-SAT": partial(_plain_routes, data)}
+    return Case("routes per target, training job", f"{ports.size} hosts", contenders)
+
+
+def _plain_routes(data: dict[str, Any]) -> Figure:
+    """Choose a spine per leaf and target with one Boolean each, for 20 s at most."""
+    from ortools.sat.python import cp_model
+
+    view, model, solver = pl.load(data).view, cp_model.CpModel(), cp_model.CpSolver()
+    assert view.fabric is not None
+    works, rate = view.fabric.up[:, :, 0] > 0, view.fabric.up.max()
+    routes: dict[tuple[int, int], dict[int, Any]] = {}
+    times, unit = [], 1e9 / 7  # Every flow is a whole number of these bytes.
+    for step in view.steps:
+        flows, loads = step.flows, defaultdict(list)
+        for flow in flows.crosses:
+            a, b = flows.source[flow], flows.target[flow]
+            if (key := (a, flows.target_host[flow])) not in routes:
+                routes[key] = {
+                    at: model.new_bool_var("") for at in np.flatnonzero(works[a] & works[b])
+                }
+                model.add_exactly_one(routes[key].values())
+            for spine, taken in routes[key].items():
+                for link in (("up", a, spine), ("down", b, spine)):
+                    loads[link].append(round(flows.size[flow] / unit) * taken)
+        nic = round(nic_load(flows, len(view.fabric.host_leaf)) / unit)
+        times.append(model.new_int_var(nic, 10**6, ""))
+        for load in loads.values():
+            model.add(sum(load) <= times[-1])
+    model.minimize(sum(times))
+    solver.parameters.max_time_in_seconds, solver.parameters.num_workers = 20, 8
+    if solver.solve(model) not in (cp_model.OPTIMAL, cp_model.FEASIBLE):
+        return Figure(None, note="no plan")
+    seconds = unit / rate
+    return Figure(solver.objective_value * seconds, word=solver.best_objective_bound * seconds)
 
 
 def _clos_as_graph(leaves: int, splitting: str) -> Case:
