@@ -37,4 +37,5 @@ def recheck_seconds(instance: FlowSplitting, answer: Answer) -> float:
     """Return about how long it takes to re-check and write a plan, which follows its parts."""
     parts, workload = len(getattr(answer.plan, "size", ())), instance.workload
     followed = sum(len(step.traffic) for step in instance.view.steps if len(step.traffic) <= MOST)
+    parts *= 2 if instance.view.per_target else 1  # The next hops are compared as well.
     return PART * parts + FOLLOWED * followed * (2 if workload.jobs else workload.fluid)

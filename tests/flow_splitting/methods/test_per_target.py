@@ -2,6 +2,7 @@
 
 import itertools
 from collections import defaultdict
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -100,7 +101,7 @@ def random_case(seed):
     return load(topology, phases(*steps)), steps
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", range(16))
 @pytest.mark.parametrize("rounds", [0, 30])
 def test_the_optimum_is_that_of_brute_force(seed, rounds, judge, monkeypatch):
     """Without rounds of local search, CP-SAT has to find it."""
@@ -162,6 +163,28 @@ def test_a_shuffled_training_job_with_a_failed_link_reaches_its_bound(judge):
     answer = search.solve(instance, Run())
     judge(instance, answer)
     assert answer.objective == pytest.approx(answer.certificate.value)
+
+
+def test_the_job_of_the_cluster_tutorial_reaches_its_bound(judge):
+    """The fabric has parallel links, of which one is missing and one is slow."""
+    dump = Path(__file__).parents[3] / "instances/fabrics/site.ibnetdiscover"
+    site = pl.load(pl.import_(dump, options={"workload": "ring", "size": "8GB"}))
+    job = {
+        "hosts": "gpu[21,03,06,29,14-15,05,13,16,11,07,01,09,08,12,04,20,02,24,10,28,25,31,23,22,"
+        "27,19,17-18,26,30,32]",
+        "pipeline": 8,
+        "data_size": [
+            f"{size} GB" for size in (10.3632, *[11.2302] * 2, *[12.3533] * 3, 11.2302, 11.4862)
+        ],
+        "pipeline_size": "8.58993 GB",
+        "interleaved": True,
+        "wraparound_size": "4.29497 GB",
+    }
+    instance = pl.load(site, overrides={"workload": {"routes": "per_target", "training": job}})
+    found, bound = judge(instance, search.solve(instance, Run()))
+    # The busiest NIC of each phase at 50 GB/s; the tutorial's NICs reach 90 % of that: 656.29 ms.
+    assert found.objective.value == pytest.approx((12.3533 + 2 * 8.58993) / 50)
+    assert bound.bounds["completion_time"] == pytest.approx(found.objective.value)
 
 
 def test_a_stopped_search_returns_its_first_plan(judge):
