@@ -75,7 +75,7 @@ class TargetSearch:
         return Answer(plan=plan, objective=time, certificate=certificate)
 
     def _is_open(self) -> bool:
-        gap = max(self.run.budget.gap, 1e-8)
+        gap = self.run.budget.gap if self.run.budget.gap > 1e-6 else 1e-9
         return bool(self.repeat @ self.times > self.repeat @ self.bound * (1 + gap))
 
     def _start_mod_k(self) -> None:
