@@ -43,7 +43,7 @@ def link_tails(routes: Routes) -> IntArray:
     if fabric.port is not None:
         host, plane = np.indices(fabric.port.shape)
         tails += [spine_copy.max() + 1 + host, fabric.host_leaf[host] * fabric.lanes + plane]
-    return np.concatenate([tail.ravel() for tail in tails])
+    return np.concatenate([np.ravel(tail) for tail in tails])
 
 
 def next_hops(view: View, plan: FabricPlan) -> NextHops:

@@ -38,15 +38,16 @@ class TargetSearch:
         self.rounds = ROUNDS if run.remaining() is None else np.inf
         steps = [step.flows for step in view.steps]
         columns = zip(*((f.source, f.target, f.size, *f.nics) for f in steps), strict=True)
-        flows = replace(Flows(*map(np.concatenate, columns)), pins=view.pins)
+        source, target, size, sender, receiver = map(np.concatenate, columns)
+        flows = Flows(source, target, size, sender, receiver, pins=view.pins)
         self.routes = routes = Routes(view.fabric, flows, keeps_pins=True)
         # A flow from a whole leaf has no NIC whose route would fix its plane.
-        is_free = view.fabric.is_tiered & (flows.source_host < 0)
+        is_free = view.fabric.is_tiered & (sender < 0)
         key = np.where(is_free, np.arange(len(flows)), targets(routes))
         self.first, self.group = routes.commodities(key)  # Flow[group] and group[flow].
         self.step = np.repeat(np.arange(len(steps)), [len(each) for each in steps])
         cell = (self.group * len(steps) + self.step)[routes.routed]
-        self.size = sum_by(cell, flows.size[routes.routed], len(self.first), len(steps))
+        self.size = sum_by(cell, size[routes.routed], len(self.first), len(steps))
         self.target, self.tail = targets(routes)[self.first], link_tails(routes)
         self.entries = np.nonzero(self.size)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
