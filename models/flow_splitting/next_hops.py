@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import ArrayLike
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
@@ -39,7 +40,7 @@ def link_tails(routes: Routes) -> IntArray:
     leaf, spine, lane = np.indices(fabric.up.shape)
     leaf_copy = leaf * fabric.lanes + lane * (fabric.port is not None)
     spine_copy = (fabric.leaves + spine) * fabric.lanes + lane * fabric.keeps_lane
-    tails = [np.full(NO_WAY + 1, -1), leaf_copy, spine_copy]
+    tails: list[ArrayLike] = [np.full(NO_WAY + 1, -1), leaf_copy, spine_copy]
     if fabric.port is not None:
         host, plane = np.indices(fabric.port.shape)
         tails += [spine_copy.max() + 1 + host, fabric.host_leaf[host] * fabric.lanes + plane]
