@@ -53,7 +53,7 @@ def note_defaults(table: Table, defaults: Mapping[str, str]) -> None:
 
 
 def unknown_keys(
-    value: object, known: Collection[str], named: Mapping[str, int], levels: int = 0
+    value: object, known: Collection[str], named: Mapping[str, int] = {}, levels: int = 0
 ) -> Iterator[str]:
     """Yield the keys that are not `known`; below a key of `named`, so many levels are names."""
     if isinstance(value, list):
@@ -63,7 +63,7 @@ def unknown_keys(
         if levels or key in known or key in named:
             yield from unknown_keys(item, known, named, levels - 1 if levels else named.get(key, 0))
         else:
-            yield key
+            yield str(key)
 
 
 def note_unused_keys(keys: Iterable[str], what: str = "Keys", *, is_warning: bool = True) -> None:

@@ -4,13 +4,16 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
+
+from pydantic import BaseModel, ValidationError
 
 from planner.formats import accounting
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.decimal_signs import ambiguous_points
 from planner.loading.data_files.tables import Table, TableError, read_table
 from planner.loading.documents.json_reader import read_json
+from planner.loading.documents.paths import format_path
 from planner.loading.documents.text import TextError
 from planner.loading.words import choices, in_lines
 from planner.models.base.errors import Finding, InputError
@@ -58,6 +61,16 @@ LARGEST = 64 * 2**20
 """Bytes; a topology or plan file above this size is not read."""
 SHOWN = 50
 """Faults reported for one file; the rest are counted."""
+_MESSAGES = {
+    "missing": "this is missing",
+    "model_type": "this is not an object",
+    "dict_type": "this is not an object",
+    "tuple_type": "this is not a list",
+    "too_long": "this list has too many entries",
+}
+"""Replacements for the messages of pydantic that name Python types."""
+
+Record = TypeVar("Record", bound=BaseModel)
 
 
 def whole(word: str) -> int | None:
@@ -167,6 +180,18 @@ class Source:
         if keys is not None:
             accounting.note_unused_keys(accounting.unknown_keys(reading.data, keys, named or {}))
         return reading.data
+
+    def record(self, model: type[Record], values: object, fix: str) -> Record:
+        """Return JSON values as a record; raises `InputError` with the path of every error."""
+        try:
+            return model.model_validate(values)
+        except ValidationError as error:
+            for each in error.errors():
+                general = each["msg"].replace("Input", f"`{str(each['input'])[:60]}`", 1)
+                message = _MESSAGES.get(each["type"], general)
+                self.fault("import-syntax", message, fix, path=format_path(each["loc"]))
+            self.stop_if_faulty()
+            raise
 
     def note_ambiguous_points(self, separator: str) -> None:
         """Say how `6.100` is read in a table with semicolons, where it often means 6100."""

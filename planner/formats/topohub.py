@@ -167,8 +167,8 @@ class _Reader:
                     self._fault("import-syntax", f"{where}.{key}", fault.message, fault.fix)
         self.stop_if_faulty()
         is_directed = bool(self._network.get("directed"))
-        links, notes = links_of(edges, {}, options, is_directed=is_directed)
-        return network(name, origin, self.labels, links, options, notes=notes)
+        links = links_of(edges, {}, options, is_directed=is_directed)
+        return network(name, origin, self.labels, links, options)
 
     def _edges(self) -> Iterator[tuple[str, int, int, Mapping[str, Any]]]:
         """Yield the place in the file, both ends and the values of edges between known nodes."""

@@ -214,6 +214,148 @@ OTHER_DOCUMENTS = {
 }
 
 
+REPETITA = "NODES 2\nlabel x y\na 0 0\nb 1 1\nEDGES 1\nlabel src dest weight bw\ne 0 1 3 10\n"
+GML = "graph [ node [ id 0 ] node [ id 1 ] edge [ source 0 target 1 capacity 5e9 ] ]"
+STATE = '{"x": 0, "y": 0, "t": 0}'
+LINKS = [{"gpu": gpu, "links": [{"gpu": 1 - gpu, "link_type": "XGMI"}]} for gpu in (0, 1)]
+ROCM_KEY = '"(Topology) Link type between DRM devices 0 and 1"'
+SAMPLES = {
+    "amd-smi-topo": json.dumps(LINKS),
+    "astra-sim": "3 1 2\n2\n0 2 400Gbps 0.0005ms 0\n1 2 400Gbps 0.0005ms 0\n",
+    "dt-fm": json.dumps(
+        DOCUMENTS["dt-fm"] | {"regions": [{"name": name, "devices": 1} for name in "ab"]}
+    ),
+    "edge-csv": "a,b,cost\nx,y,1\ny,z,4\n",
+    "expert-routing": '{"loads": [[1, 2]]}',
+    "gml": GML,
+    "htsim": (
+        "Nodes 4\nTiers 2\nTier 0\nDownlink_speed_Gbps 100\nRadix_Down 2\nRadix_Up 2\n"
+        "Tier 1\nDownlink_speed_Gbps 100\nRadix_Down 2\n"
+    ),
+    "mapf-paths": f'{{"schedule": {{"a": [{STATE}]}}}}',
+    "psplib": (
+        "PROJECT INFORMATION:\n1 1 0 5 0 5\nPRECEDENCE RELATIONS:\n1 1 0\n"
+        "REQUESTS/DURATIONS:\n1 1 5 2\nRESOURCEAVAILABILITIES:\nR 1\n4\n"
+    ),
+    "repetita": REPETITA,
+    "rigid-tasks": json.dumps(
+        DOCUMENTS["rigid-tasks"] | {"edges": [{"u": "0", "v": "1", "length_km": 5}]}
+    ),
+    "rocm-smi-topo": f'{{"system": {{{ROCM_KEY}: "XGMI"}}}}',
+    "routed-experts": '{"routed_experts": [[[0, 1]]]}',
+    "sglang-recorder": '{"logical_count": [[1, 2]]}',
+    "slurm-topology": "SwitchName=s0 Nodes=gpu[1-4]\n",
+    "sndlib": (
+        "?SNDlib native format\nNODES (\nA ( 1 2 )\nB ( 1 2 )\n)\n"
+        "LINKS (\nL ( A B ) 0 0 0 0 ( )\n)\nDEMANDS (\nD ( A B ) 1 5 UNLIMITED\n)\n"
+    ),
+}
+OPTIONS = {"repetita": {"uniform": 1}}
+
+
+@pytest.mark.parametrize(
+    ("format", "old", "new", "words", "warns"),
+    [
+        ("amd-smi-topo", '"XGMI"', '"XGMI", "owner": 1', "`owner`", False),
+        ("amd-smi-topo", '"XGMI"', '"XGMI", "link_status": "DISABLED"', "`DISABLED`", True),
+        ("astra-sim", "3 1 2", "3 1 2 16", "line 1 not used: `16`", False),
+        ("dt-fm", ', "devices": 1', "", "one is assumed: `a`", True),
+        ("edge-csv", "y,1", "y,n/a", "`cost` (`n/a`)", True),
+        ("edge-csv", "y,1", "y,0", "`cost` (`0`)", True),
+        ("expert-routing", "]]", ']], "owner": 1', "`owner`", False),
+        ("gml", "id 0", 'id 0 status "down"', "Node attributes not used: `status`", False),
+        ("gml", "5e9", "5e9 capacity 1e9", "Second values of edge attributes", True),
+        ("htsim", "Radix_Up 2", "Radix_Up 2\nQueue_Up 9", "`queue_up`", False),
+        ("mapf-paths", '"t": 0', '"t": 0, "duration": 5', "`duration`", False),
+        ("psplib", "REQUESTS", "SETUP TIMES:\n1 2\nREQUESTS", "`SETUP`", True),
+        ("psplib", "1 1 0 5", "1 1 3 5", "release date", True),
+        ("repetita", "bw\ne 0 1 3 10", "bw status\ne 0 1 3 10 down", "`status`", True),
+        ("rigid-tasks", ', "length_km": 5', "", "`length_km` is absent, it is read as 5", False),
+        ("routed-experts", "]]]", ']]], "owner": 1', "`owner`", False),
+        ("sglang-recorder", "]]", ']], "owner": 1', "`owner`", False),
+        ("slurm-topology", "4]", "4] LinkSpeed=100", "`LinkSpeed`", True),
+        ("slurm-topology", "4]", "4] LinkSpeed=1", "`LinkSpeed`", False),
+        ("sndlib", "UNLIMITED\n)", "UNLIMITED\n)\nE ( B A ) 1 5", "line 12", True),
+    ],
+)
+def test_an_unused_entry_or_a_default_is_named(format, old, new, words, warns, imported, caplog):
+    options = OPTIONS.get(format, {})
+    clean = imported(format, SAMPLES[format], **options)
+    assert words not in caplog.text
+    assert "not used" not in caplog.text
+    data = imported(format, SAMPLES[format].replace(old, new, 1), **options)
+    assert plain(data) == plain(clean)
+    assert words in " ".join(data.header)
+    assert (words in caplog.text) == warns
+
+
+@pytest.mark.parametrize(
+    ("format", "old", "new", "code"),
+    [
+        ("htsim", "Radix_Up 2", "Radix_Up 2\nDownlink_speed_Gbps 1", "duplicate-key"),
+        ("psplib", "\n4\n", "\n4\n2\n", "import-count"),
+        ("repetita", "3 10", "3 10 7", "import-syntax"),
+        ("repetita", "weight bw", "weight bw delay", "import-syntax"),
+        ("rocm-smi-topo", '"XGMI"', f'"XGMI", {ROCM_KEY}: "PCIE"', "duplicate-key"),
+    ],
+)
+def test_a_repeated_surplus_or_missing_entry_is_refused(format, old, new, code, imported):
+    options = OPTIONS.get(format, {})
+    imported(format, SAMPLES[format], **options)
+    with pytest.raises(pl.InputError) as caught:
+        imported(format, SAMPLES[format].replace(old, new, 1), **options)
+    assert caught.value.findings[0].code == code
+
+
+def test_repetita_columns_are_found_by_their_headings(imported):
+    swapped = REPETITA.replace("weight bw\ne 0 1 3 10", "bw weight\ne 0 1 10 3")
+    assert imported("repetita", swapped, uniform=1) == imported("repetita", REPETITA, uniform=1)
+
+
+def test_keys_of_htsim_connections_are_named_or_refused(tmp_path, imported, caplog):
+    path = tmp_path / "flows.cm"
+    path.write_text("0->3 id 1 start 0 size 1000 prio 2\n")
+    assert named(imported("htsim", SAMPLES["htsim"], connections=str(path)), caplog, "`prio`")
+    path.write_text("0->3 id 1 start 0 size 1000 size 5\n")
+    with pytest.raises(pl.InputError, match="is not a connection"):
+        imported("htsim", SAMPLES["htsim"], connections=str(path))
+
+
+def test_other_keys_of_reports_and_profiles_are_listed_quietly(tmp_path, imported, caplog):
+    timing = {"alg_bw": 2, "bus_bw": 1, "owner": 1}
+    row = {"size": 8, "count": 1, "type": "float", "in_place": timing}
+    report = json.dumps({"args": ["all_gather_perf"], "results": [row]})
+    assert "Keys not used: `owner`." in imported("nccl-tests", report, rate="9 GB/s").header
+    sizes = {"params_floats": 1, "act_mem_floats": 1, "act_output_floats": 1, "owner": 1}
+    (tmp_path / "layers_sample.json").write_text(json.dumps({"1": {"0": sizes}}))
+    profiles = json.dumps({gpu: {"1": {"1": {"0": [1, 2, 3]}}} for gpu in ("A100-40", "V100-16")})
+    data = imported("sailor", profiles, gpus="A100-40:1", bandwidth="100 Gbit/s")
+    assert "Keys not used: `owner`, `V100-16`." in data.header
+    assert "not used" not in caplog.text
+
+
+def test_the_default_budget_of_gradients_is_named(tmp_path):
+    np.savez(tmp_path / "a.npz", weight=np.eye(20))
+    assert "`rank4` is the budget" in pl.import_("gradients", tmp_path / "a.npz").header[0]
+
+
+def test_assumed_rates_of_pcie_are_named(imported):
+    text = "\tGPU0\tGPU1\nGPU0\t X \tPIX\nGPU1\tPIX\t X \n"
+    assert (
+        "PIX counts 12 GB/s; `pix` sets another rate." in imported("nvidia-smi-topo", text).header
+    )
+    assert "PIX" not in " ".join(imported("nvidia-smi-topo", text, pix="20 GB/s").header)
+
+
+def test_a_repeated_tensor_of_a_safetensors_file_is_refused(tmp_path):
+    entry = '"0_0": {"dtype": "I64", "shape": [2], "data_offsets": [0, 16]}'
+    header = f"{{{entry}, {entry}}}".encode()
+    path = tmp_path / "rank0.safetensors"
+    path.write_bytes(len(header).to_bytes(8, "little") + header + np.ones(2, "<i8").tobytes())
+    with pytest.raises(pl.InputError, match="`0_0` occurs twice"):
+        pl.import_("trtllm-statistics", path)
+
+
 @pytest.mark.parametrize(("format", "values"), (DOCUMENTS | OTHER_DOCUMENTS).items())
 def test_a_repeated_key_is_refused(format, values, imported):
     with pytest.raises(pl.InputError) as caught:
@@ -328,6 +470,18 @@ def test_empty_cells_of_a_frame_are_named():
     frame = pd.DataFrame({"name": ["dig", "wall"], "duration": [2, 3], "demand.crew": [1, None]})
     (note,) = pl.load(PROJECT | {"activities": frame}).origin.notes
     assert "column `demand.crew` (rows `1`, counted from 0, take the default)" in note
+
+
+def test_empty_cells_of_a_traffic_matrix_are_named_off_its_diagonal(tmp_path, caplog):
+    (tmp_path / "a.csv").write_text("GB,x,y\nx,,1\ny,,\n")
+    links = [{"a": "x", "b": "y", "rate": "1 GB/s"}]
+    topology = {"kind": "graph", "nodes": ["x", "y"], "links": links}
+    data = {"problem": "flow_splitting", "topology": topology}
+    pl.load(data | {"workload": {"demands": {"table": {"file": "a.csv"}}}}, folder=tmp_path)
+    assert caplog.messages == ["Empty cells in line 3 of `a.csv` are read as 0."]
+    matrix = {"values": pd.read_csv(tmp_path / "a.csv", index_col=0), "unit": "GB"}
+    (note,) = pl.load(data | {"workload": {"demands": {"matrix": matrix}}}).origin.notes
+    assert note == "Not used: the empty cells of row `y` (read as no demand)."
 
 
 def test_columns_of_a_plan_table_that_are_not_read_are_named(caplog):

@@ -18,8 +18,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, ConfigDict, Field
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -35,20 +36,7 @@ FORMAT = Format(
     signature="planner.formats.entanglement_scheduling.rigid_tasks:signature",
 )
 _FORM = "Write the file as `docs/formats.md` shows under `rigid-tasks`."
-_WORDING = {
-    "missing": "this is missing",
-    "model": "this is not an object",
-    "dict": "this is not an object",
-    "mapping": "this is not an object",
-    "tuple": "this is not a list",
-    "too": "this does not have two entries",
-    "float": "this is not a number",
-    "finite": "this is not a number",
-    "int": "this is not an integer",
-    "string": "this is not text",
-    "bool": "this is neither true nor false",
-}
-"""By the first word of what pydantic calls an error."""
+_DEFAULTS = {"end_node": "true", "length_km": "5", "rate_hz": "one pair per period"}
 
 
 class _Part(BaseModel):
@@ -140,22 +128,12 @@ def _parse(file: Source) -> _Set:
     found = file.json(_FORM, ("instance", *keys), {"busy": 1, "nodes": 1})
     if isinstance(found, dict) and isinstance(found.get("instance"), dict):
         found = found["instance"]
-    try:
-        return _Set.model_validate(found)
-    except ValidationError as error:
-        for each in error.errors():
-            path = ".".join(map(str, each["loc"]))
-            message = _wording(each["type"], each.get("ctx", {}))
-            file.fault("import-syntax", message, _FORM, path=path)
-        file.stop_if_faulty()
-        raise
-
-
-def _wording(kind: str, context: Mapping[str, Any]) -> str:
-    """Return what is wrong in words that know nothing of how the file is read."""
-    if kind in ("greater_than", "greater_than_equal"):
-        return f"this is not above {context['gt']:g}" if "gt" in context else "this is below 1"
-    return _WORDING.get(kind.split("_")[0], "this value has the wrong type or form")
+    tasks = file.record(_Set, found, _FORM)
+    parts = (*tasks.nodes.values(), *tasks.edges, *tasks.tasks)
+    for key, default in _DEFAULTS.items():
+        if any(key in vars(part) and key not in part.model_fields_set for part in parts):
+            note(f"Where `{key}` is absent, it is read as {default}.", is_warning=False)
+    return tasks
 
 
 def _check_hyperperiod(file: Source, tasks: _Set) -> None:

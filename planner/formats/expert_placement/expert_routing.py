@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.formats.accounting import note_unused
+from planner.formats.accounting import note_unused, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_bytes,
@@ -97,12 +97,12 @@ def read(source: Path, options: Options) -> InstanceData:
         if _is_table(Sample(source)):
             kind, array = _table(source, kind, options)
         else:
-            arrays, names = (
-                _arrays(source),
-                tuple(re.findall(r"[^\s,\[\]']+", options.text("array", ""))),
-            )
+            arrays = _arrays(source)
+            names = tuple(re.findall(r"[^\s,\[\]']+", options.text("array", "")))
             kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
             array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
+            read = names or ([kind] if kind in arrays else arrays)
+            note_unused_keys(unknown_keys(arrays, read), is_warning=False)
         return instance_of(source, options, kind, array)
 
 
@@ -131,6 +131,8 @@ def _arrays(path: Path) -> dict[str, NDArray[Any]]:
     if not isinstance(values, dict):
         return {"array": np.asarray(values)}
     if "load_history" in values:
+        read = ("load_history", "logical_expert_load")
+        note_unused_keys(unknown_keys(values, read), is_warning=False)
         return {"loads": np.array([step["logical_expert_load"] for step in values["load_history"]])}
     return {str(name): np.asarray(value) for name, value in values.items()}
 

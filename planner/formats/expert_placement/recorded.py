@@ -54,7 +54,6 @@ def instance_of(
     array: NDArray[Any],
     *,
     current: NDArray[Any] | None = None,
-    note: str = "",
     split: Split = "even",
 ) -> InstanceData:
     """Return the instance whose workload has `array` as its `trace`, `loads` or `transitions`.
@@ -89,7 +88,7 @@ def instance_of(
     }
     if spare or "redundant_experts" in options:
         data["limits"] = {"redundant_experts": spare}
-    comments = {"model": guessed, "workload": note}
+    comments = {"model": guessed}
     if (rule := options.choice("split", get_args(Split), split)) != "even":
         data["split"] = rule
         comments["split"] = _SPLITS

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_bytes,
@@ -67,11 +68,12 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return the instance with the tokens of all responses in their order; raises `InputError`."""
     parts: list[NDArray[Any]] = []
     split: Split = "even"
+    unused: set[str] = set()
     for path in sources(source, "*.json", "*.jsonl"):
         with reading(path, _EXPECTED):
             for line, document in _documents(pasted_text(read_bytes(path))):
                 with reading(path, _EXPECTED, line):
-                    for value in _fields(document):
+                    for value in _fields(document, unused):
                         if isinstance(value, str) and not value.lstrip().startswith(_NPY_IN_BASE64):
                             split = "nearest"
                         parts.append(
@@ -80,10 +82,10 @@ def read(source: Path, options: Options) -> InstanceData:
     with reading(source, _EXPECTED):
         if not parts:
             raise ValueError("no response has `routed_experts`")
-        note = f"Responses with routed experts: {len(parts)}."
-        return of_whole_decoder(
-            instance_of(source, options, "trace", np.concatenate(parts), note=note, split=split)
-        )
+        note_unused_keys(sorted(unused - {"routed_experts"}), is_warning=False)
+        note(f"Responses with routed experts: {len(parts)}.", is_warning=False)
+        data = instance_of(source, options, "trace", np.concatenate(parts), split=split)
+        return of_whole_decoder(data)
 
 
 def _documents(text: str) -> Iterator[tuple[int, Any]]:
@@ -95,13 +97,14 @@ def _documents(text: str) -> Iterator[tuple[int, Any]]:
         yield line, document
 
 
-def _fields(value: Any) -> Iterator[Any]:
-    if isinstance(value, dict):
-        for key, item in value.items():
-            yield from [item] if key.endswith("routed_experts") and item else _fields(item)
-    elif isinstance(value, list):
-        for item in value:
-            yield from _fields(item)
+def _fields(value: Any, unused: set[str]) -> Iterator[Any]:
+    """Yield the routed experts at any depth, and add the keys without any to `unused`."""
+    for key, item in value.items() if isinstance(value, dict) else ():
+        found = [item] if key.endswith("routed_experts") and item else list(_fields(item, unused))
+        unused.update(() if found else [key])
+        yield from found
+    for item in value if isinstance(value, list) else ():
+        yield from _fields(item, unused)
 
 
 def _decoded(value: Any, options: Options, known: tuple[int, ...] | None) -> NDArray[Any]:

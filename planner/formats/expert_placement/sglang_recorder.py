@@ -7,7 +7,6 @@ ids are slots; they are mapped back to experts through the dump's final placemen
 (chunked prefill) count only for `all`; a note says how many were left out.
 """
 
-import logging
 from collections import defaultdict
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from planner.formats.accounting import note, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_values,
@@ -51,16 +51,15 @@ _EXPECTED = "a `stat`, `per_pass` or `per_token` dump of SGLang's recorder"
 _MODES = {"prefill": (1,), "decode": (2, 5)}
 """SGLang's `ForwardMode.EXTEND`; `DECODE` and `TARGET_VERIFY`. Those above 5 vary by release."""
 _MIXED = 3
-
-log = logging.getLogger(__name__)
+_KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
+_RECORD_KEYS = ("records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
 
 
 def signature(sample: Sample) -> Match:
     """Match the recorder's keys, in JSON or in the raw bytes of a PyTorch file."""
     dump = sample.inside("*.pt")
-    keys = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
-    in_archive = dump.members and any(key.encode() in dump.head for key in keys)
-    return Match.of(in_archive or dump.has_keys("|".join(keys)))
+    in_archive = dump.members and any(key.encode() in dump.head for key in _KEYS)
+    return Match.of(in_archive or dump.has_keys("|".join(_KEYS)))
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -68,26 +67,20 @@ def read(source: Path, options: Options) -> InstanceData:
     recording = _Recording(_MODES.get(options.choice("phase", ("all", *_MODES), "all")))
     for path in sources(source, "*.pt"):
         with reading(path, _EXPECTED):
-            recording.add(read_values(path))
+            recording.add(dump := read_values(path))
+            note_unused_keys(unknown_keys(dump, _KEYS + _RECORD_KEYS), is_warning=False)
     with reading(source, _EXPECTED):
         left_out = recording.left_out()
         if recording.modes and not (recording.tokens or recording.passes):
             fix = f"{left_out} Give another phase, or `all`.".strip()
             raise options.refuse("phase", "no token was recorded in this phase", fix)
         kind, array = recording.whole()
-        note = (
-            ""
-            if recording.current is None
-            else "Valid only if no expert moved during the recording."
-        )
+        if (current := recording.current) is not None:
+            note("Valid only if no expert moved during the recording.", is_warning=False)
         if left_out:
-            log.warning(left_out)
-            note += f"\n{left_out}"
-        return of_whole_decoder(
-            instance_of(
-                source, options, kind, array, current=recording.current, note=note, split="nearest"
-            )
-        )
+            note(left_out)
+        data = instance_of(source, options, kind, array, current=current, split="nearest")
+        return of_whole_decoder(data)
 
 
 class _Recording:

@@ -7,7 +7,6 @@ up. Without it the counts are assumed to be of experts. A recording under online
 """
 
 import json
-import logging
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from planner.formats.accounting import note
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_bytes,
@@ -32,6 +32,7 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement import costs
@@ -57,8 +58,6 @@ _EXPECTED = "the folder with the rank*.safetensors of TensorRT-LLM's expert stat
 _TYPES = {"I32": "<i4", "I64": "<i8", "F32": "<f4", "F64": "<f8"}
 _GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option placement=FILE`."
 
-log = logging.getLogger(__name__)
-
 
 def signature(sample: Sample) -> Match:
     """Match a safetensors header whose tensors are named `iteration_layer`."""
@@ -78,29 +77,25 @@ def read(source: Path, options: Options) -> InstanceData:
             raise ValueError("there are no counts, or their lengths differ")
         iterations, layers = np.array(list(counts)).T
         step, rows = np.unique(iterations, return_inverse=True)[1], np.array(list(counts.values()))
-        rows, note = _per_expert(rows, layers, options)
+        rows = _per_expert(rows, layers, options)
         loads = np.zeros((step.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
         loads[step, layers] = rows
-        data = of_whole_decoder(instance_of(source, options, "loads", loads, note=note))
-    if note:
-        log.warning(note)
+        data = of_whole_decoder(instance_of(source, options, "loads", loads))
     if len(set(layers)) - 1 == named_model(options).layers:
         data["model"]["layers"] = len(set(layers))
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
 
 
-def _per_expert(
-    counts: NDArray[Any], layers: IntArray, options: Options
-) -> tuple[NDArray[Any], str]:
-    """Return tokens [n, experts] and a note on how they were read.
+def _per_expert(counts: NDArray[Any], layers: IntArray, options: Options) -> NDArray[Any]:
+    """Return tokens [n, experts], and note how they were read.
 
     `counts` [n, slots or experts] are as recorded, and `layers` [n] are their decoder layers.
     """
     width = counts.shape[1]
     stated = options.choice("counts", ("slots", "experts"), "") if "counts" in options else None
     if stated == "experts":
-        return counts, ""
+        return counts
     if "placement" not in options:
         experts = options.whole(
             "experts", named_model(options).experts or width, least=1, most=MOST
@@ -108,20 +103,19 @@ def _per_expert(
         if stated == "slots" or width > experts:
             message = f"it is needed to map the counts of {width} slots to experts"
             raise options.refuse("placement", message, _GIVE_PLACEMENT)
-        return counts, (
+        note(
             f"Assumed: no load balancer was on, so the {width} counts of a layer are of experts. "
             "Otherwise they are of slots: give its file as the option `placement`."
         )
+        return counts
     path = Path(options.text("placement", ""))
     placement = maps.read_placement(path)
     slots = placement.shape[1]
     experts = int(placement.max()) + 1
     if width != slots:
         if width == experts and stated is None:
-            return (
-                counts,
-                f"The {width} counts of a layer are of experts, not of the {slots} slots.",
-            )
+            note(f"The {width} counts of a layer are of experts, not of the {slots} slots.")
+            return counts
         message = f"it has {slots} slots in a layer, and the recording has {width}"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
     recorded = np.unique(layers).tolist()
@@ -130,8 +124,8 @@ def _per_expert(
         message = f"it lacks layer {missing[0]} of the recording"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
     tokens = costs.by_expert(placement[np.searchsorted(placed, layers)], experts, counts)
-    note = f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`."
-    return tokens.astype(counts.dtype), note
+    note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
+    return tokens.astype(counts.dtype)
 
 
 def _placed_layers(path: Path, rows: int, recorded: list[int], options: Options) -> list[int]:
@@ -153,7 +147,7 @@ def _tensors(raw: bytes) -> Iterator[tuple[tuple[int, int], NDArray[Any]]]:
     start = 8 + int.from_bytes(raw[:8], "little")
     if start > len(raw):
         raise ValueError("the file is truncated or not a safetensors file")
-    header = json.loads(raw[8:start])
+    header = json.loads(raw[8:start], object_pairs_hook=unique_keys)
     header.pop("__metadata__", None)
     for name, entry in header.items():
         key, (begin, end) = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name), entry["data_offsets"]

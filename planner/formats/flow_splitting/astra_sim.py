@@ -7,6 +7,7 @@ example `0 256 400Gbps 0.0005ms 0`.
 
 from pathlib import Path
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
 from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.units import read_rate, read_time
@@ -94,6 +95,7 @@ def _read_head(file: Source, number: int, words: list[str]) -> tuple[int, int, i
         fix = "Begin with the numbers of devices, switches and links, for example `272 16 512`."
         file.stop("import-syntax", "the first line is not three integers", fix, line=number)
     devices, switches, links = numbers
+    note_unused_keys(words[3:], f"Further entries of line {number}", is_warning=False)
     if not 2 <= devices <= 1_000_000 or switches >= devices:
         message = f"a network cannot have {switches} switches among {devices} devices"
         file.stop("import-count", message, "Check the first two numbers.", line=number)

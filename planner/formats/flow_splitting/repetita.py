@@ -9,6 +9,7 @@ Capacities and demands are in one unit, kbit/s as a rule (Gay, Schaus, Vissicchi
 from collections.abc import Sequence
 from pathlib import Path
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.format import Format
 from planner.formats.graphs.demand_network import (
     OPTIONS,
@@ -35,6 +36,7 @@ FORMAT = Format(
 )
 _GRAPH = "Give a `.graph` of REPETITA: `NODES`, `EDGES`, below each a line of column names."
 _DEMANDS = "Give a `.demands` of REPETITA: `DEMANDS` and `label src dest bw`, then the demands."
+_COLUMNS = {"NODES": "label", "EDGES": "label src dest weight bw", "DEMANDS": "label src dest bw"}
 
 
 def signature(sample: Sample) -> Match:
@@ -50,7 +52,7 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     capacity = options.positive("capacity", 1.0) if "capacity" in options else None
     file = Source(source)
-    sections = _sections(file, {"NODES": 1, "EDGES": 5}, _GRAPH)
+    sections = _sections(file, ("NODES", "EDGES"), _GRAPH)
     labels = [words[0] for _, words in sections["NODES"]]
     edges = _amounts(file, sections["EDGES"], len(labels), 4, _GRAPH)
     if not edges:
@@ -60,7 +62,7 @@ def read(source: Path, options: Options) -> InstanceData:
     demands: list[tuple[int, int, float]] = []
     if "uniform" not in options:
         matrix = _matrix(file, options, notes)
-        rows = _sections(matrix, {"DEMANDS": 4}, _DEMANDS)["DEMANDS"]
+        rows = _sections(matrix, ("DEMANDS",), _DEMANDS)["DEMANDS"]
         demands = _amounts(matrix, rows, len(labels), 3, _DEMANDS)
         matrix.stop_if_faulty()
         origin = f"{source.name} with {matrix.name} (REPETITA)"
@@ -95,23 +97,29 @@ def _matrix(file: Source, options: Options, notes: list[str]) -> Source:
 
 
 def _sections(
-    file: Source, widths: dict[str, int], form: str
+    file: Source, names: Sequence[str], form: str
 ) -> dict[str, list[tuple[int, list[str]]]]:
-    """Return the rows (line, words) of each section; `widths` are the words they need at least."""
-    found: dict[str, list[tuple[int, list[str]]]] = {name: [] for name in widths}
+    """Return the rows (line, words) of each section, with the words in the order of `_COLUMNS`."""
+    found: dict[str, list[tuple[int, list[str]]]] = {name: [] for name in names}
     announced: dict[str, tuple[int, int]] = {}
-    section, is_head = "", False
-    for line, text in enumerate(file.text.split("\n"), start=1):
-        words = text.split()
-        if len(words) == 2 and words[0] in widths and (count := whole(words[1])) is not None:
-            section, is_head = words[0], True
+    section, width = "", 0
+    for line, words in enumerate(map(str.split, file.text.split("\n")), start=1):
+        if len(words) == 2 and words[0] in names and (count := whole(words[1])) is not None:
+            section, width = words[0], 0
             announced[section] = line, count
-        elif not words or is_head:
-            is_head = is_head and not words
-        elif not section or len(words) < widths[section]:
-            file.fault("import-syntax", f"unexpected line `{text[:60]}`", form, line=line)
-        else:
-            found[section].append((line, words))
+        elif words and section and not width:
+            # A column with another heading is taken from its usual place.
+            usual = enumerate(_COLUMNS[section].split())
+            places = [words.index(name) if name in words else at for at, name in usual]
+            width = max(len(words), len(places))
+            others = {word for at, word in enumerate(words) if at not in places}
+            note_unused_keys(sorted(others - {"x", "y", "delay"}), "Columns")
+        elif words and section and (len(words) == width or places == [0]):
+            # Only the first word of a node is read, so its coordinates may be missing.
+            found[section].append((line, [words[at] for at in places]))
+        elif words:
+            message = f"the line does not have the columns of `{section or names[0]}`"
+            file.fault("import-syntax", message, form, line=line)
     for name, rows in found.items():
         if name not in announced:
             file.fault("import-syntax", f"there is no `{name}`", form)

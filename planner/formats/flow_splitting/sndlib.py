@@ -27,6 +27,7 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import in_lines
 
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
@@ -128,6 +129,7 @@ def read(source: Path, options: Options) -> InstanceData:
         edges=edges,
         demands=demands,
         is_directed=is_directed,
+        notes=["Coordinates, costs and additional modules are not used."],
     )
     return demand_instance(network, options, capacity=capacity)
 
@@ -161,7 +163,7 @@ def _xml_parts(file: Source) -> _Parts:
 
 def _native_parts(file: Source) -> _Parts:
     parts = _Parts()
-    section = ""
+    section, unread = "", []
     for line, text in enumerate(file.text.split("\n"), start=1):
         row = text.partition("#")[0].strip()
         if (match := _SECTION.fullmatch(row)) is not None:
@@ -181,8 +183,12 @@ def _native_parts(file: Source) -> _Parts:
             else:
                 parts.demands.append((found[1], found[2], found[3], rest[1], rest[0]))
                 parts.is_restricted |= len(rest) > 2 and rest[2] != "UNLIMITED"
-        elif section == "ADMISSIBLE_PATHS":
-            parts.is_restricted = True
+        elif section not in ("META", "ADMISSIBLE_PATHS") and not row.startswith("?"):
+            unread.append(line)
+        else:
+            parts.is_restricted |= section == "ADMISSIBLE_PATHS"
+    if unread:
+        note(f"Not used, as outside `NODES`, `LINKS` and `DEMANDS`: {in_lines(unread)}.")
     file.stop_if_faulty()
     return parts
 

@@ -14,10 +14,10 @@ no edge, unless the GPUs between them are not listed: then the rate is divided b
 hops. `rocm-smi` shows double and quadruple links only with `--showtopo --shownodesbw`.
 """
 
-import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
 from planner.formats.gossip_rates.gpus.tools import format_of_output
@@ -45,8 +45,6 @@ FORMAT = Format(
 )
 
 _Pairs = set[tuple[str, str]]
-
-log = logging.getLogger(__name__)
 
 
 def signature(sample: Sample) -> Match:
@@ -86,31 +84,28 @@ def read(source: Path, options: Options) -> InstanceData:
         else:
             rates[pair] = xgmi * whole / single
             guessed = "xgmi" not in options
-    told = []
     if guessed or (relayed and "xgmi" not in options):
-        told.append(f"An XGMI link counts {XGMI} in one direction; the option `xgmi` sets another.")
-    told += _notes(found, unknown, indirect, relayed)
-    for sentence in told:
-        log.warning(sentence)
-    return machine(source, found.tool, found.names, rates, told, options)
+        note(f"An XGMI link counts {XGMI} in one direction; the option `xgmi` sets another.")
+    if "PCIE" in found.types.values() and "pcie" not in options:
+        note(f"PCIe counts {PCIE}; the option `pcie` sets another rate.", is_warning=False)
+    _note_gaps(found, unknown, indirect, relayed)
+    return machine(source, found.tool, found.names, rates, options)
 
 
-def _notes(found: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> list[str]:
-    """Return sentences on the pairs without a direct link, and on what the output does not say."""
-    told = []
+def _note_gaps(found: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> None:
+    """Name the pairs without a direct link, and what the output does not say."""
     for pairs, what in (
         (unknown, "Links of an unknown type are left out"),
         (indirect, "Pairs that XGMI joins only through other GPUs are left out"),
         (relayed, "Pairs joined through unlisted GPUs get a link's rate divided by their hops"),
     ):
         if pairs:
-            told.append(f"{what}: {_listed(pairs)}.")
+            note(f"{what}: {_listed(pairs)}.")
     if indirect and not found.rates:
-        told.append("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
+        note("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
     has_fabric = len(found.names) > 2 and "XGMI" in found.types.values()
     if has_fabric and not found.weights and not found.rates:
-        told.append("Without the table of weights, every XGMI pair is assumed to be a direct link.")
-    return told
+        note("Without the table of weights, every XGMI pair is assumed to be a direct link.")
 
 
 def _islands(found: "Machine") -> dict[str, str]:

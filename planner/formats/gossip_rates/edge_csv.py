@@ -85,9 +85,9 @@ def read(source: Path, options: Options) -> InstanceData:
         note(similar)
     # Gephi says of each edge whether it has a direction.
     is_directed = not any(cells.get("Type") == "Undirected" for _, _, cells in edges)
-    links, taken = links_of(edges, {}, options, is_directed=is_directed)
+    links = links_of(edges, {}, options, is_directed=is_directed)
     origin = f"{source.name} (edge list)"
-    return network(source.stem, origin, list(names), links, options, notes=taken)
+    return network(source.stem, origin, list(names), links, options)
 
 
 def _is_used(column: str) -> bool:

@@ -17,10 +17,10 @@ The text may be part of a log or an email: NICs, affinities, the legend and othe
 ignored.
 """
 
-import logging
 import re
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gpus.matrices import find_matrices, only_matrix, read_entries
 from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
@@ -81,8 +81,6 @@ _FORM = (
 _FORMS = "The classes are X on the diagonal, NV#, PIX, PXB, PHB, NODE and SYS."
 _NVLINKS = re.compile(r"nv([0-9]{1,3})")
 
-log = logging.getLogger(__name__)
-
 
 def signature(sample: Sample) -> Match:
     """Match a matrix of GPUs with NVIDIA's link classes."""
@@ -101,17 +99,19 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     names, classes = _classes(file)
     most = max((count for kind, count in classes.values() if kind == "nv"), default=0)
-    rates["nv"], told = _nvlink(file.text, most, options)
+    rates["nv"] = _nvlink(file.text, most, options)
+    for kind in sorted({kind for kind, _ in classes.values() if kind not in options} - {"nv"}):
+        note(f"{kind.upper()} counts {RATES[kind]}; `{kind}` sets another rate.", is_warning=False)
     reached = {pair: rates[kind] * count for pair, (kind, count) in classes.items()}
-    return machine(source, "nvidia-smi topo -m", names, reached, told, options)
+    return machine(source, "nvidia-smi topo -m", names, reached, options)
 
 
-def _nvlink(text: str, links: int, options: Options) -> tuple[float, list[str]]:
-    """Return the rate of an NVLink in bytes per second, and what is to be said of it."""
+def _nvlink(text: str, links: int, options: Options) -> float:
+    """Return the rate of an NVLink in bytes per second, and name it if it is assumed."""
     from planner.models.base.quantities import RATE
 
     if "nv" in options or not links:
-        return options.quantity("nv", RATE, "25 GB/s"), []
+        return options.quantity("nv", RATE, "25 GB/s")
     named = [name for name, (form, *_) in MODELS.items() if re.search(rf"\b(?:{form})\b", text)]
     usual = next((name for name in USUAL if links <= MODELS[name][1]), USUAL[-1])
     model = named[0] if named else usual
@@ -124,8 +124,8 @@ def _nvlink(text: str, links: int, options: Options) -> tuple[float, list[str]]:
             if most == links and other != rate
         ]
         told += f", which NV{links} suggests{''.join(others)}. The option `nv` sets another rate"
-        log.warning("%s.", told)
-    return rate * 1e9, [f"{told}."]
+    note(f"{told}.", is_warning=not named)
+    return rate * 1e9
 
 
 def _classes(file: Source) -> tuple[list[str], dict[tuple[str, str], tuple[str, int]]]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gradient_compression.layer_settings import setting
 from planner.formats.options import Options
@@ -52,6 +53,8 @@ def read(source: Path, options: Options) -> dict[str, Any]:
     if odd := [name for name, meant in offered.items() if not meant]:
         option = "choices" if odd[0] in names else "uniform"
         raise options.refuse(option, f"`{odd[0]}` is unknown", "Write `rank4`, `bits8` or `top1%`.")
+    if "uniform" not in options:
+        note(f"The error of `{uniform}` is the budget; `uniform` sets another.", is_warning=False)
     rows, parameters = [], 0
     for layer, gradient in _arrays(source):
         parameters += gradient.size

@@ -7,13 +7,15 @@ nowhere: then lengths are kilometres, rates bits per second and latencies millis
 import contextlib
 import functools
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Literal
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note
+from planner.loading.words import with_values
 from planner.models.base.errors import PicklableError
 from planner.models.base.faults import fix_of
 from planner.models.base.quantities import DURATION, LENGTH, LINK_RATE, Dimension, parse
@@ -165,6 +167,16 @@ def figures(row: Mapping[str, object]) -> dict[Kind, float]:
             speed = figure("rate", f"{row['LinkSpeed']} {unit}bit/s")
             found |= {} if speed is None else {"rate": (0, speed)}
     return {kind: number for kind, (_, number) in found.items()}
+
+
+def note_assumptions(rows: Sequence[Mapping[str, object]]) -> None:
+    """Name the units that are assumed, and the values that count as unknown, such as `n/a` or 0."""
+    for name, unit in assumed(rows).items():
+        note(f"`{name}` of links has no unit and is read in {unit}.", is_warning=False)
+    for name in filter(meaning, dict.fromkeys(name for row in rows for name in row)):
+        given = (row[name] for row in rows if row.get(name) not in ("", None))
+        if unknown := [value for value in given if figure(name, value) is None]:
+            note(f"Read as unknown, so that a default applies: {with_values(name, unknown)}.")
 
 
 def is_in_bytes(text: str) -> bool:

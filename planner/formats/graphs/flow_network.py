@@ -14,15 +14,14 @@ OPTIONS = {
 
 def flow_network(graph: GraphFile, options: Options) -> InstanceData:
     """Return the links with their rates, and uniform demands; loops are left out."""
-    from planner.formats.graphs.figures import assumed, figures
+    from planner.formats.graphs.figures import figures, note_assumptions
     from planner.formats.graphs.node_names import changed, usable_names
     from planner.models.base.quantities import LINK_RATE, SIZE
 
     names = usable_names(graph.labels)
-    notes = [*graph.notes, *changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])]
+    notes = [*changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])]
     edges = [(a, b, first_values(row)) for a, b, row in graph.edges if a != b]
-    units = assumed(row for _, _, row in edges)
-    notes += [f"`{name}` of links has no unit and is read in {units[name]}." for name in units]
+    note_assumptions([row for _, _, row in edges])
     first, second = ("from", "to") if graph.is_directed else ("a", "b")
     links = []
     for a, b, row in edges:

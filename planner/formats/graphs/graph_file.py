@@ -17,8 +17,6 @@ class GraphFile:
     nodes: list[Row]
     edges: list[tuple[int, int, Row]]
     """Numbers of the two nodes, and attributes."""
-    notes: Sequence[str] = ()
-    """Sentences on what was done to the file."""
     is_directed: bool = False
 
 

@@ -1,6 +1,6 @@
 """The instance that a graph file becomes, for each problem that reads graphs."""
 
-from planner.formats.accounting import note_unused_keys
+from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.entanglement_scheduling.quantum.options import OPTIONS as QUANTUM_OPTIONS
 from planner.formats.gossip_rates.gossip.links import OPTIONS as WORKER_OPTIONS
 from planner.formats.graphs.figures import meaning
@@ -32,6 +32,10 @@ OPTIONS = {
 _ALSO_READ = ("source", "target", "id", "key", "LinkSpeed", "LinkSpeedUnits")
 QUBITS = ("comm_qs", "communication_qubits")
 """Node attributes that make a network a quantum network."""
+_READ_OF_NODES = {
+    "gossip_rates": ("Latitude", "Longitude"),
+    "entanglement_scheduling": (*QUBITS, "storage_qs", "storage_qubits", "end_node"),
+}
 
 
 def instance_data(graph: GraphFile, options: Options) -> InstanceData:
@@ -48,6 +52,10 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
                 raise options.refuse(name, f"it does not apply to `{problem}`", fix)
     attributes = (name for _, _, row in graph.edges for name in row if not meaning(name))
     note_unused_keys((name for name in attributes if name not in _ALSO_READ), "Edge attributes")
+    repeated = (name for _, _, row in graph.edges for name in row if row[name][1:])
+    note_unused_keys(filter(meaning, repeated), "Second values of edge attributes")
+    read = ("id", "label", "Label", "name", "Name", *_READ_OF_NODES.get(problem, ()))
+    note_unused_keys(unknown_keys(graph.nodes, read), "Node attributes", is_warning=is_quantum)
     if problem == "flow_splitting":
         return flow_network(graph, options)
     if problem == "entanglement_scheduling":
@@ -66,11 +74,6 @@ def _workers(graph: GraphFile, options: Options) -> InstanceData:
         for place, row in enumerate(graph.nodes)
         if (found := place_of(first_values(row))) is not None
     }
-    links, notes = links_of(
-        [(a, b, first_values(row)) for a, b, row in graph.edges],
-        places,
-        options,
-        is_directed=graph.is_directed,
-    )
-    notes = [*graph.notes, *notes]
-    return network(graph.name, graph.origin, graph.labels, links, options, notes=notes)
+    edges = [(a, b, first_values(row)) for a, b, row in graph.edges]
+    links = links_of(edges, places, options, is_directed=graph.is_directed)
+    return network(graph.name, graph.origin, graph.labels, links, options)

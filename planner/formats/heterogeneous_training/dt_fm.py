@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -54,6 +55,10 @@ def read(source: Path, options: Options) -> InstanceData:
         file.stop("import-syntax", f"{error} is missing", _FORM)
     except (AttributeError, TypeError, ValueError):
         file.stop("import-syntax", "this is not JSON with one row of each matrix per region", _FORM)
+    if unsized := [str(region["name"]) for region in named if "devices" not in region]:
+        note(
+            f"Without `devices`, one is assumed: {choices(unsized)}.", is_warning="regions" in given
+        )
     return InstanceData(
         {
             "problem": "heterogeneous_training",

@@ -9,6 +9,7 @@ from itertools import groupby, product
 from pathlib import Path
 from typing import Any
 
+from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -170,6 +171,9 @@ def read(source: Path, options: Options) -> InstanceData:
             f"{message} this file or one next to it",
             "Give the files of one model; if there is no network fit, give the option `bandwidth`.",
         )
+    read = ("params_floats", "act_mem_floats", "act_output_floats", *widest)
+    unused = [*unknown_keys(sizes, read, levels=2), *(gpu for gpu in profiles if gpu not in read)]
+    note_unused_keys(unused, is_warning=False)
     for cluster in clusters if network is None else ():
         rate = options.quantity("bandwidth", LINK_RATE, "")
         cluster["nics"] = [{"fabric": "eth", "protocol": "tcp", "bandwidth": f"{rate} B/s"}]

@@ -172,7 +172,8 @@ def read(source: Path, options: Options) -> InstanceData:
     executors, cores, comment = _cluster(log, spans)
     data = {"problem": "job_scheduling", "schema_version": 1, "name": source.stem or "spark"}
     data |= {"description": " ".join(facts), "executors": executors, "cores": cores, "jobs": rows}
-    return InstanceData(data, comments={"executors": comment})
+    header = ["Only stages, task times, cores and `spark.task.cpus` are used of the log's keys."]
+    return InstanceData(data, header=header, comments={"executors": comment})
 
 
 def _read(source: Path) -> _Log:

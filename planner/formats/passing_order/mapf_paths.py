@@ -16,7 +16,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-from planner.formats.accounting import note
+from planner.formats.accounting import note, note_unused_keys, unknown_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -178,6 +178,8 @@ def _schedule(file: Source) -> Paths:
                 raise document.error("import-syntax", where, "this is not a valid next step", fix)
             steps.append(("_".join(str(state[k]) for k in "yxz" if k in state), state["t"]))
         paths.append((name, steps))
+    known = ("x", "y", "z", "t")
+    note_unused_keys(unknown_keys(document.data, known, {"schedule": 1}), is_warning=False)
     return paths
 
 

@@ -1,6 +1,5 @@
 """Slurm's topology as groups of nodes. It has no cables or rates, so it gives no fabric."""
 
-import logging
 import re
 from pathlib import Path
 
@@ -45,8 +44,6 @@ FORMAT = Format(
     },
 )
 
-log = logging.getLogger(__name__)
-
 
 def signature(sample: Sample) -> Match:
     """Match a line that defines a switch, a block or a topology."""
@@ -58,7 +55,10 @@ def read(source: Path, options: Options) -> InstanceData:
 
     Raises `InputError` with the first error in the topology, the `sinfo` file or the options.
     """
-    tree = read_tree(Source(source))
+    tree = read_tree(file := Source(source))
+    if speeds := set(re.findall(r'(?im)^[^#\n]*\bLinkSpeed\s*=\s*"?(\w+)', file.text)):
+        # `scontrol` prints `LinkSpeed=1` where none is configured.
+        note("`LinkSpeed` is not used: all switches count alike.", is_warning=speeds != {"1"})
     for name, only in {"workload": "training", "problem": "rank_placement"}.items():
         if options.text(name, only) != only:
             fix = f"Write `{only}`, or import the fabric's `ibnetdiscover` output."
@@ -70,14 +70,14 @@ def read(source: Path, options: Options) -> InstanceData:
     default = 0 if tree.is_blocks else max(dividing, default=0)
     level = options.whole("level", default, least=0, most=len(levels) - 1)
     if not tree.is_blocks and not any(names.keys() <= nodes for nodes in tree.below.values()):
-        log.warning(
+        note(
             "warning: no switch is above all selected nodes, so Slurm may not run one job on them; "
             "check that the file is complete, or select nodes with `hosts` or `sinfo`"
         )
     counts = ", ".join(f"level {at}: {len(groups):,}" for at, groups in enumerate(levels))
     summary = f"{selection} in {counted(len(levels[level]), 'group')} of level {level} ({counts})"
-    log.warning("%s; the option `level` chooses", summary)
-    header = [f"{summary}.", "Slurm's topology has no cables or rates, so it gives no times."]
+    note(chosen := f"{summary}; the option `level` chooses")
+    header = [chosen, "Slurm's topology has no cables or rates, so it gives no times."]
     groups = {
         group: hostlist(names[host] for host in hosts) for group, hosts in levels[level].items()
     }
@@ -118,6 +118,6 @@ def _selected(tree: Tree, options: Options) -> tuple[dict[str, str], str]:
         message = f"the topology lacks the idle nodes {quote(hostlist(absent))}"
         if not free & known:
             raise options.refuse("sinfo", message, "Give both files of the same cluster.")
-        log.warning("warning: %s; they are left out", message)
+        note(f"warning: {message}; they are left out")
     names = {name: name for name in sorted(free & known, key=natural)}
     return names, f"{counted(len(names), 'idle node')} of the partition {quote(partition)}"

@@ -8,6 +8,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.rcpsp.projects import Job, project
@@ -36,6 +37,7 @@ FORMAT = Format(
 )
 _FIX = "Use an unmodified file of PSPLIB or MMLIB."
 _RELATIONS, _REQUESTS, _CAPACITIES = "PRECEDENCE", "REQUESTS", "RESOURCEAVAILABILITIES"
+_PROJECT = "PROJECT"
 
 
 def signature(sample: Sample) -> Match:
@@ -109,6 +111,11 @@ def _sections(file: Source) -> dict[str, list[tuple[int, list[str]]]]:
         if not found.get(head_):
             file.fault("import-syntax", f"there is nothing below a heading `{head_}`", _FIX)
     file.stop_if_faulty()
+    known = (_RELATIONS, _REQUESTS, _CAPACITIES, _PROJECT)
+    note_unused_keys((name for name in found if found[name] and name not in known), "Sections")
+    # The third column is the release date, which is 0 in the published sets.
+    is_late = any(words[2:3] != ["0"] for _, words in found.get(_PROJECT, ()))
+    note("Horizon, release date, due date and tardiness cost are not used.", is_warning=is_late)
     return found
 
 
@@ -176,4 +183,6 @@ def _requests(
 
 def _capacities(file: Source, rows: list[tuple[int, list[str]]]) -> list[int]:
     line, words = rows[0]
+    if rows[1:]:
+        file.fault("import-count", "this is a second line of capacities", _FIX, line=rows[1][0])
     return _numbers(file, line, words, 1) or []

@@ -23,7 +23,7 @@ from planner.loading.data_files.tables import (
 )
 from planner.loading.documents.text import TextError, decode, tidy
 from planner.loading.limits import ARRAY_BYTES, CELL, COLUMNS
-from planner.loading.words import fold, quote, same_word, shorten
+from planner.loading.words import fold, in_lines, quote, same_word, shorten
 from planner.models.base.faults import fault
 from planner.models.base.sidecar import AmbiguousPoints
 
@@ -77,7 +77,7 @@ def read_csv(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[i
     """
     try:
         text = tidy(decode(raw))
-        if (square := _square(text)) is not None:
+        if (square := _square(text, file)) is not None:
             corner, nodes, matrix = square
             ends = _array("from", nodes, range(2, len(nodes) + 2), file)
             return {"matrix": matrix, "from": ends, "corner": np.array([corner])}, ()
@@ -116,7 +116,7 @@ def read_cells(raw: bytes, name: str) -> Sequence[str]:
     return columns[names.index(name if name in names else same_word(name, names))]
 
 
-def _square(text: str) -> tuple[str, list[str], NDArray[Any]] | None:
+def _square(text: str, file: str) -> tuple[str, list[str], NDArray[Any]] | None:
     """Return corner, names and numbers of a table with the same names above and before them.
 
     Cells without a number (`-`, nothing) are 0. Returns `None` for any other table, and raises
@@ -133,6 +133,8 @@ def _square(text: str) -> tuple[str, list[str], NDArray[Any]] | None:
     if any(len(row.cells) < width or any(row.cells[width:]) for row in (header, *rows)):
         return None
     write_points(rows, range(1, width), separator)
+    if lines := [line for at, (line, x) in enumerate(rows, 1) if "" in x[1:at] + x[at + 1 : width]]:
+        log.warning("Empty cells in %s of %s are read as 0.", in_lines(lines), quote(file))
     for row in rows:
         for at in range(1, width):
             if row.cells[at] in _NOTHING:

@@ -106,7 +106,7 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
         labels = list(map(str, values["index"]))
         is_reordered = labels != reading.nodes and set(labels) == set(reading.nodes)
         is_labelled = is_reordered or _has_labels(values)
-        return {"pairs": _pairs(values)} if is_labelled else {"matrix": given}
+        return {"pairs": _pairs(values, reading)} if is_labelled else {"matrix": given}
     if given is not data:
         return data
     if isinstance(values, list):
@@ -134,12 +134,14 @@ def _has_labels(table: dict[str, Any]) -> bool:
     return any(table[axis] != list(range(len(table[axis]))) for axis in ("index", "columns"))
 
 
-def _pairs(table: dict[str, Any]) -> list[dict[str, Any]]:
+def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
     """Return the cells of a labelled matrix that hold a demand; the diagonal holds none."""
     pairs = []
     targets = list(map(node_name, table["columns"]))
     for source, row in zip(map(node_name, table["index"]), table["data"], strict=True):
         for target, cell in zip(targets, row, strict=True):
+            if cell is None and source != target:
+                reading.unused[f"the empty cells of row `{source}` (read as no demand)"] = None
             is_zero = cell is None or str(cell).partition(" ")[0] in ("0", "0.0")
             if source != target and not is_zero:
                 dimension = dimension_of(cell) if isinstance(cell, str) else SIZE

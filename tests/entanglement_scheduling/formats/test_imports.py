@@ -70,14 +70,15 @@ def test_task_set_with_other_names(task_file):
 @pytest.mark.parametrize(
     ("changes", "path", "message"),
     [
-        ({"tasks": [None]}, "tasks.0", "this is not an object"),
-        ({"nodes": {"0": []}}, "nodes.0", "this is not an object"),
-        ({"slot_s": 0}, "slot_s", "this is not above 0"),
-        ({"slot_s": "short"}, "slot_s", "this is not a number"),
+        ({"tasks": [None]}, "tasks[0]", "this is not an object"),
+        ({"nodes": {"0": []}}, 'nodes["0"]', "this is not an object"),
+        ({"slot_s": 0}, "slot_s", "`0` should be greater than 0"),
+        ({"slot_s": "short"}, "slot_s",
+         "`short` should be a valid number, unable to parse string as a number"),
         ({"hyperperiod_slots": 24}, "hyperperiod_slots",
          "24 slots, but the periods repeat after 16"),
-        ({"tasks": [{**TASK_SET["tasks"][0], "period_slots": 0}]}, "tasks.0.period_slots",
-         "this is below 1"),
+        ({"tasks": [{**TASK_SET["tasks"][0], "period_slots": 0}]}, "tasks[0].period_slots",
+         "`0` should be greater than or equal to 1"),
     ],
 )  # fmt: skip
 def test_task_set_with_faults(task_file, changes, path, message):

@@ -222,7 +222,7 @@ def test_everything_that_htsim_reads(read):
         (("Radix_Down 4\nRadix_Up", "Radix_Down x\nRadix_Up"), "not a name and an integer"),
         (("Oversubscribed 1", "Colour 1"), "`Colour` is not a known setting"),
         (("Radix_Down 4\nRadix_Up 4", "Radix_Up 4"), "tier 0: down"),
-        (("Tier 1\n", ""), "tiers [0]"),
+        (("Tier 1\n", ""), "line 6 has `Radix_Down` too"),
     ],
 )
 def test_topologies_that_do_not_fit_are_refused(read, change, part):

@@ -72,7 +72,7 @@ def test_the_slower_direction_counts(read):
         {"a": "x", "b": "y", "bandwidth": "1 Gbit/s", "latency": "2 ms"},
         {"a": "y", "b": "z", "bandwidth": "5 Gbit/s", "latency": "1 ms"},
     ]
-    assert "slower" in data.comments["topology"]
+    assert "slower" in " ".join(data.header)
     edges = "".join(f"edge [ source {a} target {b} capacity {c}e9 ]" for a, b, c in ("014", "103"))
     nodes = "node [ id 0 ] node [ id 1 ]"
     directed = read("gml", f"graph [ directed 1 {nodes} {edges} ]")["topology"]["edges"]
@@ -131,11 +131,11 @@ def test_what_is_assumed_is_told(read, caplog):
     text = json.dumps({"nodes": nodes, "links": links})
     data = read("topohub", text, problem="gossip_rates")
     assert [edge.get("cost") for edge in data["topology"]["edges"]] == [2.5, None]
-    assert "`bandwidth` of links has no unit and is read in bit/s" in data.comments["topology"]
+    assert "`bandwidth` of links has no unit and is read in bit/s" in " ".join(data.header)
     assert "weight of a link is used as the cost" in caplog.text
     data = read("topohub", text, problem="gossip_rates", costs="time", message_size="1 GB")
     assert [edge["cost"] for edge in data["topology"]["edges"]] == [1000, 2000]
-    assert "costs in the file are ignored" in data.comments["topology"]
+    assert "costs in the file are ignored" in " ".join(data.header)
 
 
 def test_faults_of_attributes_have_a_place(read):

@@ -141,7 +141,7 @@ def test_measured_figures_that_no_cost_counts_are_told(read, caplog):
     assert data["topology"]["edges"][0]["latency"] == "3 ms"
     later = pl.load(dict(data) | {"message_size": "1 Gbit"})
     assert later.view.duration.tolist() == pytest.approx([0.103, 1.001])
-    for told in (data.comments["topology"], caplog.text):
+    for told in (" ".join(data.header), caplog.text):
         assert "does not count the bandwidths and latencies" in told
         assert "`costs=time` and `message_size`" in told
 

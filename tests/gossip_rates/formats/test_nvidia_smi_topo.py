@@ -74,9 +74,8 @@ def test_nvlinks_have_the_rate_of_their_generation(read, caplog, links, before, 
     """NVIDIA's figures: 450 GB/s a direction for H100, 900 for B200; the file says what it took."""
     data = read(before + MACHINE.replace("NV12", f"NV{links}"), message_size="1 GB")
     assert rates(data)["GPU0", "GPU1"] == links * rate
-    assert (
-        f"An NVLink counts {rate:g} GB/s in one direction, as on {model}"
-        in data.comments["topology"]
+    assert f"An NVLink counts {rate:g} GB/s in one direction, as on {model}" in " ".join(
+        data.header
     )
     assert ("The option `nv`" in caplog.text) == (not before)
     assert ("B200 has 50" in caplog.text) == (links == 18 and not before)

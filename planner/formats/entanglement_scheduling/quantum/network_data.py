@@ -45,7 +45,7 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
         "hardware": {"capabilities": [capability]},
         "workload": random_workload(options, "100 Hz", 0.98),
     }
-    notes = (*graph.notes, *changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges]))
+    notes = changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])
     return InstanceData(values, header=notes, comments=_COMMENTS)
 
 

@@ -6,7 +6,7 @@ Distances are in metres, attenuation in dB/m, delays in picoseconds and coherenc
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from planner.formats.source import Source
 
@@ -16,13 +16,6 @@ Attenuation = Annotated[float, Field(ge=0)]
 Memories = Annotated[int, Field(ge=0, le=10_000)]
 
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
-_MESSAGES = {
-    "missing": "this is missing",
-    "model_type": "this is not an object",
-    "dict_type": "this is not an object",
-    "tuple_type": "this is not a list",
-}
-"""Replacements for the messages of pydantic that name Python types."""
 
 
 class _Part(BaseModel):
@@ -157,14 +150,4 @@ def parse(file: Source) -> TopologyFile:
     values = file.json(_FIX, ("topology", *keys), {"templates": 1})
     if isinstance(values, dict) and "nodes" not in values:
         values = values.get("topology", values)
-    try:
-        return TopologyFile.model_validate(values)
-    except ValidationError as error:
-        for each in error.errors():
-            steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in each["loc"])
-            message = _MESSAGES.get(each["type"]) or each["msg"].replace(
-                "Input", f"`{str(each['input'])[:60]}`", 1
-            )
-            file.fault("import-syntax", message, _FIX, path="".join(steps).lstrip("."))
-        file.stop_if_faulty()
-        raise
+    return file.record(TopologyFile, values, _FIX)

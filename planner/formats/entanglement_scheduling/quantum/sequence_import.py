@@ -158,6 +158,10 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
     if undefined := sorted(named - topology.templates.keys()):
         yield f"Templates that the file does not define get the defaults: {', '.join(undefined)}."
     templates = [topology.template(router.template) for router in routers]
+    yield (
+        "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
+        "detector `efficiency` 0.9, `success_rate` 0.5, `swapping_success_prob` 1."
+    )
     if any("fidelity" not in each.memory.model_fields_set for each in templates):
         yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."
     if all(each.memory.coherence_time <= 0 for each in templates):

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.source import Source, whole
 
 MOST_CONNECTIONS = 200_000
@@ -108,6 +109,8 @@ def read_connections(file: Source, hosts: int) -> Matrix:
         fix = f"Between 1 and {MOST_CONNECTIONS} can be imported."
         file.fault("import-unsupported", message, fix)
     file.stop_if_faulty()
+    known = ("id", "size", "trigger", *_FIRES)
+    note_unused_keys(key for row in rows for key in row.values if key not in known)
     rounds = _rounds(file, rows, triggers)
     connections = [
         Connection(row.source, row.target, row.values["size"], after)
@@ -138,7 +141,7 @@ def _read_line(file: Source, number: int, words: list[str], hosts: int) -> _Line
 
 
 def _values(words: list[str]) -> dict[str, str] | None:
-    """Return the values of a connection by name, `None` where one is missing or no number.
+    """Return the values of a connection by name, `None` if one is missing, repeated or no number.
 
     `msg` (a message of a connection that is used again) may stand alone, `addon` always does.
     """
@@ -150,7 +153,7 @@ def _values(words: list[str]) -> dict[str, str] | None:
         is_number = is_number or (name == "start" and _START.fullmatch(value) is not None)
         if name == "addon" or (name == "msg" and not is_number):
             place += 1
-        elif is_number:
+        elif is_number and name not in found:
             found[name] = value
             place += 2
         else:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.source import Source, whole
 
@@ -106,6 +107,7 @@ def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
     head: dict[str, int] = {}
     tiers: dict[int, dict[str, int]] = {}
     values = head
+    first_line: dict[tuple[int, str], int] = {}
     for number, words in file.lines():
         key, value = words[0].lower(), whole(words[1]) if len(words) == 2 else None
         if value is None:
@@ -113,6 +115,9 @@ def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
             file.fault("import-syntax", message, _FORM, line=number)
         elif key == "tier":
             values = tiers.setdefault(value, {"bundle": 1, "latency": 0, "switch_latency": 0})
+        elif (first := first_line.setdefault((id(values), key), number)) != number:
+            fix = "Keep one of the two, or add the missing `Tier` line."
+            file.fault("duplicate-key", f"line {first} has `{words[0]}` too", fix, line=number)
         elif key in _KEYS and values is not head:
             values[_KEYS[key]] = value
         elif key in ("nodes", "tiers", "podsize") and values is head:
@@ -120,6 +125,8 @@ def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
         elif key not in _UNUSED:
             file.fault("import-syntax", f"`{words[0]}` is not a known setting", _FORM, line=number)
     file.stop_if_faulty()
+    note_unused_keys((key for _, key in first_line if key in _UNUSED), is_warning=False)
+    note("An absent `Bundle` is read as 1, and an absent latency as 0.", is_warning=False)
     if sorted(tiers) != list(range(head.get("tiers", 0))) or len(tiers) not in (2, 3):
         message = f"there are values for the tiers {sorted(tiers)}"
         fix = "Give `Tiers 2` or `Tiers 3`, and values for each of them, counted from 0."

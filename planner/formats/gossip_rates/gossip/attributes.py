@@ -5,7 +5,14 @@ from dataclasses import replace
 
 from planner.formats.accounting import note
 from planner.formats.gossip_rates.gossip.links import Link, great_circle
-from planner.formats.graphs.figures import LEAST, MOST, assumed, figures, writes_bytes
+from planner.formats.graphs.figures import (
+    LEAST,
+    MOST,
+    assumed,
+    figures,
+    note_assumptions,
+    writes_bytes,
+)
 from planner.formats.options import Options
 from planner.models.base.quantities import LINK_RATE, RATE
 
@@ -30,8 +37,8 @@ def links_of(
     options: Options,
     *,
     is_directed: bool = False,
-) -> tuple[list[Link], list[str]]:
-    """Return links with what their attributes say, and sentences on what was taken for granted.
+) -> list[Link]:
+    """Return links with what their attributes say, and note what was taken for granted.
 
     Lengths follow from `places` (latitude and longitude of nodes) where attributes say none. Where
     edges are directed, the slower of both directions counts. Raises `FigureError` for what no link
@@ -56,19 +63,15 @@ def links_of(
                 cost=cost,
             )
         )
-    units = assumed(row for _, _, row in edges)
-    notes = [
-        f"`{name}` of links has no unit and is read in {unit}." for name, unit in units.items()
-    ]
+    note_assumptions([row for _, _, row in edges])
     for doubt in _doubtful_rates(edges):
         note(doubt)
     if is_directed:
-        links, is_uneven = _both_ways(links)
-        notes += ["The slower direction of a link counts."] if is_uneven else []
+        links = _both_ways(links)
     if is_weighted and options.text("costs", "unit") == "unit":
         # A weight may as well say how strong a link is.
         note("The weight of a link is used as the cost of an exchange.")
-    return links, notes
+    return links
 
 
 def _doubtful_rates(edges: Sequence[Edge]) -> Iterator[str]:
@@ -82,22 +85,21 @@ def _doubtful_rates(edges: Sequence[Edge]) -> Iterator[str]:
             )
 
 
-def _both_ways(links: Sequence[Link]) -> tuple[list[Link], bool]:
-    """Return one link for each pair of opposite ones, and whether the two of a pair differ."""
+def _both_ways(links: Sequence[Link]) -> list[Link]:
+    """Return one link for each pair of opposite ones."""
     found: list[Link] = []
     single: dict[tuple[int, int], list[int]] = {}
-    is_uneven = False
     for link in links:
         if back := single.get((link.b, link.a)):
             place = back.pop(0)
             other = found[place]
             if replace(link, a=other.a, b=other.b) != other:
-                is_uneven = True
+                note("The slower direction of a link counts.", is_warning=False)
                 found[place] = _slower(other, link)
         else:
             single.setdefault((link.a, link.b), []).append(len(found))
             found.append(link)
-    return found, is_uneven
+    return found
 
 
 def _slower(one: Link, other: Link) -> Link:

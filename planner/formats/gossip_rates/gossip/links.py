@@ -1,10 +1,10 @@
 """From links with a length and a rate to an instance of gossip rates."""
 
-import logging
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from planner.formats.accounting import note
 from planner.formats.graphs.node_names import changed, usable_names
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
@@ -35,8 +35,6 @@ DIGITS = 12
 EARTH = 6371.0
 """Mean radius in km."""
 
-log = logging.getLogger(__name__)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
@@ -56,18 +54,12 @@ class Link:
 
 
 def network(
-    name: str,
-    origin: str,
-    labels: Sequence[object],
-    links: Sequence[Link],
-    options: Options,
-    *,
-    notes: Sequence[str] = (),
+    name: str, origin: str, labels: Sequence[object], links: Sequence[Link], options: Options
 ) -> InstanceData:
-    """Return the data of an instance with these links; `notes` stand above them.
+    """Return the data of an instance with these links.
 
     Edges keep the rates and latencies that were measured, also where no cost follows from them: a
-    comment and a warning in the log then name the options that make them count.
+    note then names the options that make them count.
 
     Raises `InputError` (`option-value`, `import-unsupported`) for options that cannot be used,
     costs that need lengths or rates which the file does not give, and a network without links.
@@ -98,17 +90,12 @@ def network(
         values["message_size"] = options.text("message_size", "")
     if objective != "fewest_messages":
         values["objective"] = objective
-    comments = [_COMMENTS[costs], *notes]
     if "costs" not in options and (unused := _unused(links, rate, objective)) is not None:
-        log.warning(unused)
-        comments.append(unused)
+        note(unused)
     if costs != "unit" and any(link.cost is not None for link in links):
-        comments.append("The costs in the file are ignored; `costs=unit` uses them.")
-    return InstanceData(
-        values,
-        header=changed(labels, names, ends),
-        comments={"topology": "\n".join(comments)},
-    )
+        note("The costs in the file are ignored; `costs=unit` uses them.", is_warning=False)
+    comments = {"topology": _COMMENTS[costs]}
+    return InstanceData(values, header=changed(labels, names, ends), comments=comments)
 
 
 _COMMENTS = {

@@ -16,6 +16,7 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note, note_unused_keys, unknown_keys
 from planner.formats.gossip_rates.gpus.matrices import find_matrices, only_matrix, read_entries
 from planner.formats.gossip_rates.gpus.tools import ROCM_LINK, refuse_known
 from planner.formats.source import Source, whole
@@ -27,6 +28,8 @@ _RATES = re.compile(r"([0-9]{1,9})-([0-9]{1,9})")
 _ROCM = re.compile(rf'"{ROCM_LINK}"\s*:\s*"(\w+)"')
 _ROCM_WEIGHT = re.compile(r'Weight between DRM devices (\d{1,6}) and (\d{1,6})"\s*:\s*"?(\d+)')
 _COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
+_KEYS = ("gpu", "bdf", "links", "bandwidth")
+_BY_GPU = dict.fromkeys(("link_type", "numa_bandwidth", "weight"), 1)
 _LINK_WEIGHT = 15
 """Per XGMI link. Partitions of an MI300 have 13 within a socket and 41 across one link."""
 
@@ -76,14 +79,20 @@ def read_machine(source: Source) -> Machine:
     if pairs := _ROCM.findall(source.text):
         numbers = sorted({int(number) for a, b, _ in pairs for number in (a, b)})
         types = {(f"GPU{int(a)}", f"GPU{int(b)}"): kind for a, b, kind in pairs}
+        weights = _ROCM_WEIGHT.findall(source.text)
+        if any(len({x[:2] for x in found}) < len(set(found)) for found in (pairs, weights)):
+            source.stop("duplicate-key", "a pair of GPUs has two link types or weights", _GIVE)
+        note("Only the link types and weights are used of the file's keys.", is_warning=False)
         machine = Machine([f"GPU{number}" for number in numbers], _ROCM_TOOL, types)
-        for a, b, weight in _ROCM_WEIGHT.findall(source.text):
+        for a, b, weight in weights:
             machine.set_weight(f"GPU{int(a)}", f"GPU{int(b)}", weight)
         return machine
     if "link_type_gpu_" in source.text:
         rows = source.table({}, needed=("gpu",), is_used=_COLUMN.match).records()
         return _from_records(source, [_unflatten(cells) for _, cells in rows])
     if '"link_type"' in source.text:
+        if re.search(r'"link_status"\s*:\s*"DISABLED"', source.text):
+            note("`link_status` is not used: links that are `DISABLED` count like the others.")
         return _from_records(source, _json(source))
     return _from_matrices(source)
 
@@ -121,7 +130,7 @@ def _json(source: Source) -> Any:
 def _unflatten(cells: Mapping[str, str]) -> dict[str, Any]:
     """Return a line of CSV in the form of the JSON before ROCm 6.2."""
     record: dict[str, Any] = {"gpu": cells["gpu"], "bdf": cells.get("bdf")}
-    for key in ("link_type", "numa_bandwidth", "weight"):
+    for key in _BY_GPU:
         start = f"{key}_"
         record[key] = {k.removeprefix(start): v for k, v in cells.items() if k.startswith(start)}
     return record
@@ -131,6 +140,7 @@ def _from_records(source: Source, records: Any) -> Machine:
     """Return the machine that a list with an entry per GPU describes."""
     if isinstance(records, Mapping):
         records = next((each for each in records.values() if isinstance(each, list)), records)
+    note_unused_keys(unknown_keys(records, _KEYS, _BY_GPU), is_warning=False)
     try:
         names = {int(one["gpu"]): str(one.get("bdf") or f"GPU{one['gpu']}") for one in records}
         machine = Machine(list(names.values()), _AMD_TOOL)

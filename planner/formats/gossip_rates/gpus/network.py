@@ -1,7 +1,7 @@
 """From the rates between the GPUs of a machine to a network of workers."""
 
 import itertools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from planner.formats.gossip_rates.gossip.links import OPTIONS as OF_LINKS
@@ -20,13 +20,12 @@ def machine(
     tool: str,
     names: Sequence[str],
     rates: Mapping[tuple[str, str], float],
-    told: Iterable[str],
     options: Options,
 ) -> InstanceData:
     """Return an instance with a worker per GPU and an edge where a rate is known.
 
     `rates` are in bytes per second, by the names of two GPUs; of both directions the slower counts.
-    The sentences of `told` become comments. Raises `InputError` (`option-value`).
+    Raises `InputError` (`option-value`).
     """
     from planner.formats.gossip_rates.gossip.links import Link, network
     from planner.models.base.quantities import DURATION, RATE
@@ -40,6 +39,4 @@ def machine(
         found = [rates[pair] for pair in ((one, other), (other, one)) if pair in rates]
         if found:
             links.append(Link(a=a, b=b, bandwidth=min(found), latency=latency, dimension=RATE))
-    data = network(source.stem, f"{source.name} ({tool})", names, links, options)
-    data.comments["topology"] = "\n".join([data.comments["topology"], *told])
-    return data
+    return network(source.stem, f"{source.name} ({tool})", names, links, options)

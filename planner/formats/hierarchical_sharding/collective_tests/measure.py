@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.hierarchical_sharding.collective_tests.rows import Row, Timing
 from planner.formats.hierarchical_sharding.collective_tests.table import (
     OPERATIONS,
@@ -22,6 +23,7 @@ from planner.models.hierarchical_sharding.machine import STAND_INS
 
 CLEAR = 1e9
 """Below this rate two printed decimals are too few, and busbw is taken from size and time."""
+_ROW_KEYS = ("size", "count", "type", "redop", "root", "alg_bw", "bus_bw", "nwrong")
 _SHOWN = 8
 """Lines that a sentence names."""
 Location = tuple[str, int]
@@ -85,7 +87,9 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
 def _read(source: Source) -> list[Test]:
     tests = read_report(source.text)
     if tests:
-        source.json("Give the report as it was written.", keys=None)  # Refuses repeated keys.
+        report = source.json("Give the report as it was written.", keys=None)
+        known = ("args", "results", "in_place", "out_of_place", *_ROW_KEYS)
+        note_unused_keys(unknown_keys(report, known), is_warning=False)
     tests = read_tests(source.text) if tests is None else tests
     if not tests:
         fix = "Give the output of all_gather_perf or a similar test, including its table."

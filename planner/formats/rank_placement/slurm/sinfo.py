@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.options import Options
 from planner.formats.rank_placement.slurm.switches import COMMAND, COPY_AGAIN, host_names
 from planner.formats.source import Source
@@ -66,6 +67,8 @@ def _rows(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
             if missing := sorted(_NEEDED - set(columns)):
                 fix = "Run `sinfo` without `-s`, `-o` and `SINFO_FORMAT`."
                 source.stop("import-syntax", f"there is no column {missing[0]}", fix, line=line)
+            unused = sorted(set(columns) - _NEEDED - {"AVAIL", "NODES"})
+            note_unused_keys(unused, "Columns of `sinfo`", is_warning=False)
             continue
         columns = columns or (_NODE_COLUMNS if len(words) == 4 else _DEFAULT_COLUMNS)
         if words[-2:] == ["0", "n/a"]:  # A partition without nodes.
