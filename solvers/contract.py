@@ -101,10 +101,14 @@ class Contender:
     method: str = "auto"
     changes: Mapping[str, Any] = field(default_factory=dict)
     """Values by path; the row is the result for the instance with these changes."""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """Options of the method; they override the user's."""
     is_relaxation: bool = False
     """Whether the changed instance allows the plans of all rows, so its bound holds for them."""
     is_default: bool = False
     """Whether it is run if no methods are named. If none is, all methods are run instead."""
+    follows: str | None = None
+    """The row after which it stands if no methods are named."""
     time_limit: float | None = None
     """Seconds, unless the user gives a limit."""
 

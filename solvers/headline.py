@@ -44,6 +44,8 @@ class Baseline:
     options: Mapping[str, Any] = field(default_factory=dict)
     plan: Callable[[], Plan | None] | None = None
     """Makes the plan in place of the method, which would also spend time on a bound."""
+    value: float | None = None
+    """Its objective, where the hook knows it already."""
     exempt: Sequence[str] = ()
     """Codes of violations that do not keep people from running it."""
 
@@ -68,6 +70,8 @@ class Headline:
     """What to say of a baseline by the code of its violation: `does not fit in memory`."""
     remark: str = ""
     """A second sentence."""
+    refined: Callable[[], "Headline"] | None = None
+    """Returns parts that depend on a baseline; it shares the baselines' time limit."""
 
 
 def joined(words: Sequence[str]) -> str:

@@ -162,7 +162,8 @@ def compare(
     methods
         Names of methods; if not given, every method of the problem that supports the instance.
         `flow_splitting` also has the rows `pinned` and `adaptive`; with forwarding tables or a
-        training job they are the default, next to `tables` and `ecmp`.
+        training job they are the default, next to `tables` and `ecmp`. The row `ecmp_tuned`, with
+        tuned queue pairs, follows `ecmp`.
     time_limit, gap, workers, budget, seed, progress, overrides
         As in `solve`, for each method.
     options
@@ -230,7 +231,7 @@ def _with_baselines(
     for name, result in results.items():
         alike = _alike(result, results).keys() - {name}
         others = {other: row for other, row in baselines.items() if other in alike}
-        listed = {**result.baselines, **others}
+        listed = {**others, **result.baselines}  # Two rows of one method each keep their own mean.
         found[name] = result.model_copy(update={"baselines": listed}).sealed()
     return found
 
@@ -263,7 +264,9 @@ def _lineup(problem: Problem, instance: Instance, methods: Sequence[str] | None)
     offered: dict[str, Contender] = {each.name: each for each in hook(instance)} if hook else {}
     if methods is None:
         defaults = [name for name, each in offered.items() if each.is_default]
-        methods = defaults or _able(problem, instance)
+        methods = []
+        for name in defaults or _able(problem, instance):
+            methods += [name, *(each.name for each in offered.values() if each.follows == name)]
     if not any(name in offered and offered[name].changes for name in methods):
         offered = {}
     return [
@@ -288,6 +291,7 @@ def _run(
     try:
         method, _ = choose_method(problem, instance, contender.method)
         own = {key: value for key, value in asked.options.items() if key in method.options}
+        own |= contender.options
         results[name] = solve_loaded(instance, contender.method, replace(asked, options=own))
     except (CapabilityError, BackendError) as error:
         messages[name] = str(error)

@@ -128,7 +128,7 @@ def _hashed(links: _Links) -> FloatArray | None:
     if (routes := links.routes) is not None:
         return routes.loads(moves.draw(routes, np.random.default_rng(0)))
     fabric, flows = links.setting.fabric, listed(links.step)
-    parts = ecmp.draw_plan(ecmp.hash_of(fabric, flows, 1), np.random.default_rng(0))
+    parts = ecmp.draw_plan(ecmp.hash_of(fabric, links.step), np.random.default_rng(0))
     ends = flows.source[parts.flow], flows.target[parts.flow]
     assert parts.up_lane is not None
     assert parts.down_lane is not None

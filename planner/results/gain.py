@@ -36,6 +36,8 @@ class Reached:
 
 def reached(instance: Instance, baseline: Baseline) -> Reached | None:
     """Run a baseline in this process and evaluate its plan; `None` where it has no plan."""
+    if baseline.value is not None:
+        return Reached(baseline.value, None)
     problem = get(instance.problem)
     methods = {each.name: each for each in problem.solver_room().METHODS}
     method = None if baseline.method is None else methods[baseline.method]
@@ -59,7 +61,7 @@ def reached(instance: Instance, baseline: Baseline) -> Reached | None:
 
 
 @contextmanager
-def _within(seconds: float | None) -> Iterator[None]:
+def within(seconds: float | None) -> Iterator[None]:
     """Raise `TimeoutError` in the block after so many processor seconds.
 
     A `Run` would not do: a baseline that it stops returns a worse plan, and many never poll it.
@@ -87,24 +89,18 @@ def gain_words(
     objective: Objective,
     method: str,
     text_of: Callable[[float], str],
-    seconds: float | None = None,
 ) -> str:
     """Return what follows the objective: `, 1.4x faster than ZeRO-3 (2 s); DDP does not fit`.
 
-    `method` made the plan, and `text_of` writes a value of the objective. The baselines are given
-    up after `seconds` of processor time.
+    `method` made the plan, and `text_of` writes a value of the objective.
     """
     own = objective.value if parts.compared is None else parts.compared
     assert own is not None
     failed = ""
     feasible: dict[str, float] = {}
     others = [baseline for baseline in parts.baselines if baseline.method != method]
-    try:
-        with _within(seconds):
-            outcomes = [reached(instance, baseline) for baseline in others]
-    except TimeoutError:
-        return "; the time limit left no time to compare with baselines (`planner explain` does)"
-    for baseline, found in zip(others, outcomes, strict=True):
+    for baseline in others:
+        found = reached(instance, baseline)
         if found is None:
             continue
         if found.violation is None and found.value is not None:

@@ -12,7 +12,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.results import shown
-from planner.results.gain import gain_words
+from planner.results.gain import gain_words, within
 from planner.results.instance import known_instance
 from planner.results.result import Result
 from planner.results.reworded import present_reason, present_wording
@@ -66,7 +66,12 @@ def _worded(result: Result, seconds: float | None) -> str:
             result.problem, objective.name
         )
         return f"The plan of `{result.method}` has {label} {value}."
-    gain = gain_words(instance, parts, objective, result.method, text_of, seconds)
+    try:
+        with within(seconds):
+            parts = parts.refined() if parts.refined else parts
+            gain = gain_words(instance, parts, objective, result.method, text_of)
+    except TimeoutError:
+        gain = "; the time limit left no time to compare with baselines (`planner explain` does)"
     return (
         f"{parts.decision}: {parts.outcome.replace('{}', value, 1)}{gain}. {parts.remark}".strip()
     )

@@ -2,14 +2,17 @@
 
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.contract import Contender
+from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tune_queue_pairs
 
 PINNING_SECONDS = 20.0
 """Pinning flows is NP-hard, and a comparison should not wait for the last percent of a proof."""
+FREE = {"workload.splitting": "free", "workload.routes": "per_flow", "limits": {}}
 
 
 def contenders(instance: FlowSplitting) -> list[Contender]:
     """Return static, hashed, pinned and adaptive routing, the last two whatever `splitting` is."""
     has_tables = instance.topology.forwarding is not None
+    fabric = instance.view.fabric
     is_default = has_tables or instance.workload.training is not None
     return [
         Contender(
@@ -24,18 +27,42 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
             meaning="switches choose among the shortest paths without regard to load",
             is_default=is_default,
         ),
+        *_tuned_ecmp(instance),
         Contender(
             name="pinned",
-            changes={"workload.splitting": "whole", "limits": {}},
+            changes=FREE | {"workload.splitting": "whole"},
             meaning="each flow whole on one planned path; needs control over paths",
             is_default=is_default,
             time_limit=PINNING_SECONDS,
         ),
         Contender(
+            name="per_target",
+            changes={"workload.routes": "per_target", "limits": {}},
+            meaning="pinned with one next hop per switch and target NIC, as switches can load it",
+            is_default=is_default and fabric is not None and fabric.core is None,
+            time_limit=PINNING_SECONDS,
+        ),
+        Contender(
             name="adaptive",
-            changes={"workload.splitting": "free", "limits": {}},
+            changes=FREE,
             meaning="ideal adaptive routing, with flows split freely; real switches are no faster",
             is_relaxation=True,
             is_default=is_default,
         ),
     ]
+
+
+def _tuned_ecmp(instance: FlowSplitting) -> list[Contender]:
+    tuning = None if instance.is_infiniband else tune_queue_pairs(instance)
+    if tuning is None:
+        return []
+    default = time_words(instance, tuning.times[1].mean)
+    row = Contender(
+        name="ecmp_tuned",
+        method="ecmp",
+        changes=FREE,
+        options={"queue_pairs": tuning.count, "draws": tuning.times[tuning.count].draws},
+        meaning=f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}; the default takes {default}",
+        follows="ecmp",
+    )
+    return [row]

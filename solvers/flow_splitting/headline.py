@@ -1,19 +1,20 @@
-"""The headline: how flows are pinned or split, against the fabric's tables or ECMP."""
+"""The headline: how flows are pinned or split, against the fabric's tables or tuned ECMP."""
 
+from dataclasses import replace
+
+from planner.models.base.errors import CapabilityError
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.caveats import FULL, share_words
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.next_hops import next_hops
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines import tables
-from planner.solvers.flow_splitting.baselines.ecmp import DRAWS, is_hashed
+from planner.solvers.flow_splitting.baselines.ecmp import is_hashed
+from planner.solvers.flow_splitting.baselines.queue_pairs import CLOSE, time_words, tune_queue_pairs
 from planner.solvers.headline import LOWER, Baseline, Headline, Outcome
 
-MOST_HASHES = 2_000_000
-"""Flows, or links if those are more, that all samples of ECMP hash together."""
-FEWEST_SAMPLES = 20
-"""With fewer the mean of ECMP says too little."""
-TIERED_SAMPLES = 100
-"""Samples of all steps together on fat-trees, planes and graphs; each is routed by itself."""
+MOST_FLOWS = 2_000_000
+"""Flows up to which forwarding tables are followed, and a plan's next hops are listed."""
 MOST_NODES = 150
 MOST_PATHS = 500
 """Of a graph: nodes for ECMP, and demands for routing one after another."""
@@ -37,33 +38,54 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         decision = f"Pin {counted(flows, 'flow')} to paths, {splits}"
     else:
         decision = f"Pin {counted(flows, 'flow')} to one path each"
-    baselines = _static(instance, flows, outcome) or _hashed(instance, flows)
-    return Headline(decision=decision, outcome="completion time {}", baselines=baselines)
+    parts = Headline(decision=decision, outcome="completion time {}")
+    # A failure outdates the fabric's own tables, and then they refuse.
+    if outcome.method != "tables" and flows <= MOST_FLOWS and tables.refuses(instance) is None:
+        static = Baseline(name="the fabric's forwarding tables", method="tables")
+        return replace(parts, baselines=[static])
+    if outcome.method == "ecmp":
+        return parts
+    return replace(parts, refined=lambda: _against_ecmp(instance, plan, parts, outcome, flows))
 
 
-def _static(instance: FlowSplitting, flows: int, outcome: Outcome) -> list[Baseline]:
-    """Return the fabric's own tables, unless they are outdated by a failure or take too long."""
-    if outcome.method == "tables" or flows > MOST_HASHES or tables.refuses(instance) is not None:
-        return []
-    return [Baseline(name="the fabric's forwarding tables", method="tables")]
-
-
-def _hashed(instance: FlowSplitting, flows: int) -> list[Baseline]:
-    view = instance.view
-    fabric, steps = view.fabric, len(view.steps)
-    if fabric is None:
-        assert view.network is not None
-        if view.network.nodes > MOST_NODES:
-            return []
-        links = len(view.network.rate)
+def _against_ecmp(
+    instance: FlowSplitting, plan: FlowPlan, parts: Headline, outcome: Outcome, flows: int
+) -> Headline:
+    """Compare with tuned ECMP, and recommend that instead if the plan gains under 5 %."""
+    tuning = tune_queue_pairs(instance)
+    if tuning is None:
+        return replace(parts, remark="The instance is too large to compare with ECMP here.")
+    count, time = tuning.count, tuning.times[tuning.count].mean
+    name = f"ECMP with {counted(count, 'queue pair')} per connection"
+    clauses = [f"NCCL's default of 1 takes {time_words(instance, tuning.times[1].mean)}"]
+    if count == 1:
+        clauses = ["That is NCCL's default"]
+    if tuning.limit and count == max(tuning.times):
+        clauses[0] += f" ({tuning.limit})"
+    if instance.is_infiniband:
+        name = "random static routes on average"
+        clauses = [
+            "The baseline assumes one random route per flow, not the InfiniBand fabric's tables"
+        ]
+    elif time >= CLOSE * outcome.value or instance.pin:  # ECMP cannot keep the user's pins.
+        clauses += _how_to_load(instance, plan) if flows <= MOST_FLOWS else []
     else:
-        links = fabric.up.size
-    samples = min(DRAWS, MOST_HASHES // max(flows, steps * links, 1))
-    if fabric is None or fabric.is_tiered:
-        samples = min(samples // 4, max(FEWEST_SAMPLES, TIERED_SAMPLES // steps))
-    if samples < FEWEST_SAMPLES or steps > TIERED_SAMPLES:
+        setting = f"Set `NCCL_IB_QPS_PER_CONNECTION={count}`" if count > 1 else "Keep ECMP"
+        decision = f"{setting} instead of pinning {counted(flows, 'flow')}"
+        parts = replace(parts, decision=decision, outcome="the plan takes {}")
+        clauses += ["`export nccl-env` writes the variables"] if count > 1 else []
+    baselines = [Baseline(name=name, value=time)]
+    return replace(parts, baselines=baselines, remark="; ".join(clauses) + ".")
+
+
+def _how_to_load(instance: FlowSplitting, plan: FlowPlan) -> list[str]:
+    try:
+        conflicts = next_hops(instance.view, plan).conflicts
+    except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return []
-    return [Baseline(name="ECMP on average", method="ecmp", options={"draws": samples})]
+    if len(conflicts):
+        return ["for a plan that switches can load, solve with `--set workload.routes=per_target`"]
+    return ["`export frr` writes the plan as routes"]
 
 
 def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline:

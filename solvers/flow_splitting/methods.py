@@ -288,6 +288,7 @@ _PLAIN = (
         options={
             "draws": f"Number of random samples (default {ecmp.DRAWS:,}).",
             "subflows": "Equal subflows per flow, each hashed independently (default 1).",
+            "queue_pairs": "NCCL's queue pairs per connection; a ring's flow has two connections.",
         },
     ),
     Method(

@@ -1,8 +1,10 @@
-"""The NCCL environment variables that come closest to a plan.
+"""The NCCL environment variables that make ECMP fastest, with the predicted times.
 
-NCCL opens the same number of queue pairs for every connection, and either splits each message
-equally over them or sends whole messages round-robin. It does not choose spines: the variables
-only set how many paths a flow may use.
+Stock NCCL chooses no paths, so these variables do not carry out a plan. ECMP is sampled with 1, 2,
+4, 8 and 16 queue pairs per connection, and the smallest count within 5 % of the best mean is
+written. A ring has two connections per NIC, and other flows one; NCCL may open more. Each message
+is split equally over the queue pairs, but not into less than a packet of 4,096 bytes. On
+InfiniBand the count changes no static route, and no variable is set.
 """
 
 from pathlib import Path
@@ -12,6 +14,7 @@ from planner.formats.format import Format, Target
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
+from planner.models.base.readable import counted
 
 if TYPE_CHECKING:
     from planner.models.flow_splitting.instance import FlowSplitting
@@ -19,48 +22,50 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="nccl-env",
-    summary=(
-        "NCCL environment variables for the planned queue pairs per connection and data splitting."
-    ),
+    summary="NCCL's queue pairs per connection, tuned for ECMP, with the predicted times.",
     problems=("flow_splitting",),
     suffixes=(".env", ".sh"),
     write="planner.formats.flow_splitting.nccl_env:write",
     target=Target(program="NCCL"),
 )
 
-MOST_QPS = 128
-"""The most queue pairs per connection that NCCL accepts."""
-
 
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
-    """Write the variables, with comments on what they can and cannot carry over.
-
-    Raises `CapabilityError` when the plan does not tell how many parts flows have, or asks for
-    more queue pairs than NCCL opens.
-    """
-    most = result.metrics.get("max_parts")
-    has_hosts = instance.view.fabric is not None or instance.view.hosts is not None
-    if not has_hosts or not isinstance(most, int):
-        message = "NCCL needs the number of subflows per flow, which this plan does not record"
-        fix = ". Solve with `--set workload.splitting=whole` or `equal`" if has_hosts else ""
-        raise CapabilityError(message + fix)
-    if most > MOST_QPS:
-        message = f"the plan splits a flow into {most} subflows; NCCL opens at most {MOST_QPS}"
-        raise CapabilityError(f"{message}. Solve with `workload.splitting: whole` instead")
-    split = most > 1
+    """Write the variables; raises `CapabilityError` where ECMP cannot be sampled."""
     name = " ".join(result.instance.name.split())  # a line of its own would be a command
-    lines = [
-        f"# {name}: {result.method}, at most {most} subflows per flow.",
-        "# These variables set how many queue pairs a connection has. Which spine each of them",
-        "# takes is in the qp-table export; stock NCCL leaves that to the hash of the fabric.",
-    ]
-    if split and instance.workload.splitting == "free":
-        lines += [
-            "# The plan has unequal subflows, but NCCL splits messages equally. Solve with",
-            "# `--set workload.splitting=equal` for what stock NCCL can reach.",
+    if instance.is_infiniband:
+        lines = [
+            "# InfiniBand forwards by destination, so NCCL_IB_QPS_PER_CONNECTION changes no static",
+            "# route, and nothing is set. `rank_placement` orders the nodes to suit the routes.",
         ]
-    lines += [
-        f"export NCCL_IB_QPS_PER_CONNECTION={max(most, 1)}",
-        f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(split)}",
+    else:
+        lines = _tuned_variables(result, instance)
+    return write_file(path, "\n".join([f"# Instance: {name}", *lines, ""]))
+
+
+def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
+    from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tune_queue_pairs
+
+    tuning = tune_queue_pairs(instance)
+    if tuning is None:
+        message = "ECMP cannot be sampled: it needs flows with sizes and paths, and not too many"
+        raise CapabilityError(f"{message}. Give a graph `hosts`, or plan a part of the workload")
+    lines = ["# Predicted time under ECMP by queue pairs: mean (5th to 95th percentile)"]
+    for count, spread in tuning.times.items():
+        mean, low, high = (time_words(instance, t) for t in (spread.mean, spread.p5, spread.p95))
+        note = ", NCCL's default" * (count == 1) + ", set below" * (count == tuning.count)
+        lines.append(
+            f"# {count:>3}: {mean} ({low} to {high}; {counted(spread.draws, 'sample')}){note}"
+        )
+    if tuning.limit:
+        lines.append(f"# No higher count: {tuning.limit}.")
+    if result.value is not None and result.method != "ecmp":
+        plan = time_words(instance, result.value)
+        lines.append(f"# The plan takes {plan}, but stock NCCL cannot choose its paths.")
+    return [
+        *lines,
+        f"export NCCL_IB_QPS_PER_CONNECTION={tuning.count}",
+        "# 1 splits each message equally, as predicted, but adds latency to small messages.",
+        "# 0 sends whole messages in turn, and needs many in flight to use all queue pairs.",
+        f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(tuning.count > 1)}",
     ]
-    return write_file(path, "\n".join(lines) + "\n")

@@ -7,7 +7,7 @@ traffic splits equally over the shortest paths, counted in hops, at every node.
 """
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -16,15 +16,16 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.graph_plans import join_steps
+from planner.models.flow_splitting.input.workload import Job, Workload
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import AggregatedArcsPlan
+from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPathsPlan, ExplicitPlan
 from planner.models.flow_splitting.proofs.metric import distances
 from planner.models.flow_splitting.routes import Routes
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import Flows
+from planner.models.flow_splitting.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
-from planner.solvers.contract import Answer, Run, Spread, StopReason
+from planner.solvers.contract import Answer, Run, Spread
 from planner.solvers.flow_splitting.answer import (
     answer_for,
     cannot_list,
@@ -34,8 +35,8 @@ from planner.solvers.flow_splitting.answer import (
     unreachable_answer,
 )
 from planner.solvers.flow_splitting.baselines.hop_by_hop import HashedHops
-from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, explicit_plan, listed
-from planner.solvers.flow_splitting.pairs import Pairs, group_by_pair
+from planner.solvers.flow_splitting.explicit import StepParts, busiest_time, explicit_plan
+from planner.solvers.flow_splitting.pairs import Pairs, count_pairs, equal_size, group_by_pair
 from planner.solvers.flow_splitting.routed import moves
 from planner.solvers.flow_splitting.routed.plans import plan_of
 from planner.solvers.flow_splitting.uplinks import Uplinks, find_uplinks
@@ -46,6 +47,10 @@ BATCH = 100
 """Draws between two looks at the clock at most; fewer where a draw takes long."""
 CHUNK = 4_000_000
 """Numbers drawn at a time, which bounds the memory."""
+DENSE = 64
+"""Target leaves per leaf from which uplink and downlink loads are practically independent."""
+ROUTED_WORK, CALL_WORK = 3, 2_000
+"""Work per subflow and per sample on fat-trees, planes and graphs; a subflow on two tiers is 1."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -53,34 +58,37 @@ class Hash:
     """The links that the hash of one step chooses from."""
 
     fabric: Fabric
+    step: Step
     pairs: Pairs
-    flow: IntArray
-    """The flows that leave their leaf, pair after pair."""
-    size: FloatArray
-    """Size of each sub-flow of those flows."""
-    subflows: int
     uplinks: Uplinks
     """The uplinks that each pair can use."""
-    down_choices: IntArray
-    """Number of links[leaf, spine] from the spine to the leaf; the first lanes are up."""
+    subflows: int
+
+    @functools.cached_property
+    def flow(self) -> IntArray:
+        """The flows that leave their leaf, pair after pair."""
+        return group_by_pair(self.step.flows, self.fabric.leaves)[1]
 
     @property
     def pair_of(self) -> IntArray:
         """The pair of each flow."""
         return np.repeat(np.arange(len(self.pairs)), self.pairs.count)
 
-    @functools.cached_property
-    def by_count(self) -> bool:
-        """Whether it is quicker to draw the counts of every spine: few pairs, equal flows."""
-        equal = len(self.size) == 0 or bool((self.size == self.size[0]).all())
-        counts = len(self.pairs) * self.fabric.spines
-        return equal and self.fabric.lanes == 1 and counts < len(self.flow) * self.subflows
+    @property
+    def is_dense(self) -> bool:
+        """Whether subflows are counted per leaf and direction instead of per pair of leaves."""
+        return len(self.pairs) >= max(DENSE, 2 * len(self.uplinks.link)) * self.fabric.leaves
 
     @property
-    def at_once(self) -> int:
-        """How many draws can be made at a time."""
-        counts, subflows = len(self.pairs) * self.fabric.spines, len(self.flow) * self.subflows
-        return max(1, CHUNK // max(1, counts if self.by_count else subflows))
+    def work(self) -> int:
+        """Random numbers per draw: one per subflow, or fewer if equal subflows are counted."""
+        subflows = int(self.pairs.count.sum()) * self.subflows
+        if equal_size(self.step.traffic) is None:
+            return subflows
+        groups = (
+            2 * self.fabric.leaves * len(self.uplinks.link) if self.is_dense else len(self.pairs)
+        )
+        return min(subflows, groups * self.fabric.up[0].size)
 
     def choose(
         self, pair: IntArray, rng: np.random.Generator
@@ -91,58 +99,59 @@ class Hash:
         spine, up_lane = np.divmod(self.uplinks.pick(pair, choice), self.fabric.lanes)
         if self.fabric.lanes == 1:
             return spine, up_lane, up_lane
-        lanes = self.down_choices[self.pairs.target[pair], spine]
+        lanes = (self.fabric.down > 0).sum(axis=2)[self.pairs.target[pair], spine]
         return spine, up_lane, (rng.random(len(pair)) * lanes).astype(np.int64)
 
 
-def hash_of(fabric: Fabric, flows: Flows, subflows: int) -> Hash:
+def hash_of(fabric: Fabric, step: Step, subflows: int = 1) -> Hash:
     """Return what a hash chooses from when every flow is cut into `subflows` equal sub-flows."""
-    pairs, flow = group_by_pair(flows, fabric.leaves)
-    return Hash(
-        fabric=fabric,
-        pairs=pairs,
-        flow=flow,
-        size=flows.size[flow] / subflows,
-        subflows=subflows,
-        uplinks=find_uplinks(fabric, pairs.source, pairs.target),
-        down_choices=(fabric.down > 0).sum(axis=2),
-    )
+    pairs = count_pairs(step.traffic, fabric.leaves)
+    return Hash(fabric, step, pairs, find_uplinks(fabric, pairs.source, pairs.target), subflows)
 
 
-def draw_plan(hashed: Hash, rng: np.random.Generator) -> StepParts:
-    """Return one draw as parts; sub-flows of a flow that meet on a path are one part."""
+def draw_plan(hashed: Hash, rng: np.random.Generator, *, merge: bool = True) -> StepParts:
+    """Return one draw as parts; with `merge`, sub-flows of a flow on one path are one part."""
     fabric = hashed.fabric
     item = np.repeat(np.arange(len(hashed.flow)), hashed.subflows)
     spine, up, down = hashed.choose(hashed.pair_of[item], rng)
     shape = (len(hashed.flow), fabric.spines, fabric.lanes, fabric.lanes)
     path = np.ravel_multi_index((item, spine, up, down), shape)
-    path, count = np.unique(path, return_counts=True)
+    path, count = np.unique(path, return_counts=True) if merge else (path, np.ones_like(path))
     item, spine, up, down = np.unravel_index(path, shape)
-    return StepParts(hashed.flow[item], spine, count * hashed.size[item], up, down)
+    flow = hashed.flow[item]
+    return StepParts(
+        flow, spine, count * (hashed.step.flows.size[flow] / hashed.subflows), up, down
+    )
 
 
 def draw_times(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Return the highest load over rate of any fabric link in each of `draws` draws."""
-    chunk, draw = hashed.at_once, _draw_counts if hashed.by_count else _draw_each
-    times = [draw(hashed, min(chunk, draws - start), rng) for start in range(0, draws, chunk)]
-    return np.concatenate(times)
+    by_count = hashed.work < hashed.pairs.count.sum() * hashed.subflows
+    return (_draw_counts if by_count else _draw_each)(hashed, draws, rng)
 
 
 def _draw_counts(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray:
-    fabric, pairs = hashed.fabric, hashed.pairs
-    links = hashed.uplinks
+    """Sample how many equal subflows take each link, from multinomial distributions."""
+    fabric, pairs, links = hashed.fabric, hashed.pairs, hashed.uplinks
     chance = np.zeros(links.link.shape)
-    usable = np.arange(fabric.spines) < links.choices[:, None]
+    usable = np.arange(chance.shape[1]) < links.choices[:, None]
     np.put_along_axis(chance, links.link.astype(np.int64), usable / links.choices[:, None], axis=1)
     tries = pairs.count * hashed.subflows
-    counts = rng.multinomial(tries, chance[links.kind], size=(draws, len(pairs)))
-    times = np.zeros(draws)
-    for end, rate in ((pairs.source, fabric.up_total), (pairs.target, fabric.down_total)):
-        order = np.argsort(end, kind="stable")
-        leaf, first = np.unique(end[order], return_index=True)
-        load = np.add.reduceat(counts[:, order], first, axis=1) * hashed.size[0]
-        np.maximum(times, _highest(load, rate[leaf]), out=times)
-    return times
+    counts = np.zeros((2, draws, fabric.leaves, chance.shape[1]), dtype=np.int64)
+    if hashed.is_dense:
+        for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
+            total = sum_by(end * len(chance) + links.kind, tries, fabric.leaves, len(chance))
+            count += rng.multinomial(total.astype(int), chance, (draws, *total.shape)).sum(axis=2)
+    else:
+        by_pair = rng.multinomial(tries, chance[links.kind], size=(draws, len(pairs)))
+        for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
+            np.add.at(count, (slice(None), end), by_pair)
+    up, down = counts.reshape(2, draws, *fabric.up.shape)
+    if fabric.lanes > 1:  # The spine hashes again, over its working links to the target leaf.
+        works = fabric.down > 0
+        down = rng.multinomial(down.sum(axis=3), works / works.sum(axis=2, keepdims=True).clip(1))
+    size = (equal_size(hashed.step.traffic) or 0.0) / hashed.subflows
+    return np.maximum(_highest(up * size, fabric.up), _highest(down * size, fabric.down))
 
 
 def _draw_each(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray:
@@ -151,12 +160,13 @@ def _draw_each(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray
     draw = np.repeat(np.arange(draws), len(item) // draws)
     pair = hashed.pair_of[item]
     spine, up, down = hashed.choose(pair, rng)
+    size = hashed.step.flows.size[hashed.flow[item]] / hashed.subflows
     times = np.zeros(draws)
     for end, lane, rate in ((pairs.source, up, fabric.up), (pairs.target, down, fabric.down)):
         leaf, place = np.unique(end, return_inverse=True)
         shape = (draws, len(leaf), fabric.spines, fabric.lanes)
         link = np.ravel_multi_index((draw, place[pair], spine, lane), shape)
-        load = sum_by(link, hashed.size[item], *shape)
+        load = sum_by(link, size, *shape)
         np.maximum(times, _highest(load, rate[leaf]), out=times)
     return times
 
@@ -165,6 +175,55 @@ def _highest(load: FloatArray, rate: FloatArray) -> FloatArray:
     """Return the highest load over rate of each draw."""
     time = np.divide(load, rate, out=np.zeros(load.shape), where=rate > 0)
     return np.asarray(time.reshape(len(load), -1).max(axis=1, initial=0.0))
+
+
+class Sampler:
+    """Monte Carlo samples of one step under ECMP, for any number of subflows per flow."""
+
+    def __init__(self, view: View, step: Step) -> None:
+        self.hashed: Hash | HashedHops | Routes
+        self._flows = len(step.traffic)
+        if view.fabric is None:
+            assert view.network is not None
+            self.hashed = HashedHops(view.network, step.flows)
+        elif view.fabric.is_tiered:
+            self.hashed = Routes(view.fabric, step.flows)
+        else:
+            self.hashed = hash_of(view.fabric, step)
+
+    def work(self, subflows: int) -> int:
+        """Return the cost of one sample, in random numbers and links."""
+        if isinstance(self.hashed, Hash):
+            return replace(self.hashed, subflows=subflows).work + self.hashed.fabric.up.size
+        return ROUTED_WORK * self._flows * subflows + CALL_WORK
+
+    def times(self, subflows: int, draws: int, rng: np.random.Generator) -> FloatArray:
+        """Return the time of the busiest link in each of `draws` samples."""
+        hashed = self.hashed
+        if isinstance(hashed, Hash):
+            return draw_times(replace(hashed, subflows=subflows), draws, rng)
+        if isinstance(hashed, HashedHops):
+            return np.array([hashed.draw_time(subflows, rng) for _ in range(draws)])
+        return np.array([hashed.time(moves.draw(hashed, rng, subflows)) for _ in range(draws)])
+
+
+def nccl_connections(instance: FlowSplitting) -> list[int]:
+    """Return, by step, how many separately hashed connections NCCL has at least for each flow.
+
+    NCCL duplicates every ring (graph/connect.cc). The duplicate of a tree is the second tree, whose
+    flows are listed already. Send and receive may get a single channel per peer (graph/paths.cc).
+    """
+
+    def has_rings(job: Job | Workload) -> bool:
+        return job.collective.algorithm == "ring" if job.collective else job.training is not None
+
+    workload, steps = instance.workload, instance.view.steps
+    if instance.is_infiniband:  # All connections to one target take the same route.
+        return [1] * len(steps)
+    if workload.training is not None:
+        rings = {"data", *(each.name for each in workload.training.other if each.pattern == "ring")}
+        return [2 if step.label in rings else 1 for step in steps]
+    return [2 if all(map(has_rings, workload.jobs or [workload])) else 1] * len(steps)
 
 
 def is_hashed(view: View) -> bool:
@@ -186,19 +245,40 @@ def refuses(instance: FlowSplitting) -> str | None:
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the first draw with statistics over all draws, or the equal split of aggregates.
 
-    Options: `draws` (at least 1) and `subflows` (at least 1).
+    Options: `draws`, `subflows` and `queue_pairs` (each at least 1).
     """
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
-    draws, subflows = whole_option(run, "draws", DRAWS), whole_option(run, "subflows", 1)
+    view, rng = instance.view, run.rng("ecmp")
+    draws = whole_option(run, "draws", DRAWS)
+    subflows = np.full(len(view.steps), whole_option(run, "subflows", 1))
+    if "queue_pairs" in run.options:
+        subflows *= whole_option(run, "queue_pairs", 1) * np.array(nccl_connections(instance))
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    if not is_hashed(instance.view):
+    if not is_hashed(view):
         return _on_graph(instance)
-    if instance.view.fabric is None:
-        return _on_hosts(instance, run, draws, subflows)
-    draw = _on_tiers if instance.view.fabric.is_tiered else _on_fabric
-    return draw(instance, instance.view.fabric, run, draws, subflows)
+    steps = list(zip((Sampler(view, step) for step in view.steps), subflows.tolist(), strict=True))
+    plan, first = _first_sample(view, steps, rng)
+    if "draws" not in run.options and (view.fabric is None or view.fabric.is_tiered):
+        draws = min(draws, max(20, 5 * CHUNK // (1 + len(plan.size))))
+    at_once = int(np.clip(CHUNK // sum(each.work(count) for each, count in steps), 1, BATCH))
+    thetas = np.array([first])
+    while len(thetas) < draws and run.stopping() is None:
+        batch = min(at_once, draws - len(thetas))
+        columns = [each.times(count, batch, rng) for each, count in steps]
+        thetas = np.concatenate([thetas, np.column_stack(columns)])
+        run.report(f"{len(thetas)} of {draws} samples")
+    stopped_by = run.stopping() if len(thetas) < draws else None
+    return answer_for(
+        instance,
+        plan,
+        simple_proofs(view),
+        objective=completion_time(view, first),
+        statistics=statistics(instance, thetas, run.seed),
+        stopped_by=stopped_by,
+        deterministic=stopped_by is None,
+    )
 
 
 def whole_option(run: Run, name: str, default: int) -> int:
@@ -217,97 +297,34 @@ def _on_graph(instance: FlowSplitting) -> Answer:
     return answer_for(instance, plan, simple_proofs(view), objective=utilisation)
 
 
-def _on_hosts(instance: FlowSplitting, run: Run, draws: int, subflows: int) -> Answer:
-    view, rng = instance.view, run.rng("ecmp")
-    assert view.network is not None
-    steps = [HashedHops(view.network, step.flows, subflows) for step in view.steps]
-    plans, times = zip(*(step.draw_plan(rng) for step in steps), strict=True)
-    plan, objective = join_steps(plans), completion_time(view, times)
-    answer = answer_for(instance, plan, simple_proofs(view), objective=objective)
-    return _with_statistics(
-        instance, answer, run, draws, times, lambda: [step.draw_time(rng) for step in steps]
-    )
+def _first_sample(
+    view: View, steps: Sequence[tuple[Sampler, int]], rng: np.random.Generator
+) -> tuple[ExplicitPlan | ExplicitPathsPlan, list[float]]:
+    """Return one sample as a plan, and the time of the busiest link in each step."""
+    # Merged subflows would differ in size, which `equal` forbids.
+    merge = view.splitting != "equal"
+    paths, routed, listed, times = [], [], [], []
+    for sampler, subflows in steps:
+        hashed = sampler.hashed
+        if isinstance(hashed, HashedHops):
+            plan, time = hashed.draw_plan(subflows, rng, merge=merge)
+            paths.append(plan)
+        elif isinstance(hashed, Routes):
+            parts = moves.draw(hashed, rng, subflows)
+            routed.append(moves.joined(parts) if merge else parts)
+            time = hashed.time(routed[-1])
+        else:
+            listed.append(draw_plan(replace(hashed, subflows=subflows), rng, merge=merge))
+            time = busiest_time(hashed.fabric, hashed.step.flows, listed[-1])
+        times.append(time)
+    if view.fabric is None:
+        return join_steps(paths), times
+    if view.fabric.is_tiered:
+        return plan_of(Routes(view.fabric), routed), times
+    return explicit_plan(view.fabric, listed), times
 
 
-def _on_fabric(
-    instance: FlowSplitting, fabric: Fabric, run: Run, draws: int, subflows: int
-) -> Answer:
-    view, rng = instance.view, run.rng("ecmp")
-    all_flows = [listed(step) for step in view.steps]
-    hashes = [hash_of(fabric, flows, subflows) for flows in all_flows]
-    steps = [draw_plan(hashed, rng) for hashed in hashes]
-    first = [
-        busiest_time(fabric, flows, parts) for flows, parts in zip(all_flows, steps, strict=True)
-    ]
-    thetas, stopped_by = _more_draws(np.array([first]), hashes, draws, run, rng)
-    objective = completion_time(view, first)
-    return answer_for(
-        instance,
-        explicit_plan(fabric, steps),
-        simple_proofs(view),
-        objective=objective,
-        statistics=_statistics(instance, thetas, run.seed),
-        stopped_by=stopped_by,
-        deterministic=stopped_by is None,
-    )
-
-
-def _on_tiers(
-    instance: FlowSplitting, fabric: Fabric, run: Run, draws: int, subflows: int
-) -> Answer:
-    """Hash over fat-trees and planes: every path that works is as likely as any other."""
-    view, rng = instance.view, run.rng("ecmp")
-    steps = [Routes(fabric, step.flows) for step in view.steps]
-
-    first = [moves.joined(moves.draw(routes, rng, subflows)) for routes in steps]
-    times = [routes.time(parts) for routes, parts in zip(steps, first, strict=True)]
-    objective = completion_time(view, times)
-    answer = answer_for(
-        instance, plan_of(steps[0], first), simple_proofs(view), objective=objective
-    )
-
-    def draw() -> list[float]:
-        return [routes.time(moves.draw(routes, rng, subflows)) for routes in steps]
-
-    return _with_statistics(instance, answer, run, draws, times, draw)
-
-
-def _with_statistics(
-    instance: FlowSplitting,
-    answer: Answer,
-    run: Run,
-    draws: int,
-    first: Sequence[float],
-    draw: Callable[[], Sequence[float]],
-) -> Answer:
-    """Add statistics to the answer of a `first` sample; a sample is the link time of each step."""
-    if "draws" not in run.options:
-        parts = len(getattr(answer.plan, "size", ()))
-        draws = min(draws, max(20, 5 * CHUNK // (1 + parts)))
-    thetas = [first]
-    while len(thetas) < draws and run.stopping() is None:
-        thetas.append(draw())
-    stopped_by = run.stopping() if len(thetas) < draws else None
-    statistics = _statistics(instance, np.array(thetas), run.seed)
-    return replace(answer, statistics=statistics, stopped_by=stopped_by)
-
-
-def _more_draws(
-    thetas: FloatArray, hashes: list[Hash], draws: int, run: Run, rng: np.random.Generator
-) -> tuple[FloatArray, StopReason | None]:
-    """Return theta[draw, step] of all draws, and what stopped them early."""
-    most = min(BATCH, *(hashed.at_once for hashed in hashes))
-    while len(thetas) < draws:
-        if (reason := run.stopping()) is not None:
-            return thetas, reason
-        batch = min(most, draws - len(thetas))
-        columns = [draw_times(hashed, batch, rng) for hashed in hashes]
-        thetas = np.concatenate([thetas, np.column_stack(columns)])
-        run.report(f"{len(thetas)} of {draws} samples")
-    return thetas, None
-
-
-def _statistics(instance: FlowSplitting, thetas: FloatArray, seed: int) -> dict[str, Spread]:
+def statistics(instance: FlowSplitting, thetas: FloatArray, seed: int) -> dict[str, Spread]:
     """Return the spread of the completion time and, where NICs have a rate, of the load ratio."""
     view = instance.view
     repeat = np.array([step.repeat for step in view.steps], dtype=np.float64)

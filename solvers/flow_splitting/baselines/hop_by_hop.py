@@ -27,14 +27,10 @@ def paths_plan(flow: IntArray, size: FloatArray, paths: IntArray) -> ExplicitPat
 class HashedHops:
     """ECMP in one step: each switch hashes a subflow onto one of its arcs on a shortest path."""
 
-    def __init__(self, network: ArcNetwork, flows: Flows, subflows: int) -> None:
+    def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self._network = network
-        self._flow = np.repeat(flows.crosses, subflows)
-        self._size = flows.size[self._flow] / subflows
-        self._subflows = subflows
-        self._source = flows.source[self._flow]
-        self._target = flows.target[self._flow]
-        targets, self._row = np.unique(self._target, return_inverse=True)
+        self._flows = flows
+        targets, self._row = np.unique(flows.target, return_inverse=True)
         hops = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
         hops_left = hops[:, targets].T.astype(np.float32)
         by_tail = np.argsort(network.tail, kind="stable")
@@ -45,27 +41,32 @@ class HashedHops:
         self._count = np.bincount(row * network.nodes + tail[arc], minlength=hops_left.size)
         self._first = np.cumsum(self._count) - self._count
 
-    def _draw(self, rng: np.random.Generator) -> IntArray:
-        """Return arc[subflow, hop]; every target is reachable."""
+    def _draw(self, flow: IntArray, rng: np.random.Generator) -> IntArray:
+        """Return arc[subflow, hop] for flow[subflow]; every target is reachable."""
         hops: list[IntArray] = []
-        moving, at = np.arange(len(self._flow)), self._source
+        moving, at = np.arange(len(flow)), self._flows.source[flow]
         while len(moving):
-            entry = self._row[moving] * self._network.nodes + at
+            entry = self._row[flow[moving]] * self._network.nodes + at
             arc = self._arcs[self._first[entry] + rng.integers(self._count[entry])]
-            hops.append(np.full(len(self._flow), -1))
+            hops.append(np.full(len(flow), -1))
             hops[-1][moving] = arc
-            goes_on = self._network.head[arc] != self._target[moving]
+            goes_on = self._network.head[arc] != self._flows.target[flow[moving]]
             moving, at = moving[goes_on], self._network.head[arc[goes_on]]
-        return np.array(hops, dtype=np.int64).reshape(len(hops), len(self._flow)).T
+        return np.array(hops, dtype=np.int64).reshape(len(hops), len(flow)).T
 
-    def draw_time(self, rng: np.random.Generator) -> float:
+    def draw_time(self, subflows: int, rng: np.random.Generator) -> float:
         """Return the time of the busiest link in one random sample."""
-        return link_time(self._draw(rng), self._size, self._network.rate)
+        flow = np.repeat(self._flows.crosses, subflows)
+        size = self._flows.size[flow] / subflows
+        return link_time(self._draw(flow, rng), size, self._network.rate)
 
-    def draw_plan(self, rng: np.random.Generator) -> tuple[ExplicitPathsPlan, float]:
-        """Return one sample and its link time; subflows of a flow that share a path are merged."""
-        paths, flow, size = self._draw(rng), self._flow, self._size
-        if self._subflows > 1:
+    def draw_plan(
+        self, subflows: int, rng: np.random.Generator, *, merge: bool
+    ) -> tuple[ExplicitPathsPlan, float]:
+        """Return one sample and its link time; `merge` joins a flow's subflows on one path."""
+        flow = np.repeat(self._flows.crosses, subflows)
+        paths, size = self._draw(flow, rng), self._flows.size[flow] / subflows
+        if merge and subflows > 1:
             rows = np.column_stack([flow, paths])
             _, first, count = np.unique(rows, axis=0, return_index=True, return_counts=True)
             paths, flow, size = paths[first], flow[first], size[first] * count

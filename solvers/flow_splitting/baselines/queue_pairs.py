@@ -1,0 +1,87 @@
+"""ECMP with a tuned `NCCL_IB_QPS_PER_CONNECTION`: Monte Carlo over the usual counts."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.solvers.contract import Run, Spread
+from planner.solvers.flow_splitting.answer import is_infeasible
+from planner.solvers.flow_splitting.baselines import ecmp
+from planner.solvers.flow_splitting.caching import once
+
+COUNTS = (1, 2, 4, 8, 16)
+CLOSE = 1.05
+"""Ratio of two times up to which the simpler setting is preferred."""
+PACKET = 4096
+"""RoCE's largest payload in bytes. Smaller subflows would add packets and latency."""
+USUAL_WORK, MOST_WORK = 500_000, 4_000_000
+"""Sampling work for one count (`Sampler.work`), and its limit where that gives few samples."""
+FEW_SAMPLES = 10
+MOST_NEXT_HOPS = 50_000_000
+"""Nodes times arcs of a graph, over all steps, up to which its next hops are listed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tuning:
+    """Completion times under ECMP, and the count of queue pairs to use."""
+
+    times: dict[int, Spread]
+    """By queue pairs per connection."""
+    count: int
+    """The smallest count within 5 % of the best mean."""
+    limit: str
+    """Why larger counts were not tried; empty if all were."""
+
+
+@once
+def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
+    """Return ECMP's times by count, or `None` where flows are not hashed or are too many.
+
+    The seed is fixed and the work is bounded.
+    """
+    view = instance.view
+    if not ecmp.is_hashed(view) or not _can_sample(instance) or is_infeasible(instance):
+        return None
+    connections = ecmp.nccl_connections(instance)
+    steps = list(zip((ecmp.Sampler(view, step) for step in view.steps), connections, strict=True))
+    message = max(np.max(step.traffic.size, initial=0.0) for step in view.steps) / max(connections)
+    run, times, limit = Run(), dict[int, Spread](), ""
+    for count in COUNTS:
+        work = sum(sampler.work(count * each) for sampler, each in steps)
+        draws = max(min(USUAL_WORK // work, ecmp.DRAWS), min(MOST_WORK // work, FEW_SAMPLES))
+        if not draws:
+            limit = "there are too many flows to sample more"
+        elif count > (instance.limits.parts_per_flow or count):
+            limit = "`limits.parts_per_flow` allows no more"
+        elif count > 1 and instance.is_infiniband:
+            limit = "on InfiniBand the count changes no static route"
+        elif count > 1 and not instance.is_normalised and message / count < PACKET:
+            limit = "more would split messages into less than a packet"
+        if limit:
+            break
+        rng = run.rng("ecmp")
+        thetas = [sampler.times(count * each, draws, rng) for sampler, each in steps]
+        times[count] = ecmp.statistics(instance, np.transpose(thetas), run.seed)["completion_time"]
+    if not times:
+        return None
+    best = min(time.mean for time in times.values())
+    return Tuning(times, min(n for n, time in times.items() if time.mean <= CLOSE * best), limit)
+
+
+def time_words(instance: FlowSplitting, time: float) -> str:
+    """Return a completion time in three digits."""
+    return f"{time:.3g}" if instance.is_normalised else readable(time, DURATION)
+
+
+def _can_sample(instance: FlowSplitting) -> bool:
+    """Return whether the samplers are quick to build; on two tiers they list no flows."""
+    view = instance.view
+    if view.network is not None:
+        if len(view.steps) * view.network.nodes * len(view.network.rate) > MOST_NEXT_HOPS:
+            return False
+    elif view.fabric is not None and not view.fabric.is_tiered:
+        return True
+    return ecmp.ROUTED_WORK * sum(len(step.traffic) for step in view.steps) <= MOST_WORK
