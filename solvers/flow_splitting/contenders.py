@@ -6,6 +6,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tun
 
 PINNING_SECONDS = 20.0
 """Pinning flows is NP-hard, and a comparison should not wait for the last percent of a proof."""
+PINNING_NEEDS = {"per_target": "one next hop per target", "per_flow": "needs control over paths"}
 FREE = {"workload.splitting": "free", "workload.routes": "per_flow", "limits": {}}
 
 
@@ -13,6 +14,7 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
     """Return static, hashed, pinned and adaptive routing, the last two whatever `splitting` is."""
     has_tables = instance.topology.forwarding is not None
     fabric = instance.view.fabric
+    routes = "per_target" if fabric is not None and fabric.core is None else "per_flow"
     is_default = has_tables or instance.workload.training is not None
     return [
         Contender(
@@ -30,16 +32,9 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
         *_tuned_ecmp(instance),
         Contender(
             name="pinned",
-            changes=FREE | {"workload.splitting": "whole"},
-            meaning="each flow whole on one planned path; needs control over paths",
+            changes={"workload.splitting": "whole", "workload.routes": routes, "limits": {}},
+            meaning=f"each flow whole on one planned path; {PINNING_NEEDS[routes]}",
             is_default=is_default,
-            time_limit=PINNING_SECONDS,
-        ),
-        Contender(
-            name="per_target",
-            changes={"workload.routes": "per_target", "limits": {}},
-            meaning="pinned with one next hop per switch and target NIC, as switches can load it",
-            is_default=is_default and fabric is not None and fabric.core is None,
             time_limit=PINNING_SECONDS,
         ),
         Contender(
@@ -57,12 +52,14 @@ def _tuned_ecmp(instance: FlowSplitting) -> list[Contender]:
     if tuning is None:
         return []
     default = time_words(instance, tuning.times[1].mean)
+    options = {"queue_pairs": tuning.count, "draws": tuning.times[tuning.count].draws}
+    meaning = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}; the default takes {default}"
     row = Contender(
         name="ecmp_tuned",
         method="ecmp",
         changes=FREE,
-        options={"queue_pairs": tuning.count, "draws": tuning.times[tuning.count].draws},
-        meaning=f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}; the default takes {default}",
+        options=options,
+        meaning=meaning,
         follows="ecmp",
     )
     return [row]

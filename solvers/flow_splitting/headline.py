@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from planner.models.base.errors import CapabilityError
 from planner.models.base.readable import counted
+from planner.models.flow_splitting.bounds import counting_bound
 from planner.models.flow_splitting.caveats import FULL, share_words
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.next_hops import next_hops
@@ -54,38 +55,39 @@ def _against_ecmp(
     """Compare with tuned ECMP, and recommend that instead if the plan gains under 5 %."""
     tuning = tune_queue_pairs(instance)
     if tuning is None:
-        return replace(parts, remark="The instance is too large to compare with ECMP here.")
+        return replace(parts, remark="The instance is too large to sample ECMP for comparison.")
     count, time = tuning.count, tuning.times[tuning.count].mean
-    name = f"ECMP with {counted(count, 'queue pair')} per connection"
-    clauses = [f"NCCL's default of 1 takes {time_words(instance, tuning.times[1].mean)}"]
-    if count == 1:
-        clauses = ["That is NCCL's default"]
+    name = f"ECMP on average with {counted(count, 'queue pair')} per connection"
+    default = time_words(instance, tuning.times[1].mean)
+    remark = f"NCCL's default of 1 takes {default}" if count > 1 else "That is NCCL's default"
     if tuning.limit and count == max(tuning.times):
-        clauses[0] += f" ({tuning.limit})"
+        remark += f" ({tuning.limit})"
     if instance.is_infiniband:
         name = "random static routes on average"
-        clauses = [
-            "The baseline assumes one random route per flow, not the InfiniBand fabric's tables"
-        ]
+        remark = "That baseline assumes one random route per flow, in place of InfiniBand's tables"
     elif time >= CLOSE * outcome.value or instance.pin:  # ECMP cannot keep the user's pins.
-        clauses += _how_to_load(instance, plan) if flows <= MOST_FLOWS else []
+        remark += _how_to_load(instance, plan, time) if flows <= MOST_FLOWS else ""
     else:
         setting = f"Set `NCCL_IB_QPS_PER_CONNECTION={count}`" if count > 1 else "Keep ECMP"
         decision = f"{setting} instead of pinning {counted(flows, 'flow')}"
         parts = replace(parts, decision=decision, outcome="the plan takes {}")
-        clauses += ["`export nccl-env` writes the variables"] if count > 1 else []
-    baselines = [Baseline(name=name, value=time)]
-    return replace(parts, baselines=baselines, remark="; ".join(clauses) + ".")
+        remark += "; `export nccl-env` writes the variables" if count > 1 else ""
+    return replace(parts, baselines=[Baseline(name=name, value=time)], remark=f"{remark}.")
 
 
-def _how_to_load(instance: FlowSplitting, plan: FlowPlan) -> list[str]:
+def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> str:
+    """Return a clause on loading the plan as routes; none on graphs and fat-trees."""
     try:
-        conflicts = next_hops(instance.view, plan).conflicts
+        if not len(next_hops(instance.view, plan).conflicts):
+            return "; `export frr` writes the plan as routes"
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
-        return []
-    if len(conflicts):
-        return ["for a plan that switches can load, solve with `--set workload.routes=per_target`"]
-    return ["`export frr` writes the plan as routes"]
+        return ""
+    unsplit = replace(instance.view, splitting="whole")
+    if ecmp_time < CLOSE * sum(
+        step.repeat * counting_bound(unsplit, step) for step in unsplit.steps
+    ):
+        return "; unsplit flows, as routes need, gain under 5 % or lose, so use `export nccl-env`"
+    return "; for a plan that switches can load, solve with `--set workload.routes=per_target`"
 
 
 def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline:

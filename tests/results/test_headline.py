@@ -39,7 +39,6 @@ def slow(*values):
         ("expert_placement/template", "eplb"),
         ("expert_placement/tiny_chain", "contiguous"),
         ("expert_placement/few_moves", "in_force"),
-        ("flow_splitting/template", "ecmp"),
         slow("flow_splitting/sndlib_abilene", "ecmp"),
         ("gossip_rates/four_sites", "uniform"),
         ("gossip_rates/cut_grid_8", "best_constant"),

@@ -49,7 +49,7 @@ CHUNK = 4_000_000
 """Numbers drawn at a time, which bounds the memory."""
 DENSE = 64
 """Target leaves per leaf from which uplink and downlink loads are practically independent."""
-ROUTED_WORK, CALL_WORK = 3, 2_000
+ROUTED_WORK, CALL_WORK = 8, 4_000
 """Work per subflow and per sample on fat-trees, planes and graphs; a subflow on two tiers is 1."""
 
 
@@ -85,9 +85,8 @@ class Hash:
         subflows = int(self.pairs.count.sum()) * self.subflows
         if equal_size(self.step.traffic) is None:
             return subflows
-        groups = (
-            2 * self.fabric.leaves * len(self.uplinks.link) if self.is_dense else len(self.pairs)
-        )
+        ends = 2 * self.fabric.leaves * len(self.uplinks.link)
+        groups = ends if self.is_dense else len(self.pairs)
         return min(subflows, groups * self.fabric.up[0].size)
 
     def choose(
@@ -103,10 +102,10 @@ class Hash:
         return spine, up_lane, (rng.random(len(pair)) * lanes).astype(np.int64)
 
 
-def hash_of(fabric: Fabric, step: Step, subflows: int = 1) -> Hash:
-    """Return what a hash chooses from when every flow is cut into `subflows` equal sub-flows."""
+def hash_of(fabric: Fabric, step: Step) -> Hash:
+    """Return what a hash chooses from, with one subflow per flow."""
     pairs = count_pairs(step.traffic, fabric.leaves)
-    return Hash(fabric, step, pairs, find_uplinks(fabric, pairs.source, pairs.target), subflows)
+    return Hash(fabric, step, pairs, find_uplinks(fabric, pairs.source, pairs.target), subflows=1)
 
 
 def draw_plan(hashed: Hash, rng: np.random.Generator, *, merge: bool = True) -> StepParts:
@@ -118,10 +117,8 @@ def draw_plan(hashed: Hash, rng: np.random.Generator, *, merge: bool = True) -> 
     path = np.ravel_multi_index((item, spine, up, down), shape)
     path, count = np.unique(path, return_counts=True) if merge else (path, np.ones_like(path))
     item, spine, up, down = np.unravel_index(path, shape)
-    flow = hashed.flow[item]
-    return StepParts(
-        flow, spine, count * (hashed.step.flows.size[flow] / hashed.subflows), up, down
-    )
+    size = hashed.step.flows.size[hashed.flow[item]] / hashed.subflows
+    return StepParts(hashed.flow[item], spine, count * size, up, down)
 
 
 def draw_times(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray:
@@ -163,11 +160,8 @@ def _draw_each(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray
     size = hashed.step.flows.size[hashed.flow[item]] / hashed.subflows
     times = np.zeros(draws)
     for end, lane, rate in ((pairs.source, up, fabric.up), (pairs.target, down, fabric.down)):
-        leaf, place = np.unique(end, return_inverse=True)
-        shape = (draws, len(leaf), fabric.spines, fabric.lanes)
-        link = np.ravel_multi_index((draw, place[pair], spine, lane), shape)
-        load = sum_by(link, size, *shape)
-        np.maximum(times, _highest(load, rate[leaf]), out=times)
+        link = np.ravel_multi_index((draw, end[pair], spine, lane), (draws, *rate.shape))
+        np.maximum(times, _highest(sum_by(link, size, draws, *rate.shape), rate), out=times)
     return times
 
 
@@ -256,8 +250,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         subflows *= whole_option(run, "queue_pairs", 1) * np.array(nccl_connections(instance))
     if (reason := refuses(instance)) is not None:
         raise CapabilityError(reason)
-    if not is_hashed(view):
-        return _on_graph(instance)
+    if view.network is not None and not is_hashed(view):
+        split, utilisation = hop_count_plan(view.network, view.steps[0].flows)
+        return answer_for(instance, split, simple_proofs(view), objective=utilisation)
     steps = list(zip((Sampler(view, step) for step in view.steps), subflows.tolist(), strict=True))
     plan, first = _first_sample(view, steps, rng)
     if "draws" not in run.options and (view.fabric is None or view.fabric.is_tiered):
@@ -288,13 +283,6 @@ def whole_option(run: Run, name: str, default: int) -> int:
         message = f"{value!r} is not a number of {name}"
         raise refuse("option-value", message, "Give an integer of at least 1.", f"options.{name}")
     return value
-
-
-def _on_graph(instance: FlowSplitting) -> Answer:
-    view = instance.view
-    assert view.network is not None
-    plan, utilisation = hop_count_plan(view.network, view.steps[0].flows)
-    return answer_for(instance, plan, simple_proofs(view), objective=utilisation)
 
 
 def _first_sample(

@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.answer import is_infeasible
 from planner.solvers.flow_splitting.baselines import ecmp
@@ -17,9 +18,10 @@ CLOSE = 1.05
 """Ratio of two times up to which the simpler setting is preferred."""
 PACKET = 4096
 """RoCE's largest payload in bytes. Smaller subflows would add packets and latency."""
-USUAL_WORK, MOST_WORK = 500_000, 4_000_000
-"""Sampling work for one count (`Sampler.work`), and its limit where that gives few samples."""
-FEW_SAMPLES = 10
+USUAL_WORK, MOST_WORK = 600_000, 10_000_000
+"""Sampling work (`Sampler.work`) for one count, and the limit for all counts together."""
+FEW_SAMPLES = 20
+"""Up to three times the usual work is spent to reach this many samples."""
 MOST_NEXT_HOPS = 50_000_000
 """Nodes times arcs of a graph, over all steps, up to which its next hops are listed."""
 
@@ -43,16 +45,18 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     The seed is fixed and the work is bounded.
     """
     view = instance.view
-    if not ecmp.is_hashed(view) or not _can_sample(instance) or is_infeasible(instance):
+    if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
         return None
     connections = ecmp.nccl_connections(instance)
     steps = list(zip((ecmp.Sampler(view, step) for step in view.steps), connections, strict=True))
     message = max(np.max(step.traffic.size, initial=0.0) for step in view.steps) / max(connections)
-    run, times, limit = Run(), dict[int, Spread](), ""
+    run, times, limit, spent = Run(), dict[int, Spread](), "", 0
     for count in COUNTS:
         work = sum(sampler.work(count * each) for sampler, each in steps)
-        draws = max(min(USUAL_WORK // work, ecmp.DRAWS), min(MOST_WORK // work, FEW_SAMPLES))
-        if not draws:
+        fewest = min(FEW_SAMPLES, 3 * USUAL_WORK // work) or 1
+        draws = min(max(fewest, USUAL_WORK // work), ecmp.DRAWS)
+        spent += draws * work
+        if spent > MOST_WORK:
             limit = "there are too many flows to sample more"
         elif count > (instance.limits.parts_per_flow or count):
             limit = "`limits.parts_per_flow` allows no more"
@@ -76,12 +80,10 @@ def time_words(instance: FlowSplitting, time: float) -> str:
     return f"{time:.3g}" if instance.is_normalised else readable(time, DURATION)
 
 
-def _can_sample(instance: FlowSplitting) -> bool:
+def _can_sample(view: View) -> bool:
     """Return whether the samplers are quick to build; on two tiers they list no flows."""
-    view = instance.view
-    if view.network is not None:
-        if len(view.steps) * view.network.nodes * len(view.network.rate) > MOST_NEXT_HOPS:
-            return False
-    elif view.fabric is not None and not view.fabric.is_tiered:
+    if view.fabric is not None and not view.fabric.is_tiered:
         return True
-    return ecmp.ROUTED_WORK * sum(len(step.traffic) for step in view.steps) <= MOST_WORK
+    next_hops = view.network.nodes * len(view.network.rate) if view.network else 0
+    work = ecmp.ROUTED_WORK * sum(len(step.traffic) for step in view.steps)
+    return work <= MOST_WORK and len(view.steps) * next_hops <= MOST_NEXT_HOPS

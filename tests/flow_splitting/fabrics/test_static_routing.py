@@ -101,7 +101,7 @@ def test_the_headline_prefers_tables_until_a_failure_outdates_them(topology):
     assert "than the fabric's forwarding tables (18)" in pl.solve(load(topology())).headline
     down = {"leaf": "b", "spine": "s0"} if topology is fabric else {"a": "b", "b": "s0"}
     failed = load(topology(failed_links=[down]))
-    assert "ECMP on average" in pl.solve(failed).headline
+    assert "than random static routes on average" in pl.solve(failed).headline
     with pytest.raises(pl.CapabilityError, match="`b` sends traffic for `a0` over a link to `s0`"):
         pl.solve(failed, "tables")
 

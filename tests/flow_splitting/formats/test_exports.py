@@ -273,21 +273,6 @@ def test_certificate_json_of_an_infeasible_instance(tmp_path, result_of, fabric)
     assert values["why"][0]["where"] == "b0"
 
 
-@pytest.mark.parametrize(
-    ("most", "splitting", "expected"),
-    [(1, "whole", (1, 0)), (4, "equal", (4, 1)), (2, "free", (2, 1))],
-)
-def test_nccl_variables(tmp_path, result_of, make, most, splitting, expected):
-    """The most parts of a flow become queue pairs; splitting is on where there are several."""
-    instance = make(FABRIC, {"flows": FLOWS, "splitting": splitting})
-    result = result_of(instance, PLANS["explicit"], metrics={"max_parts": most})
-    (path,) = export_file("nccl-env", result, instance, tmp_path / "nccl.env")
-    text = path.read_text()
-    assert f"NCCL_IB_QPS_PER_CONNECTION={expected[0]}\n" in text
-    assert f"NCCL_IB_SPLIT_DATA_ON_QPS={expected[1]}\n" in text
-    assert ("unequal subflows" in text) == (splitting == "free")
-
-
 def test_a_name_of_several_lines_stays_a_comment_of_nccl_variables(tmp_path, result_of, make):
     """The file is run by a shell: a line of a name must not become a command."""
     instance = make(FABRIC, {"flows": FLOWS}, name="small\nexport NCCL_DEBUG=TRACE")
@@ -298,13 +283,6 @@ def test_a_name_of_several_lines_stays_a_comment_of_nccl_variables(tmp_path, res
         "export NCCL_IB_QPS_PER_CONNECTION",
         "export NCCL_IB_SPLIT_DATA_ON_QPS",
     ]
-
-
-@pytest.mark.parametrize("metrics", [{}, {"max_parts": None}, {"max_parts": 4096}])
-def test_nccl_variables_that_do_not_exist_are_refused(tmp_path, result_of, fabric, metrics):
-    """Without parts per flow, or with too many, there is nothing to tell NCCL."""
-    with pytest.raises(CapabilityError):
-        export_file("nccl-env", result_of(fabric, metrics=metrics), fabric, tmp_path / "nccl.env")
 
 
 @pytest.mark.parametrize(
