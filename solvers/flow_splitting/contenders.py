@@ -2,6 +2,7 @@
 
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.contract import Contender
+from planner.solvers.flow_splitting.answer import cannot_list
 from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tune_queue_pairs
 
 PINNING_SECONDS = 20.0
@@ -13,8 +14,8 @@ FREE = {"workload.splitting": "free", "workload.routes": "per_flow", "limits": {
 def contenders(instance: FlowSplitting) -> list[Contender]:
     """Return static, hashed, pinned and adaptive routing, the last two whatever `splitting` is."""
     has_tables = instance.topology.forwarding is not None
-    fabric = instance.view.fabric
-    routes = "per_target" if fabric is not None and fabric.core is None else "per_flow"
+    is_loadable = instance.topology.kind == "leaf_spine" and cannot_list(instance) is None
+    routes = "per_target" if is_loadable else "per_flow"
     is_default = has_tables or instance.workload.training is not None
     return [
         Contender(
@@ -26,6 +27,7 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
         Contender(
             name="ecmp",
             method="ecmp",
+            changes={} if instance.workload.routes == "per_flow" else FREE,
             meaning="switches choose among the shortest paths without regard to load",
             is_default=is_default,
         ),

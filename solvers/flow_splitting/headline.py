@@ -86,7 +86,7 @@ def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> s
     if ecmp_time < CLOSE * sum(
         step.repeat * counting_bound(unsplit, step) for step in unsplit.steps
     ):
-        return "; unsplit flows, as routes need, gain under 5 % or lose, so use `export nccl-env`"
+        return "; routes cannot split flows and would gain under 5 %, so use `export nccl-env`"
     return "; for a plan that switches can load, solve with `--set workload.routes=per_target`"
 
 

@@ -26,6 +26,7 @@ def check(result):
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
     if result.status in ("optimal", "feasible") and result.problem in OURS:
         parts = parts_of(result, instance_of(result))
+        parts = parts.refined() if parts.refined else parts
         assert headline.startswith(f"{parts.decision}: ")
         assert "{}" in parts.outcome
         assert len(headline) <= LONGEST
