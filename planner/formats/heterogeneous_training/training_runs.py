@@ -3,6 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.heterogeneous_training.run_rows import NEEDED, read_runs
 from planner.formats.options import Options
@@ -64,6 +65,7 @@ def read(source: Path, options: Options) -> InstanceData:
     runs, _, notes = read_runs(source, options)
     fit = calibrate(runs)
     told = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *notes]
+    _note_poor_fit(fit)
     by_size = sorted(runs, key=lambda run: -run.instance.view.gpus)
     largest = by_size[0].instance
     clusters: dict[str, dict[str, Any]] = {}
@@ -110,6 +112,14 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
     if not has_groups:
         told.append("The error on other models is unknown: all runs use the same model.")
     return told
+
+
+def _note_poor_fit(fit: "Fit") -> None:
+    """Warn if the runs are far from the fit, or if only implausible constants fit them."""
+    check = "Check the GPU, the recomputation, the batch sizes and the unit of time in the table."
+    for what, errors, most in (("fitted", fit.errors, 0.1), ("shipped", fit.before, 0.25)):
+        if (mean := abs(errors).mean()) > most:
+            note(f"The {what} constants miss the runs by {mean:.0%} on average. {check}")
 
 
 def _written(name: str, value: str | float) -> str | float:

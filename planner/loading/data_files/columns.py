@@ -34,6 +34,6 @@ class Columns(Mapping[str, NDArray[Any]]):
     def __len__(self) -> int:
         return len(self._arrays)
 
-    def unused(self) -> list[str]:
+    def unused(self) -> dict[str, NDArray[Any]]:
         """Return the arrays that nobody asked for, once any was."""
-        return [name for name in self._arrays if self._asked and name not in self._asked]
+        return {x: self._arrays[x] for x in self._arrays if self._asked and x not in self._asked}
