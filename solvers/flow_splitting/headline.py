@@ -7,6 +7,7 @@ from planner.models.base.readable import counted
 from planner.models.flow_splitting.bounds import counting_bound
 from planner.models.flow_splitting.caveats import FULL, share_words
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.listing import FabricPlan
 from planner.models.flow_splitting.next_hops import next_hops
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines import tables
@@ -77,6 +78,8 @@ def _against_ecmp(
 
 def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> str:
     """Return a clause on loading the plan as routes; none on graphs and fat-trees."""
+    if not isinstance(plan, FabricPlan):
+        return ""
     try:
         if not len(next_hops(instance.view, plan).conflicts):
             return "; `export frr` writes the plan as routes"

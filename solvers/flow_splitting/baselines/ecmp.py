@@ -130,19 +130,20 @@ def draw_times(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray
 def _draw_counts(hashed: Hash, draws: int, rng: np.random.Generator) -> FloatArray:
     """Sample how many equal subflows take each link, from multinomial distributions."""
     fabric, pairs, links = hashed.fabric, hashed.pairs, hashed.uplinks
-    chance = np.zeros(links.link.shape)
+    chance: FloatArray = np.zeros(links.link.shape)
     usable = np.arange(chance.shape[1]) < links.choices[:, None]
     np.put_along_axis(chance, links.link.astype(np.int64), usable / links.choices[:, None], axis=1)
     tries = pairs.count * hashed.subflows
     counts = np.zeros((2, draws, fabric.leaves, chance.shape[1]), dtype=np.int64)
     if hashed.is_dense:
         for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
-            total = sum_by(end * len(chance) + links.kind, tries, fabric.leaves, len(chance))
-            count += rng.multinomial(total.astype(int), chance, (draws, *total.shape)).sum(axis=2)
+            total = np.zeros((fabric.leaves, len(chance)), dtype=np.int64)
+            np.add.at(total, (end, links.kind), tries)
+            count += rng.multinomial(total, chance, (draws, *total.shape)).sum(axis=2)
     else:
         by_pair = rng.multinomial(tries, chance[links.kind], size=(draws, len(pairs)))
         for count, end in zip(counts, (pairs.source, pairs.target), strict=True):
-            np.add.at(count, (slice(None), end), by_pair)
+            np.add.at(count.swapaxes(0, 1), end, by_pair.swapaxes(0, 1))
     up, down = counts.reshape(2, draws, *fabric.up.shape)
     if fabric.lanes > 1:  # The spine hashes again, over its working links to the target leaf.
         works = fabric.down > 0
