@@ -86,9 +86,8 @@ def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> s
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return ""
     unsplit = replace(instance.view, splitting="whole")
-    if ecmp_time < CLOSE * sum(
-        step.repeat * counting_bound(unsplit, step) for step in unsplit.steps
-    ):
+    bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
+    if ecmp_time < CLOSE * bound:
         return "; routes cannot split flows and would gain under 5 %, so use `export nccl-env`"
     return "; for a plan that switches can load, solve with `--set workload.routes=per_target`"
 

@@ -35,14 +35,14 @@ class Tuning:
     count: int
     """The smallest count within 5 % of the best mean."""
     limit: str
-    """Why larger counts were not tried; empty if all were."""
+    """Why larger counts were not tried; empty if all were, and on InfiniBand."""
 
 
 @once
 def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     """Return ECMP's times by count, or `None` where flows are not hashed or are too many.
 
-    The seed is fixed and the work is bounded.
+    The seed is fixed and the work is bounded. On InfiniBand the count changes no static route.
     """
     view = instance.view
     if not ecmp.is_hashed(view) or not _can_sample(view) or is_infeasible(instance):
@@ -51,7 +51,7 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     steps = list(zip((ecmp.Sampler(view, step) for step in view.steps), connections, strict=True))
     message = max(np.max(step.traffic.size, initial=0.0) for step in view.steps) / max(connections)
     run, times, limit, spent = Run(), dict[int, Spread](), "", 0
-    for count in COUNTS:
+    for count in COUNTS[:1] if instance.is_infiniband else COUNTS:
         work = sum(sampler.work(count * each) for sampler, each in steps)
         fewest = min(FEW_SAMPLES, 3 * USUAL_WORK // work) or 1
         draws = min(max(fewest, USUAL_WORK // work), ecmp.DRAWS)
@@ -60,8 +60,6 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
             limit = "there are too many flows to sample more"
         elif count > (instance.limits.parts_per_flow or count):
             limit = "`limits.parts_per_flow` allows no more"
-        elif count > 1 and instance.is_infiniband:
-            limit = "on InfiniBand the count changes no static route"
         elif count > 1 and not instance.is_normalised and message / count < PACKET:
             limit = "more would split messages into less than a packet"
         if limit:
