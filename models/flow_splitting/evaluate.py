@@ -83,6 +83,8 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
         steps = (replace(each, busiest=replace(each.busiest, every=None)) for each in steps)
     outcomes = list(steps)
     violations = (*faults, *(fault for outcome in outcomes for fault in outcome.violations))
+    if isinstance(plan, ExplicitPlan | ExplicitPathsPlan) and plan.hashed:
+        violations = tuple(each for each in violations if each.code != "part-repeated")
     violations = violations or pin_violations(setting, plan) or _conflicts(setting, plan)
     if setting.view.objective == "max_utilisation":
         found = _on_graph(instance, setting, outcomes[0], violations)

@@ -34,6 +34,8 @@ class ExplicitPlan(Plan):
     """Which of the parallel links from the leaf to the spine; empty where there are none."""
     down_lane: Integers = Field(default=NO_LANES, validate_default=True)
     """Which of the parallel links from the spine to the leaf; empty where there are none."""
+    hashed: bool = Field(default=False, exclude_if=lambda is_hashed: not is_hashed)
+    """Whether it is a sample of ECMP, in which subflows of one flow may share a path."""
 
 
 class TieredPlan(ExplicitPlan):
@@ -97,6 +99,8 @@ class ExplicitPathsPlan(Plan):
     path_start: Integers
     """Index in `arcs` at which each subflow's path begins, plus one final entry for the end."""
     arcs: Integers
+    hashed: bool = Field(default=False, exclude_if=lambda is_hashed: not is_hashed)
+    """Whether it is a sample of ECMP, in which subflows of one flow may share a path."""
 
 
 class AggregatedArcsPlan(Plan):

@@ -248,5 +248,8 @@ def test_equal_subflows_may_hash_onto_one_path(topology):
     result = pl.solve(instance, method="ecmp", options={"subflows": 4, "draws": 300})
     assert (result.status, result.metrics["max_parts"]) == ("feasible", 4)
     assert pl.verify(result).ok
+    # A plan that is not hashed has no such freedom, so the bounds for `equal` hold for it.
+    planned = pl.evaluate(instance, result.plan.model_copy(update={"hashed": False}))
+    assert {each.code for each in planned.violations} == {"part-repeated"}
     if topology is not TREE:
         assert result.baselines["ecmp"].objective.value == pytest.approx(3.65, rel=0.02)

@@ -92,7 +92,7 @@ def _count(parts: "_Parts", flows: Flows, routed: IntArray, path: IntArray) -> P
     totals, per_flow = count_parts(flow, len(flows), len(flows) - len(routed))
     cut = np.flatnonzero((per_flow > 1)[flow])
     repeated = cut[repeated_paths(flow[cut], path[cut], int(path[cut].max(initial=0)) + 1)]
-    faults += setting.repeat_faults("plan.spine", step, np.unique(flow[repeated]))
+    faults += setting.flow_faults("part-repeated", "plan.spine", step, np.unique(flow[repeated]))
     if setting.splitting != "free":
         unequal = unequal_flows(flow, parts.size, len(flows))
         faults += setting.split_faults(step, np.flatnonzero(per_flow > 1), unequal)

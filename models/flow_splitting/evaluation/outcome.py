@@ -111,11 +111,6 @@ class Setting:
             )
         return faults
 
-    def repeat_faults(self, column: str, step: int, flows: IntArray) -> list[Violation]:
-        """Return the flows with two subflows on one path; equal ones could not be merged."""
-        is_allowed = self.splitting == "equal"
-        return [] if is_allowed else self.flow_faults("part-repeated", column, step, flows)
-
     def split_faults(self, step: int, split: IntArray, unequal: IntArray) -> list[Violation]:
         """Return the flows that are split although `workload.splitting` does not allow it."""
         constraint = "workload.splitting"

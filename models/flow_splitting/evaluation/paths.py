@@ -45,7 +45,7 @@ def evaluate_paths(
     if setting.splitting != "free":
         unequal = unequal_flows(flow, plan.size[usable], len(flows))
         faults += setting.split_faults(step, np.flatnonzero(per_flow > 1), unequal)
-    faults += setting.repeat_faults("plan.arcs", step, _repeated(plan, usable))
+    faults += setting.flow_faults("part-repeated", "plan.arcs", step, _repeated(plan, usable))
     return Outcome(busiest_arc(setting.network, load, setting.labels), totals, tuple(faults))
 
 

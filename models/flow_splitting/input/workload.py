@@ -130,8 +130,8 @@ class Workload(Record):
     """Exactly one of `flows`, `flow_table`, `demands`, `collective`, `training` and `jobs`."""
 
     splitting: Literal["free", "equal", "whole"] = "free"
-    """`free`: subflows of any size. `equal`: subflows of equal size; optimality is among plans with
-    one per path, though ECMP may hash several onto one. `whole`: single-path routing."""
+    """`free`: subflows of any size. `equal`: subflows of equal size, on different paths. `whole`:
+    unsplittable flows (single-path routing)."""
     routes: Literal["per_flow", "per_target"] = "per_flow"
     """`per_target`: a switch has one next hop for each target NIC, in all steps and jobs, so that
     the plan can be loaded as routes. Flows are then unsplittable, whatever `splitting` is."""

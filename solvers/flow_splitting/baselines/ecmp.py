@@ -256,6 +256,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         return answer_for(instance, split, simple_proofs(view), objective=utilisation)
     steps = list(zip((Sampler(view, step) for step in view.steps), subflows.tolist(), strict=True))
     plan, first = _first_sample(view, steps, rng)
+    if view.splitting == "equal" and subflows.max() > 1:
+        plan = plan.model_copy(update={"hashed": True})
     if "draws" not in run.options and (view.fabric is None or view.fabric.is_tiered):
         draws = min(draws, max(20, 5 * CHUNK // (1 + len(plan.size))))
     at_once = int(np.clip(CHUNK // sum(each.work(count) for each, count in steps), 1, BATCH))
