@@ -7,12 +7,11 @@ al., USENIX ATC 2021).
 """
 
 import binascii
-import re
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
@@ -67,6 +66,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     """Write the table; raises `CapabilityError` where no port from 49152 on leads along a path."""
     import numpy as np
 
+    from planner.formats.flow_splitting.plans.addresses import read_addresses
     from planner.formats.flow_splitting.plans.rows import size_column
     from planner.models.flow_splitting.routes import Routes
 
@@ -75,16 +75,18 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     bits = int(options.choice("hash", ("crc32", "crc16"), "crc32")[3:])
     crc = binascii.crc32 if bits == 32 else binascii.crc_hqx
     seed = options.whole("seed", 0, least=0, most=2**bits - 1)
-    rotate, address = (
-        options.whole("rotate", 6, least=0, most=bits - 1),
-        _addresses(instance, options),
-    )
+    rotate = options.whole("rotate", 6, least=0, most=bits - 1)
+    hosts = instance.topology.host_names()
+    address = {host: ip_address(0x0A000001 + host) for host in range(len(hosts))}
+    if "addresses" in options:
+        used = np.concatenate([nic for step in view.steps for nic in step.flows.nics])
+        address = read_addresses(options, hosts, used[used >= 0].tolist())
     ports = range(49_152, 65_536)
     effect = np.array([crc(struct.pack("!HH", port, 0), 0) ^ crc(bytes(4), 0) for port in ports])
     steps, lines = [Routes(fabric, step.flows) for step in view.steps], []
     for row in rows:
         routes, (spine, up) = steps[row.step], divmod(row.path_number, fabric.lanes)
-        ends = [address(int(nic[row.flow])) for nic in routes.flows.nics]
+        ends = [address[int(nic[row.flow])] for nic in routes.flows.nics]
         works = (routes.width(np.array([row.flow]), np.arange(routes.count)) > 0).reshape(
             routes.shape
         )
@@ -111,25 +113,3 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
         lines.append((*row[:7], *ends, ports[int(suits.argmax())], ">".join(row.path)))
     head = ("step", "flow", "name", "qp", size_column(instance), "source", "target")
     return write_csv(path, (*head, "source_ip", "target_ip", "udp_source_port", "path"), lines)
-
-
-def _addresses(instance: "FlowSplitting", options: Options) -> Callable[[int], Any]:
-    """Return what gives the address of a host; both raise `InputError` for faults of the file."""
-    from planner.formats.source import Source
-    from planner.models.flow_splitting.evaluation.labels import Labels
-
-    if "addresses" not in options:
-        return lambda host: ip_address(0x0A000001 + host)
-    hosts, known = Labels(instance).hosts, dict[str, str]()
-    for _, words in Source(Path(options.text("addresses", ""))).lines():
-        cells = [cell.strip('"') for cell in re.split(r"[,;\s]+", " ".join(words))]
-        known[cells[0]] = "".join(cells[1:2])
-
-    def find(host: int) -> Any:
-        try:
-            return ip_address(known.get(hosts[host], ""))
-        except ValueError:
-            fix = f"Write a line such as `{hosts[host]},10.0.0.1`."
-            raise options.refuse("addresses", f"`{hosts[host]}` has no IP address", fix) from None
-
-    return find

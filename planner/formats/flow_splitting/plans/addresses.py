@@ -1,0 +1,51 @@
+"""Reads the option `addresses`: a host and its IP address on each line, in either order."""
+
+import logging
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_interface
+from pathlib import Path
+
+from planner.formats.options import Options
+from planner.formats.source import Source
+from planner.loading.words import choices
+from planner.models.topologies.naming import Naming
+
+Address = IPv4Address | IPv6Address
+
+log = logging.getLogger(__name__)
+
+
+def parse_address(text: str) -> Address | None:
+    """Return the unicast address in `10.0.0.1` or `10.0.0.1/24`; `10.0.0.0/24` is a subnet."""
+    with suppress(ValueError):
+        interface = ip_interface(text)
+        ip, subnet = interface.ip, interface.network
+        is_subnet = subnet.num_addresses > 2 and ip == subnet.network_address
+        return None if is_subnet or ip.is_loopback or ip.is_unspecified or ip.is_multicast else ip
+    return None
+
+
+def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
+    """Return address[host]; raises `InputError` unless each needed host has one of its own."""
+    source = Source(Path(options.text("addresses", "")))
+    found, owner, unused = dict[int, Address](), dict[Address, int](), list[str]()
+    for line, words in source.lines():
+        cells = re.findall(r'[^,;"\s]+', " ".join(words))
+        named = [host for host in map(hosts.find, cells) if host is not None]
+        pairs = [(host, ip) for ip in map(parse_address, cells) if ip for host in named]
+        unused += [] if len(cells) == 2 and pairs else [f"line {line}: {' '.join(words)}"]
+        for host, ip in pairs:
+            if found.setdefault(host, ip) != ip or owner.setdefault(ip, host) != host:
+                other = owner.get(ip, host)
+                message = f"`{hosts[host]}` is given {ip}, but `{hosts[other]}` has {found[other]}"
+                fix = "Give each host one address of its own: that of its NIC on this fabric."
+                source.fault("import-syntax", message, fix, line=line)
+    if missing := [hosts[host] for host in sorted(set(needed) - found.keys())]:
+        fix = f"Write a line such as `{missing[0]},10.0.0.1` for each."
+        raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
+    source.stop_if_faulty()
+    if unused:
+        log.warning("%s: only hosts and addresses are read of %s", source.name, choices(unused, 3))
+    return found
