@@ -191,7 +191,7 @@ class PacketFabric:
                 if (found := installed[switch].get(self.addresses[target])) != links
             }
 
-        _wait_until_none(differences, "unexpected next hops")
+        wait_until_none(differences, "unexpected next hops")
 
     def fail(self, link: Link) -> None:
         """Take a cable down. Only FRR finds other routes."""
@@ -286,7 +286,7 @@ class PacketFabric:
             stderr=subprocess.DEVNULL,
         )
         self._cleanup.callback(_stop, daemon)
-        _wait_until_none(lambda: not (folder / f"{name}.vty").exists(), f"{name} did not start")
+        wait_until_none(lambda: not (folder / f"{name}.vty").exists(), f"{name} did not start")
 
     def _via(self, link: Link) -> str:
         return f"via {self._address[link.head]} dev {self.interfaces[link]} onlink"
@@ -376,7 +376,7 @@ def _stop(daemon: subprocess.Popen) -> None:
     daemon.wait()
 
 
-def _wait_until_none(obstacles: Callable[[], object], message: str) -> None:
+def wait_until_none(obstacles: Callable[[], object], message: str) -> None:
     deadline = time.monotonic() + TIMEOUT
     while found := obstacles():
         assert time.monotonic() < deadline, f"{message}: {found}"

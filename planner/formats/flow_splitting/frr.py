@@ -1,0 +1,22 @@
+"""A plan with one next hop per switch and target NIC, as BGP preferences for FRR."""
+
+from planner.formats.format import Format, Target
+
+FORMAT = Format(
+    name="frr",
+    summary="FRR fragments for each switch that load the plan as BGP weights, and remove it.",
+    problems=("flow_splitting",),
+    suffixes=(".txt",),
+    write="planner.formats.flow_splitting.plans.bgp_preferences:write",
+    options={
+        "addresses": "file with a host and its IP address on each line",
+        "neighbours": "CSV file `switch,peer,neighbour` (default: `topology.interfaces`)",
+        "as_numbers": "CSV file `switch,as` (default: none; FRR opens its only BGP instance)",
+    },
+    target=Target(
+        program="FRR",
+        loaded_in=("FRR 8.4.4",),
+        test="test_frr.py::test_packets_take_the_planned_links",
+        note="TCP between Linux network namespaces took the planned links. No switch ASIC was run.",
+    ),
+)

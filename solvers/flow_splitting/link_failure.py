@@ -1,0 +1,99 @@
+"""Monte Carlo estimate of the completion time after the worst failure of one leaf-spine link."""
+
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import sum_by
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.listing import FabricPlan, list_parts
+from planner.models.flow_splitting.next_hops import next_hops, targets
+from planner.models.flow_splitting.routes import Routed, Routes
+from planner.models.flow_splitting.timing import nic_time
+from planner.models.flow_splitting.view import View
+from planner.solvers.flow_splitting.baselines.ecmp import Sampler, nccl_connections
+from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tune_queue_pairs
+
+SAMPLES, FINAL_SAMPLES = 50, 2_000
+WORK = 20_000_000
+"""Links and subflows that all samples may visit; in a large fabric this limits the links tried."""
+
+
+def failure_report(instance: FlowSplitting, plan: FabricPlan, time: float) -> list[str]:
+    """Return sentences with the times of a plan and of tuned ECMP, before and after a failure."""
+    lines, routings = [], [("This plan, unchanged", time_words(instance, time), list[int]())]
+    if tuning := tune_queue_pairs(instance):
+        subflows = [tuning.count * each for each in nccl_connections(instance)]
+        name = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
+        routings.append((name, time_words(instance, tuning.times[tuning.count].mean), subflows))
+    for name, before, subflows in routings:
+        failed, tried = worst_failure(instance.view, plan, subflows)
+        after = time_words(instance, failed) if np.isfinite(failed) else "no path"
+        lines.append(f"{name}: {before}; after the worst of {tried:,} link failures, {after}.")
+    return [*lines, "Hashed times are means of samples. The most exposed links are tried first."]
+
+
+def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[float, int]:
+    """Return the mean time after the worst failure (infinite without a path), and the links tried.
+
+    Switches keep the plan's next hops where they can. With subflows[step] per flow, all is ECMP.
+    """
+    assert view.fabric is not None
+    fabric, rng, hops = view.fabric, np.random.default_rng(0), next_hops(view, plan)
+    routes = Routes(fabric)
+    planned = [parts.routed(routes) for parts in list_parts(view, plan)]
+    preferred = np.sort(hops.target * len(routes.rate) + hops.link)
+
+    def mean_time(link: int, samples: int) -> float:
+        rate, total = np.array([fabric.up, fabric.down]), 0.0
+        rate.reshape(2, -1)[:, link] = 0.0
+        if subflows and not fabric.is_tiered:  # The sampler expects working parallel links first.
+            rate = -np.sort(-rate)
+        failed = replace(view, fabric=(damaged := replace(fabric, up=rate[0], down=rate[1])))
+        for number, step in enumerate(view.steps):
+            if len((left := Routes(damaged, step.flows)).cut_off()):
+                return np.inf
+            if subflows:
+                times = Sampler(failed, step).times(subflows[number], samples, rng)
+            else:
+                times = _fallback_times(left, planned[number], preferred, samples, rng)
+            total += step.repeat * times.clip(nic_time(view, step) or 0.0).mean()
+        return total
+
+    # A failure hurts most where the link is busy and its leaf has little capacity left.
+    steps = list(zip(view.steps, planned, strict=True))
+    load = np.sum([step.repeat * Routes(fabric, step.flows).loads(own) for step, own in steps], 0)
+    load = load[routes.first[0] : routes.first[2]].reshape(2, fabric.leaves, -1)
+    rate = np.reshape([fabric.up, fabric.down], load.shape)
+    with np.errstate(divide="ignore", invalid="ignore"):
+        risk = load / rate + load.sum(2, keepdims=True) / (rate.sum(2, keepdims=True) - rate)
+    links = np.argsort(-np.fmax(*risk).ravel(), kind="stable")
+    work = sum(len(own.flow) + fabric.up.size for own in planned)
+    budget = 1 + (WORK // (work * max(subflows)) if subflows else 10 * WORK // work)
+    tried = links[fabric.up.flat[links] > 0][: 1 + budget // SAMPLES]
+    worst = max(tried, key=lambda link: mean_time(link, min(SAMPLES, budget)))
+    # The largest of many noisy means is too high, so that link is sampled afresh.
+    return mean_time(worst, min(FINAL_SAMPLES, 1 + budget // 10)), len(tried)
+
+
+def _fallback_times(
+    routes: Routes, parts: Routed, preferred: IntArray, samples: int, rng: np.random.Generator
+) -> FloatArray:
+    """Return the busiest link's time[sample]; each hop is preferred, or else hashed uniformly."""
+    is_cut = routes.width(parts.flow, parts.route) == 0
+    moved, kept = parts.take(np.flatnonzero(is_cut)), parts.take(np.flatnonzero(~is_cut))
+    count, shape = len(routes.rate), (len(moved.flow), routes.fabric.up[0].size, routes.shape[3])
+    # By tier, flow, uplink and downlink. With planes the third tier, the NIC's port, decides first.
+    links = routes.every(moved.flow).reshape(len(routes.tiers), *shape)
+    keys = targets(routes)[moved.flow, None, None] * count + links
+    rank = np.searchsorted(preferred, keys, "right") - np.searchsorted(preferred, keys)
+    works = routes.rate[links].min(axis=0) > 0
+    up_rank = np.where(works, 2 * rank[2:3].sum(axis=0) + rank[0], -1).max(axis=2)
+    up = (up_rank + rng.random((samples, *up_rank.shape))).argmax(axis=2)
+    down_rank = np.where(works, rank[1], -1)[np.arange(len(moved.flow)), up]
+    down = (down_rank + rng.random(down_rank.shape)).argmax(axis=2)
+    taken = routes.links(moved.flow, up * shape[2] + down) + count * np.arange(samples)[:, None]
+    load = sum_by(taken.ravel(), np.resize(moved.size, taken.size), samples, count)
+    rate = np.where(routes.rate > 0, routes.rate, np.inf)
+    return np.asarray(((load + routes.loads(kept)) / rate).max(axis=1))

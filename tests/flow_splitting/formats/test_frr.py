@@ -1,0 +1,180 @@
+"""The export `frr`. tests/peers/test_frr.py loads it into FRR."""
+
+import re
+
+import pytest
+
+import planner as pl
+from planner.formats.flow_splitting.plans.rows import part_rows
+from planner.models.base.errors import CapabilityError, InputError
+
+RING = {"operation": "all_gather", "algorithm": "ring", "placement": "striped", "step": 0}
+ADDRESSES = "".join(f"host{n},10.0.0.{n + 1}\n" for n in range(16))
+HEAD = "switch,peer,neighbour\n"
+UPLINKS = HEAD + "".join(f"leaf*,spine{n},swp{n}\n" for n in range(4))
+
+
+def solved(workload=None, **topology):
+    shape = {"kind": "leaf_spine", "leaves": 4, "spines": 4, "hosts_per_leaf": 4}
+    rates = {"link_rate": "20 Mbit/s", "nic_rate": "20 Mbit/s"}
+    workload = workload or {"splitting": "whole", "collective": RING | {"size": "80 MB"}}
+    instance = pl.load(
+        {"problem": "flow_splitting", "schema_version": 1, "name": "ring"}
+        | {"topology": shape | rates | topology, "workload": workload}
+    )
+    return instance, pl.solve(instance)
+
+
+def per_target(**topology):
+    return solved({"routes": "per_target", "collective": RING | {"size": "80 MB"}}, **topology)
+
+
+@pytest.fixture(scope="module")
+def ring():
+    return solved()
+
+
+@pytest.fixture
+def export(tmp_path):
+    """Return a function from the contents of the options' files to those of the written files."""
+
+    def run(result, **texts):
+        options = {}
+        for name, text in ({"addresses": ADDRESSES, "neighbours": UPLINKS} | texts).items():
+            if text is not None:
+                options[name] = tmp_path / name
+                options[name].write_text(text)
+        written = pl.export(result, "frr", tmp_path / "out.txt", options=options)
+        assert {path.parent for path in written} == {tmp_path}
+        return {path.name: path.read_text() for path in written}
+
+    return run
+
+
+def preferences(files):
+    """Return (switch, neighbour, address) of every prefix whose route map is attached."""
+    return {
+        (name.split(".")[1], neighbour, address)
+        for name, text in files.items()
+        for neighbour, own in re.findall(r"(?m)^  neighbor (\S+) route-map (\S+) in$", text)
+        for address in re.findall(rf"prefix-list {own} seq \d+ permit (\S+)", text)
+    }
+
+
+def prefix(host):
+    return f"10.0.0.{int(host[4:]) + 1}/32"
+
+
+def test_a_single_ring_exports_without_the_restriction(ring, export, caplog):
+    instance, result = ring
+    files = export(result)
+    assert set(files) == {"out.txt"} | {
+        f"out.leaf{n}.{action}.conf" for n in range(4) for action in ("load", "remove")
+    }
+    assert preferences(files) == {
+        (row.path[0], row.path[1].replace("spine", "swp"), prefix(row.target))
+        for row in part_rows(instance, result.plan)
+    }
+    for text in (files["out.leaf0.load.conf"], caplog.text):
+        assert "2 s; after the worst of 16 link failures, 4 s." in text
+        assert "ECMP with NCCL_IB_QPS_PER_CONNECTION=" in text
+    assert "as its own prefix" in files["out.leaf0.load.conf"]
+
+
+def test_spines_choose_among_parallel_links_named_in_the_topology(export):
+    interfaces = {f"leaf{n}": {"spine0": ["a0", "a1"], "spine1": ["b0", "b1"]} for n in range(4)}
+    interfaces |= {
+        f"spine{n}": {f"leaf{k}": [f"l{k}0", f"l{k}1"] for k in range(4)} for n in (0, 1)
+    }
+    instance, result = per_target(spines=2, parallel_links=2, interfaces=interfaces)
+    expected = {
+        (switch, interfaces[switch][peer][lane], prefix(row.target))
+        for row in part_rows(instance, result.plan)
+        for switch, peer, lane in zip(row.path, row.path[1:], row.lanes, strict=False)
+    }
+    assert preferences(export(result, neighbours=None)) == expected
+    # The option's file wins.
+    text = export(result, neighbours=HEAD + "leaf0,spine0,10.1.0.1 10.1.0.3")["out.leaf0.load.conf"]
+    assert "neighbor 10.1.0.3 route-map" in text
+    assert "a0" not in text
+
+
+@pytest.mark.parametrize("joined", [False, True])
+def test_each_plane_has_its_own_leaves(joined, export, caplog):
+    instance, result = per_target(spines=2, planes={"count": 2, "joined": joined})
+    rows = [f"*/leaf*,*spine{n},swp{n}" for n in range(2)]
+    rows += [f"spine*,plane{n}/leaf{k},p{n}l{k}" for n in range(2 * joined) for k in range(4)]
+    expected = set()
+    for row in part_rows(instance, result.plan):
+        leaf, spine, target_leaf = row.path
+        expected.add((leaf.replace("/", "%2F"), f"swp{spine[-1]}", prefix(row.target)))
+        if joined:
+            expected.add((spine, f"p{row.lanes[1]}l{target_leaf[-1]}", prefix(row.target)))
+    assert preferences(export(result, neighbours=HEAD + "\n".join(rows))) == expected
+    assert "Hosts need routes" in caplog.text
+
+
+def test_on_rails_the_leaf_of_the_targets_rail_has_the_route(export):
+    flows = [{"from": "host0", "to": "host9", "size": "1 MB"}]
+    _, result = solved({"routes": "per_target", "flows": flows}, rails={"count": 2})
+    ((switch, _, address),) = preferences(export(result))
+    assert (switch, address) == ("leaf1", "10.0.0.10/32")
+
+
+def test_as_numbers_vrf_and_both_address_families(ring, export):
+    numbers = "switch,asn\n" + "".join(f"leaf{n},6510{n} vrf red\n" for n in range(4))
+    files = export(ring[1], as_numbers=numbers, addresses=ADDRESSES.replace("10.0.0.16", "fd00::1"))
+    assert set(re.findall("router.*", files["out.leaf2.load.conf"])) == {"router bgp 65102 vrf red"}
+    assert ("leaf2", "fd00::1/128") in {(switch, to) for switch, _, to in preferences(files)}
+    assert len(preferences(files)) == 16
+
+
+def test_one_error_lists_what_is_missing(ring, export):
+    with pytest.raises(CapabilityError, match=r"addresses=FILE.*rows `leaf0,spine0,NAME`.*10 more"):
+        export(ring[1], addresses=None, neighbours=None)
+    assert "frr" in [kind.name for kind in pl.applicable_exports(ring[1])]
+
+
+@pytest.mark.parametrize("name", ["31", "Ethernet1/1", "swp0", "swp9!", "x" * 16, "fe80::1%eth0"])
+def test_an_unusable_or_repeated_neighbour_is_refused(name, ring, export):
+    with pytest.raises(CapabilityError, match=r"rows `leaf2,spine1,NAME`\."):
+        export(ring[1], neighbours=f"{UPLINKS}leaf2,spine1,{name}\n")
+
+
+@pytest.mark.parametrize(
+    ("texts", "message"),
+    [
+        ({"neighbours": f"{UPLINKS}laef0,spine0,swp0\n"}, "no link leads from 'laef0'"),
+        ({"as_numbers": "switch,as\nleaf0,65100\n"}, "no AS number for `leaf1`, `leaf2`, `leaf3`"),
+        ({"as_numbers": 'switch,as\nleaf0,"1\nexit"\n'}, "no AS number for `leaf0`"),
+        ({"addresses": "host0,10.0.0.1\n"}, "no IP address for `host1`"),
+    ],
+)
+def test_a_wrong_file_is_refused(texts, message, ring, export):
+    with pytest.raises(InputError, match=message):
+        export(ring[1], **texts)
+
+
+def test_the_name_of_a_switch_is_no_path(export):
+    _, result = solved(leaves=["leaf/../../a", "leaf[1]", "leaf2", "leaf3"])
+    assert "out.leaf%2F..%2F..%2Fa.load.conf" in export(result)
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"protocol": "ib"}, "InfiniBand"),
+        ({"workload": {"demands": {"uniform": "1 MB"}}}, "end at hosts"),
+        (
+            {"kind": "fat_tree", "pods": 2, "cores_per_spine": 1, "core_rate": "1 Gbit/s"},
+            "two tiers",
+        ),
+        (
+            {"workload": {"collective": RING | {"size": "80 MB"}}, "spines": 3},
+            "--set workload.routes=per_target",
+        ),
+    ],
+)
+def test_a_plan_that_routes_cannot_carry_out_is_refused(changes, message, export):
+    with pytest.raises(CapabilityError, match=message):
+        export(solved(**changes)[1])
