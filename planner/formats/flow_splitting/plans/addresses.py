@@ -1,22 +1,22 @@
 """Reads the option `addresses`: a host and its IP address on each line, in either order."""
 
-import logging
+import functools
 import re
 from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_interface
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.options import Options
 from planner.formats.source import Source
-from planner.loading.words import choices
+from planner.loading.words import choices, in_lines
 from planner.models.topologies.naming import Naming
 
 Address = IPv4Address | IPv6Address
 
-log = logging.getLogger(__name__)
 
-
+@functools.lru_cache
 def parse_address(text: str) -> Address | None:
     """Return the unicast address in `10.0.0.1` or `10.0.0.1/24`; `10.0.0.0/24` is a subnet."""
     with suppress(ValueError):
@@ -30,12 +30,12 @@ def parse_address(text: str) -> Address | None:
 def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
     """Return address[host]; raises `InputError` unless each needed host has one of its own."""
     source = Source(Path(options.text("addresses", "")))
-    found, owner, unused = dict[int, Address](), dict[Address, int](), list[str]()
+    found, owner, unused = dict[int, Address](), dict[Address, int](), list[int]()
     for line, words in source.lines():
         cells = re.findall(r'[^,;"\s]+', " ".join(words))
         named = [host for host in map(hosts.find, cells) if host is not None]
         pairs = [(host, ip) for ip in map(parse_address, cells) if ip for host in named]
-        unused += [] if len(cells) == 2 and pairs else [f"line {line}: {' '.join(words)}"]
+        unused += [] if len(cells) == 2 and pairs else [line]
         for host, ip in pairs:
             if found.setdefault(host, ip) != ip or owner.setdefault(ip, host) != host:
                 other = owner.get(ip, host)
@@ -47,5 +47,5 @@ def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> di
         raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
     source.stop_if_faulty()
     if unused:
-        log.warning("%s: only hosts and addresses are read of %s", source.name, choices(unused, 3))
+        note(f"{source.name}: all but hosts and their addresses is skipped in {in_lines(unused)}.")
     return found

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from planner.formats.flow_splitting.plans.decompose import list_paths
+from planner.formats.flow_splitting.plans.decompose import PathPart, list_paths
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
@@ -18,9 +18,6 @@ from planner.models.flow_splitting.plan import (
     RulePlan,
 )
 from planner.models.flow_splitting.routes import Routes
-from planner.models.flow_splitting.traffic import Flows
-from planner.models.topologies.fabrics.arrays import ArcNetwork
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 
 class PartRow(NamedTuple):
@@ -44,6 +41,10 @@ class PartRow(NamedTuple):
     """Which of the parallel links are taken up and down."""
     core: int = 0
     """Which core switch of the spine."""
+    route: int = 0
+    """All these choices, numbered by `Routes`."""
+    nics: tuple[int, int] = (-1, -1)
+    """The hosts whose NICs send and receive."""
 
 
 def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
@@ -56,7 +57,8 @@ def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
         steps = list_parts(instance.view, plan)
         return (row for number, parts in enumerate(steps) for row in _rows(instance, number, parts))
     if isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
-        return _path_rows(instance, plan)
+        paths = [list_paths(instance.view, plan, n) for n in range(len(instance.view.steps))]
+        return (row for n, listed in enumerate(paths) for row in _path_rows(instance, n, listed))
     raise CapabilityError("the result has no plan, so there is nothing to export")
 
 
@@ -86,73 +88,53 @@ def size_column(instance: FlowSplitting) -> str:
 
 
 def _rows(instance: FlowSplitting, step: int, parts: StepParts) -> Iterator[PartRow]:
-    topology, fabric, flows = instance.topology, instance.view.fabric, parts.flows
-    if not isinstance(topology, LeafSpine) or fabric is None:
-        raise CapabilityError("this is a plan for a leaf-spine fabric, and the instance a graph")
-    leaves, spines = topology.leaf_names(), topology.spine_names()
-    hosts = topology.host_names()
-    columns = (parts.flow, parts.number_in_flow(), parts.size, parts.spine)
-    lanes = (parts.up_lane, parts.down_lane, 0 * parts.spine if parts.core is None else parts.core)
-    paths = None
-    if fabric.is_tiered:
-        routes = Routes(fabric, flows)
-        paths = Labels(instance).paths(routes, parts.flow, parts.routed(routes).route)
-    for flow, part, size, spine, up, down, core in zip(
-        *(column.tolist() for column in (*columns, *lanes)), strict=True
+    fabric, flows, labels = instance.view.fabric, parts.flows, Labels(instance)
+    assert fabric is not None
+    routes = Routes(fabric, flows)
+    numbers = parts.routed(routes).route
+    paths = labels.paths(routes, parts.flow, numbers) if fabric.is_tiered else None
+    columns = (parts.flow, parts.number_in_flow(), parts.size, numbers, *routes.choices(numbers))
+    for flow, part, size, route, up, spine, core, down in zip(
+        *(column.tolist() for column in columns), strict=True
     ):
-        source, target = int(flows.source[flow]), int(flows.target[flow])
+        source, target = labels.ends[int(flows.source[flow])], labels.ends[int(flows.target[flow])]
         yield PartRow(
             step=step,
             flow=flow,
-            name=_name(flows, flow),
+            name=flows.names[flow] if flows.names else "",
             part=part,
             size=size,
-            source=_end(flows.source_host[flow], hosts, leaves[source]),
-            target=_end(flows.target_host[flow], hosts, leaves[target]),
-            path=next(paths) if paths else (leaves[source], spines[spine], leaves[target]),
+            source=_end(flows.source_host[flow], labels.hosts, source),
+            target=_end(flows.target_host[flow], labels.hosts, target),
+            path=next(paths) if paths else (source, labels.spines[spine], target),
             path_number=spine * fabric.lanes + up,
             lanes=(up, down),
             core=core,
+            route=route,
+            nics=(int(flows.nics[0][flow]), int(flows.nics[1][flow])),
         )
 
 
-def _path_rows(
-    instance: FlowSplitting, plan: ExplicitPathsPlan | AggregatedArcsPlan
-) -> Iterator[PartRow]:
+def _path_rows(instance: FlowSplitting, step: int, listed: list[PathPart]) -> Iterator[PartRow]:
     view, labels = instance.view, Labels(instance)
-    network, nodes = view.network, labels.ends
-    listed = [list_paths(view, plan, step) for step in range(len(view.steps))]
+    network, flows = view.network, view.steps[step].flows
     assert network is not None
-
-    def rows(step: int) -> Iterator[PartRow]:
-        flows = view.steps[step].flows
-        previous, part = -1, 0
-        for item in listed[step]:
-            part = part + 1 if item.flow == previous else 0
-            previous = item.flow
-            path = tuple(nodes[node] for node in _nodes(network, item.arcs))
+    for flow, items in itertools.groupby(listed, key=lambda item: item.flow):
+        for part, item in enumerate(items):
+            nodes = (*network.tail[list(item.arcs[:1])], *network.head[list(item.arcs)])
+            path = tuple(labels.ends[int(node)] for node in nodes)
             yield PartRow(
                 step=step,
-                flow=item.flow,
-                name=_name(flows, item.flow),
+                flow=flow,
+                name=flows.names[flow] if flows.names else "",
                 part=part,
                 size=item.size,
-                source=_end(flows.source_host[item.flow], labels.hosts, path[0]),
-                target=_end(flows.target_host[item.flow], labels.hosts, path[-1]),
+                source=_end(flows.source_host[flow], labels.hosts, path[0]),
+                target=_end(flows.target_host[flow], labels.hosts, path[-1]),
                 path=path,
                 path_number=part,
                 lanes=(0, 0),
             )
-
-    return (row for step in range(len(listed)) for row in rows(step))
-
-
-def _nodes(network: ArcNetwork, arcs: tuple[int, ...]) -> list[int]:
-    return [int(network.tail[arc]) for arc in arcs[:1]] + [int(network.head[arc]) for arc in arcs]
-
-
-def _name(flows: Flows, flow: int) -> str:
-    return flows.names[flow] if flows.names is not None else ""
 
 
 def _end(host: int, hosts: Sequence[str], otherwise: str) -> str:
