@@ -198,6 +198,12 @@ class PacketFabric:
         for end in (link, Link(link.head, link.tail, link.lane)):
             self.ip(end.tail, f"link set {self.interfaces.pop(end)} down")
 
+    def vary_spine_hashes(self) -> None:
+        """Leave the protocol out of the spines' hash, so that it is independent of the leaves'."""
+        for spine in self.spines:
+            with self._inside(spine):
+                Path("/proc/sys/net/ipv4/fib_multipath_hash_fields").write_text(str(0x33))
+
     def look_up(self, source: str, target: str, ports: Sequence[int]) -> list[tuple[Link, Link]]:
         """Return the uplink and downlink that `ip route get` gives for each source port."""
 

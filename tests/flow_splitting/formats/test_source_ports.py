@@ -271,7 +271,9 @@ def test_hccl_refuses_unequal_subflows_before_any_probe(write):
 
 
 def test_hccl_keeps_the_ports_of_a_pair_in_all_steps(write):
-    workload = {"steps": [{"flows": flows((0, 2))}, {"flows": flows((0, 2), size="1 MB")}]}
+    phases = {"a": [{"source": 0, "target": 2, "size": "6 MB"}]}
+    phases["b"] = [{"source": 0, "target": 2, "size": "1 MB"}]
+    workload = {"training": {"flows": phases}}
     same = planned(workload, (0, 0, 1, 6), (1, 0, 1, 1))
     assert f"{PAIR}=50002\n" in write(same, "hccl-ports", observations=HEAD + THREE_SPINES)
     with pytest.raises(pl.CapabilityError, match=r"workload\.routes=per_target"):

@@ -65,9 +65,9 @@ class Probes:
             f"{self.hosts[source]} to {self.hosts[target]} over {path}"
             for ((source, target), route), count in Counter(self.subflows).items()
             if len(free[(source, target), route]) < count
-            for path in [">".join(filter(None, self.paths[source, target][route]))]
+            for path in [">".join(filter(None, self.paths[source, target].get(route, ())))]
         ]:
-            fix = "Probe more ports of these pairs: each subflow needs one of its own."
+            fix = "Probe more ports. If a path never occurs, give each tier its own hash seed."
             raise self.options.refuse("observations", f"too few ports for {choices(missing)}", fix)
         note("Probe the ports again whenever an ECMP group changes, as when a link fails.")
         return [free[subflow].pop() for subflow in self.subflows]
