@@ -28,6 +28,7 @@ nav:
       - docs/results.md
       - docs/clusters.md
       - docs/fabrics.md
+      - docs/path_pinning.md
       - docs/models.md
       - docs/studies.md
       - docs/python.md

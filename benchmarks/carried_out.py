@@ -14,9 +14,17 @@ ranks, with three micro-batches per step. Hooks record each collective's group a
 are those of a ring, sent by one rank or out of one node. Megatron-FSDP gathers the embedding once
 per step, less often than is priced. The weight error is the distance from single-process float32
 training after three steps, relative to how far the weights moved.
+
+For `flow_splitting`, TCP crosses 4 leaves with 16 hosts in Linux network namespaces, at 20 Mbit/s.
+This confirms paths and link loads, not RoCE's congestion control. A plan's time is the fastest of
+three runs. ECMP's is the mean of six, with one connection per flow and with as many as NCCL opens
+under `nccl-env`. Source ports are chosen from the answers of `ip route get`; HCCL was not run.
 """
 
+import contextlib
 import json
+import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -52,7 +60,7 @@ class Check(NamedTuple):
 
     program: str
     package: str
-    """The pin that gives the program's version."""
+    """The pin that gives the program's version; empty for a program of the system."""
     suite: str
     rows: Callable[[Figures], Iterator[Row]]
 
@@ -92,6 +100,18 @@ def sharded_traffic(plans: tuple[str, ...], figures: Figures) -> Iterator[Row]:
     )
 
 
+def packet_times(figures: Figures) -> Iterator[Row]:
+    for run in figures:
+        value = (
+            f"{run['workload']}: {run['on_plan']} of {run['subflows']} paths as planned; seconds"
+        )
+        practice = ""
+        if "ecmp" in run:
+            tuned = f"{run['tuned_ecmp']:.2f} with {run['tuned_queue_pairs']} queue pairs"
+            practice = f"{run['ecmp']:.2f} with ECMP, {tuned}"
+        yield Row(value, f"{run['predicted']:.2f}", f"{run['measured']:.2f}", practice)
+
+
 def _listed(figures: Figures, plans: tuple[str, ...], key: str, unit: float = 1) -> str:
     by_plan = {each["plan"]: each for each in figures}
     return " / ".join(f"{by_plan[plan][key] / unit:.0f}" for plan in plans)
@@ -112,7 +132,10 @@ CHECKS: dict[str, list[Check]] = {
         Check("PyTorch FSDP2", "torch", "fsdp2", partial(sharded_traffic, FSDP2_PLANS)),
         megatron("megatron_fsdp", partial(sharded_traffic, MEGATRON_FSDP_PLANS)),
     ],
-    "flow_splitting": [],
+    "flow_splitting": [
+        Check("FRR and Linux", "", "frr", packet_times),
+        Check("Linux, probed source ports", "", "source_ports", packet_times),
+    ],
     "expert_placement": [],
     "gossip_rates": [],
     "entanglement_scheduling": [],
@@ -121,11 +144,32 @@ UNMEASURED = {"heterogeneous_training": Row("step time", "", "not run: needs GPU
 
 
 def report(*, quick: bool, repeats: int) -> str:
-    """Run the suites, or with `quick` those of CI. Nothing is timed, so `repeats` is ignored."""
-    suites = [check.suite for checks in CHECKS.values() for check in checks]
+    """Run the suites, or with `quick` those of CI; `repeats` is ignored.
+
+    With `PROBLEMS`, only the suites of these problems run, and the others keep their figures.
+    """
+    chosen = os.environ.get("PROBLEMS", ",".join(CHECKS)).split(",")
+    if unknown := [problem for problem in chosen if problem not in CHECKS]:
+        raise ValueError(f"no problem {', '.join(unknown)}; there are {', '.join(CHECKS)}")
+    suites = [check.suite for problem in chosen for check in CHECKS[problem]]
     if quick:
         suites = [suite for suite in suites if DEFINITIONS["suites"][suite].get("ci")]
-    return tabulate({suite: measure(suite) for suite in dict.fromkeys(suites)})
+    kept = recorded() if "PROBLEMS" in os.environ else {}
+    return tabulate(kept | {suite: measure(suite) for suite in dict.fromkeys(suites)})
+
+
+def recorded() -> dict[str, Figures]:
+    """Return each suite's figures as the results page shows them."""
+    page = (ROOT / "benchmarks" / "results.md").read_text("utf-8")
+    section = page.partition("\n## carried_out\n")[2].partition("\n## ")[0]
+    figures = {}
+    for suite, text in re.findall(r"### (\w+)\n\n((?:\|.*\n)+)", section):
+        keys, _, *rows = ([x.strip() for x in row.split("|")[1:-1]] for row in text.splitlines())
+        figures[suite] = [
+            {key.replace(" ", "_"): _value(x) for key, x in zip(keys, row, strict=True) if x}
+            for row in rows
+        ]
+    return figures
 
 
 def measure(suite: str) -> Figures:
@@ -142,7 +186,7 @@ def tabulate(measured: dict[str, Figures]) -> str:
     lines = []
     for problem, checks in CHECKS.items():
         rows = [
-            (f"{check.program} {_version(check)}", *row)
+            (f"{check.program} {_version(check)}" if check.package else check.program, *row)
             for check in checks
             if check.suite in measured
             for row in check.rows(measured[check.suite])
@@ -167,6 +211,12 @@ def _details(figures: Figures) -> str:
     keys = list(dict.fromkeys(key for each in figures for key in each))
     rows = [[_cell(each.get(key, "")) for key in keys] for each in figures]
     return table([key.replace("_", " ") for key in keys], rows)
+
+
+def _value(cell: str) -> object:
+    with contextlib.suppress(ValueError):
+        return json.loads(cell)
+    return cell
 
 
 def _cell(value: object) -> str:

@@ -149,6 +149,22 @@ def test_carried_out_shows_the_worst_case_and_what_was_not_run():
     assert [row[1] for row in rows[5:]] == [carried_out.NOT_RUN] * 5
 
 
+def test_carried_out_runs_one_problem_and_keeps_the_recorded_others(monkeypatch):
+    run = {"workload": "ring", "subflows": 16, "on_plan": 15, "predicted": 2, "measured": 2.5}
+    ecmp = {"ecmp": 5, "tuned_queue_pairs": 8, "tuned_ecmp": 3}
+    monkeypatch.setattr(carried_out, "measure", {"frr": [run | ecmp], "source_ports": [run]}.get)
+    monkeypatch.setenv("PROBLEMS", "flow_splitting")
+    rows = rows_of(carried_out.report(quick=False, repeats=0).split("###")[0])
+    value = "ring: 15 of 16 paths as planned; seconds"
+    assert [row[3:] for row in rows if row[2] == value] == [
+        ["2.00", "2.50", "5.00 with ECMP, 3.00 with 8 queue pairs"],
+        ["2.00", "2.50", ""],
+    ]
+    shown = rows_of((ROOT / "README.md").read_text("utf-8").split(MARKS["carried_out"])[1])
+    first = [row[0] for row in shown].index("`flow_splitting`")
+    assert rows[:first] == shown[:first]
+
+
 def test_carried_out_sets_sharded_traffic_beside_plain_fsdp():
     figures = [
         {"plan": plan, "priced_calls": size, "issued_calls": size + 1}

@@ -12,7 +12,7 @@ from planner.solvers.flow_splitting.link_failure import worst_failure
 
 GB = 1e9
 RING = {"operation": "all_gather", "algorithm": "ring", "placement": "striped", "step": 0}
-FLOWS = [(0, 2, 4), (1, 3, 3), (4, 2, 1), (5, 0, 2)]
+FLOWS = [(0, 2, 4), (1, 3, 3), (4, 2, 2)]
 """Source, target and GB. Two leaves send to host2."""
 
 

@@ -97,6 +97,7 @@ def test_packets_take_the_planned_links(job, tmp_path, record_figures):
     assert len(steps) == (1 if job == "ring" else 3)
     count = tune_queue_pairs(instance).count
     with packet_fabric(instance.topology, frr=True) as fabric:
+        fabric.vary_spine_hashes()
         ecmp = ecmp_seconds(fabric, instance, [1 for _ in steps])
         tuned = ecmp_seconds(fabric, instance, [count * n for n in nccl_connections(instance)])
         export(result, fabric, tmp_path)
