@@ -22,7 +22,7 @@ WORK = 20_000_000
 
 def failure_report(instance: FlowSplitting, plan: FabricPlan, time: float) -> list[str]:
     """Return sentences with the times of a plan and of tuned ECMP, before and after a failure."""
-    lines, routings = [], [("This plan, unchanged", time_words(instance, time), list[int]())]
+    lines, routings = [], [("Plan, without replanning", time_words(instance, time), list[int]())]
     if tuning := tune_queue_pairs(instance):
         subflows = [tuning.count * each for each in nccl_connections(instance)]
         name = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
@@ -30,7 +30,7 @@ def failure_report(instance: FlowSplitting, plan: FabricPlan, time: float) -> li
     for name, before, subflows in routings:
         failed, tried = worst_failure(instance.view, plan, subflows)
         after = time_words(instance, failed) if np.isfinite(failed) else "no path"
-        lines.append(f"{name}: {before}; after the worst of {tried:,} link failures, {after}.")
+        lines.append(f"{name}: {before}; after the worst link failure ({tried:,} tried), {after}.")
     return [*lines, "Hashed times are means of samples. The most exposed links are tried first."]
 
 
@@ -70,7 +70,7 @@ def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[fl
         risk = load / rate + load.sum(2, keepdims=True) / (rate.sum(2, keepdims=True) - rate)
     links = np.argsort(-np.fmax(*risk).ravel(), kind="stable")
     work = sum(len(own.flow) + fabric.up.size for own in planned)
-    budget = 1 + (WORK // (work * max(subflows)) if subflows else 10 * WORK // work)
+    budget = 1 + (WORK // (work * max(subflows)) if subflows else 2 * WORK // work)
     tried = links[fabric.up.flat[links] > 0][: 1 + budget // SAMPLES]
     worst = max(tried, key=lambda link: mean_time(link, min(SAMPLES, budget)))
     # The largest of many noisy means is too high, so that link is sampled afresh.

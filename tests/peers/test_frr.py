@@ -138,7 +138,7 @@ def test_only_the_flows_of_a_failed_link_move_and_removal_restores_ecmp(job, tmp
         fabric.wait_for_routes(planned_routes(fabric, rows))
 
         # Each spine has its own AS, so the one that loses a leaf offers a detour to it.
-        fabric.fail(planned_links(rows[0])[1])
+        fabric.fail(planned_links(rows[2])[1])
         working = set(fabric.switch_links())
         kept = [row for row in rows if working.issuperset(planned_links(row))]
         assert 0 < len(kept) < len(rows)
