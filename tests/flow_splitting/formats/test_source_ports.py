@@ -248,7 +248,7 @@ def test_options_that_do_not_go_together(write, thirds):
 def test_hccl_lists_a_pair_in_both_directions(write, thirds):
     lines = write(thirds, "hccl-ports", observations=HEAD + THREE_SPINES).splitlines()
     found = {line.split("=")[0]: sorted(line.split("=")[1].split(",")) for line in lines}
-    assert found == dict.fromkeys((PAIR, "10.1.0.3,10.1.0.1"), ["50000", "50001", "50002"])
+    assert found == {pair: ["50000", "50001", "50002"] for pair in (PAIR, "10.1.0.3,10.1.0.1")}
 
 
 def test_hccl_gives_both_ends_the_same_number_of_ports(write):
@@ -278,6 +278,23 @@ def test_hccl_keeps_the_ports_of_a_pair_in_all_steps(write):
     assert f"{PAIR}=50002\n" in write(same, "hccl-ports", observations=HEAD + THREE_SPINES)
     with pytest.raises(pl.CapabilityError, match=r"workload\.routes=per_target"):
         write(planned(workload, (0, 0, 1, 6), (1, 0, 2, 1)), "hccl-ports", probe=True)
+
+
+def test_routes_per_target_make_a_job_fit_hccl(write):
+    """The expert exchange and the data ring share pairs of hosts."""
+    job = {"data_size": "6 MB", "expert_group": 4, "expert_size": "6 MB"}
+    topology = FABRIC | {"leaves": 4, "hosts_per_leaf": 2}
+    with pytest.raises(pl.CapabilityError, match="changes its paths"):
+        write(pl.solve(instance(topology, training=job)), "hccl-ports", probe=True)
+    result = pl.solve(instance(topology, training=job, routes="per_target"))
+    observations = filled(write(result, "hccl-ports", probe=True), ["spine0", "spine1", "spine2"])
+    lines = write(result, "hccl-ports", observations=observations).splitlines()
+    port = dict(line.split("=") for line in lines)
+    for row in table(write(result, "qp-table", None)):
+        ends = [f"10.1.0.{int(row[end][4:]) + 1}" for end in ("source", "target")]
+        assert row["spine"] == f"spine{hashed(*ends, port[','.join(ends)], 3)}"
+    # Two groups with 8 pairs across leaves each, and 2 ring edges between them in both directions.
+    assert len(lines) == 2 * 8 + 2 * 2
 
 
 def test_limits_of_size(write, thirds, monkeypatch):

@@ -91,7 +91,7 @@ class Probes:
                 routes = [route for route, path in paths.items() if _describes(words, path)]
                 if len(routes) != 1:
                     example = ">".join(filter(None, next(iter(paths.values()))))
-                    fix = f"Name one, as `{example}`; parallel links need `topology.interfaces`."
+                    fix = f"Name one, as `{example}`; `topology.interfaces` names the links."
                     refuse(f"{len(routes)} working paths of the pair match `{row['path']}`", fix)
                 elif observed.setdefault((pairs[ends], port), routes[0]) != routes[0]:
                     refuse("an earlier line gives this pair and port another path", "Probe again.")
@@ -105,8 +105,8 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
     """Return path[pair][route]: a switch, its interface (empty if unknown), the next switch..."""
     fabric, interfaces = instance.view.fabric, getattr(instance.topology, "interfaces", {})
     assert fabric is not None
-    source, target = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
-    flows = Flows(fabric.host_leaf[source], fabric.host_leaf[target], source * 0.0, source, target)
+    hosts, leaf = np.array(pairs, dtype=np.int64).reshape(-1, 2).T, fabric.host_leaf
+    flows = Flows(leaf[hosts[0]], leaf[hosts[1]], np.ones(len(pairs)), *hosts)
     routes, paths = Routes(fabric, flows), defaultdict[Pair, dict[int, list[str]]](dict)
     if len(pairs) * routes.count > MOST_PATHS:
         raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; export `frr`")

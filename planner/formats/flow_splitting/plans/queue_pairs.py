@@ -3,7 +3,7 @@
 import binascii
 import math
 import struct
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from fractions import Fraction
 from ipaddress import ip_address
@@ -33,7 +33,7 @@ def write_qp_table(
     """Write `qp-table`; lanes count the parallel links between a leaf and a spine."""
     fabric = instance.view.fabric
     is_fabric = fabric is not None and not fabric.is_tiered
-    base = _port_base(instance, options)
+    rows, base = queue_pairs(instance, result.plan), _port_base(instance, options)
     head = ["leaf", "spine", "target_leaf"] if is_fabric else ["path"]
     head += ["up_lane", "down_lane"] if fabric else []
     head += ["udp_source_port"] if base is not None else []
@@ -43,7 +43,8 @@ def write_qp_table(
         port = () if base is None else (base + row.path_number,)
         return *path, *(row.lanes if fabric else ()), *port
 
-    return _write(path, instance, queue_pairs(instance, result.plan), head, cells)
+    rows = (row._replace(size=int(row.size)) if row.size % 1 == 0 else row for row in rows)
+    return _write(path, instance, rows, head, cells)
 
 
 def write_source_routes(
@@ -126,7 +127,8 @@ def write_hccl(result: Result, instance: FlowSplitting, path: Path, options: Opt
 
 def _hccl_subflows(rows: Iterable[PartRow]) -> list[tuple[Pair, int]]:
     """Return the pair and route of each port; HCCL splits every transfer equally over them."""
-    loads, lines = defaultdict[tuple[Pair, int], dict[int, float]](Counter), set[Pair]()
+    loads = defaultdict[tuple[Pair, int], dict[int, float]](lambda: defaultdict(float))
+    lines = set[Pair]()
     for row in rows:
         loads[row.nics, row.step][row.route] += row.size
         lines |= {row.nics, row.nics[::-1]}
@@ -154,7 +156,6 @@ def _write(
 ) -> list[Path]:
     """Write the columns that all three tables begin with, then `head` with `cells`."""
     first = ("step", "flow", "name", "qp", size_column(instance), "source", "target")
-    rows = (row._replace(size=int(row.size)) if row.size % 1 == 0 else row for row in rows)
     return write_csv(path, (*first, *head), ((*row[: len(first)], *cells(row)) for row in rows))
 
 
