@@ -98,7 +98,11 @@ def fabric_data(
         found += irregular
         origin["source"] += f", {path.name}"
     shape = shape_of(fabric.wiring, has_detours=has_detours)
-    topology = {**shape.topology, **routing, **({"protocol": "ib"} if protocol == "ib" else {})}
+    topology = {**shape.topology, **routing}
+    if protocol == "ib":
+        topology["protocol"] = protocol
+    elif topology["kind"] == "leaf_spine" and (names := fabric.interfaces()):
+        topology["interfaces"] = names
     found = [finding for finding in found if finding.items]
     header = [summary(fabric), *shape.notes]
     for finding in found:
