@@ -15,7 +15,7 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.flow_splitting.baselines.ecmp import Sampler, nccl_connections
 from planner.solvers.flow_splitting.baselines.queue_pairs import time_words, tune_queue_pairs
 
-SAMPLES, FINAL_SAMPLES = 50, 2_000
+FEW_SAMPLES, MOST_SAMPLES = 50, 2_000
 WORK = 20_000_000
 """Links and subflows that all samples may visit; in a large fabric this limits the links tried."""
 
@@ -69,12 +69,12 @@ def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[fl
     with np.errstate(divide="ignore", invalid="ignore"):
         risk = load / rate + load.sum(2, keepdims=True) / (rate.sum(2, keepdims=True) - rate)
     links = np.argsort(-np.fmax(*risk).ravel(), kind="stable")
-    work = sum(len(own.flow) + fabric.up.size for own in planned)
-    budget = 1 + (WORK // (work * max(subflows)) if subflows else 2 * WORK // work)
-    tried = links[fabric.up.flat[links] > 0][: 1 + budget // SAMPLES]
-    worst = max(tried, key=lambda link: mean_time(link, min(SAMPLES, budget)))
+    work = sum(Sampler(view, step).work(n) for step, n in zip(view.steps, subflows, strict=False))
+    budget = 1 + WORK // (4 * work or sum(len(own.flow) + fabric.up.size for own in planned))
+    tried = links[fabric.up.flat[links] > 0][: 1 + budget // FEW_SAMPLES]
+    worst = max(tried, key=lambda link: mean_time(link, min(MOST_SAMPLES, budget // len(tried))))
     # The largest of many noisy means is too high, so that link is sampled afresh.
-    return mean_time(worst, min(FINAL_SAMPLES, 1 + budget // 10)), len(tried)
+    return mean_time(worst, min(MOST_SAMPLES, 1 + budget // 4)), len(tried)
 
 
 def _fallback_times(
