@@ -27,7 +27,7 @@ from planner.models.flow_splitting.evaluation.rules import rule_loads, why_not
 from planner.models.flow_splitting.graph_plans import plan_of_step
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
-from planner.models.flow_splitting.next_hops import next_hops
+from planner.models.flow_splitting.next_hops import is_mod_k, next_hops
 from planner.models.flow_splitting.plan import (
     AggregatedArcsPlan,
     AggregatedPlan,
@@ -104,7 +104,7 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
 
 def _conflicts(setting: Setting, plan: FlowPlan) -> tuple[Violation, ...]:
     """Return where a plan that is valid otherwise breaks `routes: per_target`."""
-    if not (setting.view.per_target and isinstance(plan, FabricPlan)):
+    if not (setting.view.per_target and isinstance(plan, FabricPlan)) or is_mod_k(plan):
         return ()
     try:
         hops, labels = next_hops(setting.view, plan), setting.labels

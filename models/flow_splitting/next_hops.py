@@ -8,6 +8,7 @@ from numpy.typing import ArrayLike
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.listing import FabricPlan, list_parts
+from planner.models.flow_splitting.plan import RulePlan
 from planner.models.flow_splitting.routes import NO_WAY, Routes
 from planner.models.flow_splitting.view import View
 
@@ -45,6 +46,12 @@ def link_tails(routes: Routes) -> IntArray:
         host, plane = np.indices(fabric.port.shape)
         tails += [spine_copy.max() + 1 + host, fabric.host_leaf[host] * fabric.lanes + plane]
     return np.concatenate([np.ravel(tail) for tail in tails])
+
+
+def is_mod_k(plan: FabricPlan) -> bool:
+    """Return whether one `target_index` rule routes all steps, which rules out conflicts."""
+    rules = {r for r in plan.rules if r.rule != "local"} if isinstance(plan, RulePlan) else ()
+    return [rule.rule for rule in rules] == ["target_index"]
 
 
 def next_hops(view: View, plan: FabricPlan) -> NextHops:

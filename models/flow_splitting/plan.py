@@ -75,10 +75,10 @@ class Rule(Record):
     `local`: nothing crosses the fabric. `rotation`: flow t of a pair of leaves (i, j) takes spine
     (t + n ((j - i) mod L)) mod s, for n flows per ordered pair; i and j count the L leaves in use,
     t the flows of the pair in order. `source_index`: the spine is the index of the sending host on
-    its leaf, mod s.
+    its leaf, mod s. `target_index`: the same with the receiving host (destination-mod-k).
     """
 
-    rule: Literal["local", "rotation", "source_index"]
+    rule: Literal["local", "rotation", "source_index", "target_index"]
     spines: Count | None = None
     """The s of the rule."""
 

@@ -188,8 +188,9 @@ def _pair_spines(
 ) -> IntArray:
     """Return what `rule_spines` would for flows between ranks, without listing the others."""
     spines = rule.spines or fabric.spines
-    if rule.rule == "source_index":
-        return np.asarray(fabric.host_place[traffic.host[source]] % spines)
+    if rule.rule in ("source_index", "target_index"):
+        rank = source if rule.rule == "source_index" else target
+        return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
     ranks = traffic.ranks_per_leaf(fabric.leaves)
     order = np.argsort(traffic.leaf, kind="stable")
     place = np.empty(len(order), dtype=np.int64)

@@ -53,7 +53,7 @@ _KEEP_PINS = ("exact", "multi_commodity", "exact_paths")
 def _on_two_tiers(method: Method) -> Method:
     """Return the method, refusing fat-trees, planes, budgets, pins and routes per target.
 
-    A baseline may break the last three.
+    A baseline may break the last three, and `rule` supports the last.
     """
     if method.name == "routing":
         return method
@@ -62,7 +62,7 @@ def _on_two_tiers(method: Method) -> Method:
         view = instance.view
         if view.fabric is not None and view.fabric.is_tiered and method.name != "ecmp":
             return "it does not choose core switches or planes; use `routing`"
-        if view.per_target and method.proves != "baseline":
+        if view.per_target and method.proves != "baseline" and method.name != "rule":
             return _PER_FLOW
         if view.limits is not None and method.proves != "baseline":
             return "it does not support subflow budgets; use `routing`"
@@ -78,7 +78,7 @@ _PLAIN = (
         name="rule",
         proves="exact",
         summary=(
-            "Closed-form routing on uniform fabrics: rotation, or the index of the sending host."
+            "Closed-form routing on uniform fabrics: rotation, or the index of sender or target."
         ),
         entry=f"{_ROOM}.rules:closed_form",
         refuses=rules.refuses,

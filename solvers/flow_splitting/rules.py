@@ -13,7 +13,7 @@ from planner.models.flow_splitting.evaluation.rules import rule_loads, why_not
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import Rule, RulePlan
 from planner.models.flow_splitting.timing import nic_time
-from planner.models.flow_splitting.traffic import Step
+from planner.models.flow_splitting.traffic import AllPairs, Step
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.contract import Answer, Run
@@ -75,7 +75,10 @@ def _best_rules(view: View) -> tuple[_Found, ...] | str:
 def _best_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _Found | str:
     """Return a rule that reaches the bound, its theta and the proof; or why there is none."""
     spines, reasons = _spines_in_front(fabric), []
-    for name in NAMES:
+    names: tuple[str, ...] = ("local", "target_index") if view.per_target else NAMES
+    if isinstance(step.traffic, AllPairs) and not view.per_target:
+        names = ("local", "target_index", *NAMES[1:])  # Only this one can be loaded as routes.
+    for name in names:
         rule = Rule(rule=name, spines=None if name == "local" else spines)
         reason = why_not(rule, fabric, step.traffic)
         if reason is None:

@@ -26,9 +26,15 @@ def why_not(rule: Rule, fabric: Fabric, traffic: Traffic) -> str | None:
         return f"the rule needs {rule.spines} spines and the fabric has {fabric.spines}"
     if rule.rule == "rotation":
         return None if _flows_per_pair(fabric, traffic) else "the pairs of leaves differ in flows"
-    if isinstance(traffic, Flows) and (traffic.source_host[traffic.crosses] < 0).any():
-        return "some flows start at a leaf as a whole"
+    if isinstance(traffic, Flows) and (_deciding_hosts(rule, traffic) < 0).any():
+        return (
+            f"some flows {'start' if rule.rule == 'source_index' else 'end'} at a leaf as a whole"
+        )
     return None
+
+
+def _deciding_hosts(rule: Rule, flows: Flows) -> IntArray:
+    return (flows.source_host if rule.rule == "source_index" else flows.target_host)[flows.crosses]
 
 
 def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray, FloatArray]:
@@ -45,7 +51,9 @@ def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray
         return _rotation_loads(rule, fabric, traffic, size)
     if isinstance(traffic, Flows):
         return _listed_loads(rule, fabric, traffic)
-    return _source_index_loads(rule, fabric, traffic)
+    # All-pairs traffic is symmetric, so deciding by the target exchanges the two directions.
+    up, down = _source_index_loads(rule, fabric, traffic)
+    return (down, up) if rule.rule == "target_index" else (up, down)
 
 
 def rule_spines(rule: Rule, fabric: Fabric, traffic: Flows) -> IntArray:
@@ -53,8 +61,8 @@ def rule_spines(rule: Rule, fabric: Fabric, traffic: Flows) -> IntArray:
     flows, spines = traffic.crosses, rule.spines or fabric.spines
     if rule.rule == "local" or not len(flows):
         return np.zeros(len(flows), dtype=np.int64)
-    if rule.rule == "source_index":
-        return fabric.host_place[traffic.source_host[flows]] % spines
+    if rule.rule != "rotation":
+        return fabric.host_place[_deciding_hosts(rule, traffic)] % spines
     source, target = traffic.source[flows], traffic.target[flows]
     used = _leaves_in_use(traffic)
     place = np.zeros(fabric.leaves, dtype=np.int64)

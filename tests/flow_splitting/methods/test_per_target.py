@@ -257,6 +257,13 @@ def test_a_rule_is_checked_too():
     assert "can be listed" in evaluate(many, plan).violations[0].where
 
 
+def test_an_all_to_all_too_long_to_list_takes_destination_mod_k():
+    """An uplink has the flows of 64 hosts to 2 hosts on each of 63 leaves."""
+    result = pl.solve(load({"leaves": 64, "hosts_per_leaf": 64, "spines": 32}, ALL_TO_ALL))
+    assert (result.status, result.value) == ("optimal", pytest.approx(64 * 2 * 63 * 6 / 4096))
+    assert result.plan.rules == (Rule(rule="target_index", spines=32),)
+
+
 def test_other_planners_refuse_and_baselines_may_break_it():
     instance = load({"failed_links": [{"leaf": "leaf2", "spine": "spine0"}]}, INCAST)
     planners = [each for each in METHODS if each.proves != "baseline"]

@@ -18,7 +18,7 @@ def test_all_to_all_of_65536_hosts(on_fabric, judge):
     )
     answer = rules.closed_form(instance, Run())
     found, bound = judge(instance, answer)
-    assert [rule.rule for rule in answer.plan.rules] == ["rotation"]
+    assert [rule.rule for rule in answer.plan.rules] == ["target_index"]
     assert found.objective.value == 65535.0
     assert found.metrics["parts"] == 65536 * 65535
     assert bound.bounds["completion_time"] == pytest.approx(65535.0, rel=1e-9)

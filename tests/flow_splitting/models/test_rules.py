@@ -18,7 +18,7 @@ def listed_loads(fabric, flows, spine):
     return up, down
 
 
-@pytest.mark.parametrize("rule", ["rotation", "source_index"])
+@pytest.mark.parametrize("rule", ["rotation", "source_index", "target_index"])
 @pytest.mark.parametrize("leaves", [1, 2, 3, 5])
 @pytest.mark.parametrize("hosts", [1, 2, 3])
 @pytest.mark.parametrize("spines", [1, 2, 3, 4, 7])
@@ -50,7 +50,7 @@ def test_equal_flows_rotate_in_closed_form(build, fabric, leaves, hosts, spines)
     np.testing.assert_allclose(rule_loads(rule, view.fabric, traffic), counted, rtol=1e-12)
 
 
-@pytest.mark.parametrize("rule", ["rotation", "source_index"])
+@pytest.mark.parametrize("rule", ["rotation", "source_index", "target_index"])
 @pytest.mark.parametrize("placement", ["block", "striped"])
 def test_unused_leaves_and_spines(build, fabric, rule, placement):
     """Ranks on some leaves only, and a rule on some spines only, still count right."""

@@ -21,7 +21,7 @@ def fabric(**workload: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("placement", ["block", "striped"])
-@pytest.mark.parametrize("rule", ["rotation", "source_index"])
+@pytest.mark.parametrize("rule", ["rotation", "source_index", "target_index"])
 def test_rules_for_single_flows(placement: str, rule: str) -> None:
     """All-to-all in closed form gives each flow the spine that the listed rule gives it."""
     collective = {"operation": "all_to_all", "size": "12 MB", "placement": placement, "ranks": 12}
