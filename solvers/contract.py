@@ -67,6 +67,9 @@ class Method:
     follows: Callable[[Any], bool] | None = None
     """Whether `auto` continues with it, from the best plan so far, when an earlier method has left
     a gap and time. Such methods run in order."""
+    tie_break: str | None = None
+    """`package.module:function` `(instance, answer, run) -> Answer`, with which `auto` may exchange
+    the method's plan for an equally good one that is easier to deploy."""
     wins_on: str | None = None
     """Name of the shipped instance on which it beats all other methods; `None` for baselines and
     for the reference formulation."""

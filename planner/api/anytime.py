@@ -1,5 +1,6 @@
 """The policy of `auto`: further methods run while a gap and time remain, and the best is kept."""
 
+import pkgutil
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -74,7 +75,7 @@ class Stages:
         self._instance = instance
         self._asked = asked
         self._previous = previous
-        self._runner = runner
+        self._runner, self._is_automatic = runner, is_automatic
         budget = asked.budget
         self._has_default = is_automatic and budget.time_limit is None and budget.cutoff is None
         self._whole = Run(budget, listener=asked.progress, elapsed=time.perf_counter() - start)
@@ -171,6 +172,9 @@ class Stages:
             progress=self._relay if self._done and warm is not None else progress,
         )
         finished = self._runner(method, self._instance, own, previous=warm, elapsed=whole.elapsed())
+        if self._is_automatic and method.tie_break and finished.answer.stopped_by in (None, "gap"):
+            tie_break, rest = pkgutil.resolve_name(method.tie_break), whole.part(FIRST_SHARE)
+            finished = replace(finished, answer=tie_break(self._instance, finished.answer, rest))
         self._verify(method, finished)
 
     def _verify(self, method: Method, finished: Finished) -> None:

@@ -55,6 +55,8 @@ def _on_two_tiers(method: Method) -> Method:
 
     A baseline may break the last three, and `rule` supports the last.
     """
+    if method.proves != "baseline":
+        method = replace(method, tie_break=f"{_ROOM}.routed.per_target:prefer_routes")
     if method.name == "routing":
         return method
 

@@ -11,7 +11,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
-from planner.models.flow_splitting.next_hops import link_tails, targets
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.listing import FabricPlan, list_parts
+from planner.models.flow_splitting.next_hops import is_mod_k, link_tails, next_hops, targets
 from planner.models.flow_splitting.routes import NO_LINK, NO_WAY, Routed, Routes
 from planner.models.flow_splitting.traffic import Flows
 from planner.models.flow_splitting.view import View
@@ -27,6 +29,27 @@ ROUNDS, PATIENCE, CANDIDATES, PENALTY = 500, 50, 256, 0.2
 rise of the weight of an overloaded link per round."""
 CHOICES, SECONDS, TICKS = 20_000, 5.0, 1e9
 """CP-SAT: most groups times routes; seconds without a time limit; units per completion time."""
+QUICK_FLOWS, QUICK_ROUNDS, QUICK_WORK = 500_000, 100, 3_000_000
+"""The search that only breaks a tie: most flows, rounds, and rounds times groups."""
+
+
+def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
+    """Exchange unsplit flows for routes per target, if a short search finds some as fast."""
+    view, plan, workload = instance.view, answer.plan, instance.workload
+    if not isinstance(plan, FabricPlan) or is_mod_k(plan) or instance.topology.kind != "leaf_spine":
+        return answer
+    flows = sum(len(step.traffic) for step in view.steps)
+    # Other paths could delay single flows or jobs, whose times are reported too.
+    if view.pins or workload.jobs or workload.fluid or workload.demands or flows > QUICK_FLOWS:
+        return answer
+    is_split = any(parts.number_in_flow().any() for parts in list_parts(view, plan))
+    if is_split or not len(next_hops(view, plan).conflicts):
+        return answer
+    search = TargetSearch(view, run)
+    search.rounds = min(QUICK_ROUNDS, QUICK_WORK // len(search.first))
+    found = search.improve()
+    is_as_fast = search.repeat @ search.times <= (answer.objective or 0.0) * FITS
+    return replace(answer, plan=found.plan, objective=found.objective) if is_as_fast else answer
 
 
 class TargetSearch:
@@ -57,15 +80,20 @@ class TargetSearch:
         self._start_mod_k()
 
     def solve(self) -> Answer:
-        """Run the stages for as long as a gap and time remain."""
+        """Search locally, and solve small instances exactly if a gap remains."""
+        answer = self.improve()
+        if self._is_open() and len(self.first) * self.routes.count <= CHOICES:
+            return self._solve_cpsat()
+        reason = self.run.stopping() or (None if self.rounds else "time")
+        return replace(answer, stopped_by=reason if self._is_open() else None)
+
+    def improve(self) -> Answer:
+        """Run the heuristics for as long as a gap and time remain."""
         for stage in (self._start_coloured, self._step_by_step):
             if self._is_open() and self.run.stopping() is None:
                 stage()
                 self.run.report("routes per target", answer=self.answer())
-        if self._is_open() and len(self.first) * self.routes.count <= CHOICES:
-            return self._solve_cpsat()
-        reason = self.run.stopping() or (None if self.rounds else "time")
-        return replace(self.answer(), stopped_by=reason if self._is_open() else None)
+        return self.answer()
 
     def answer(self) -> Answer:
         """Return the best plan, with the bounds of unsplittable flows."""

@@ -180,11 +180,26 @@ def test_the_job_of_the_cluster_tutorial_reaches_its_bound(judge):
         "interleaved": True,
         "wraparound_size": "4.29497 GB",
     }
+    default = pl.load(site, overrides={"workload": {"training": job}})
+    assert not len(next_hops(default.view, pl.solve(default).plan).conflicts)
     instance = pl.load(site, overrides={"workload": {"routes": "per_target", "training": job}})
     found, bound = judge(instance, search.solve(instance, Run()))
     # The busiest NIC of each phase at 50 GB/s; the tutorial's NICs reach 90 % of that: 656.29 ms.
     assert found.objective.value == pytest.approx((12.3533 + 2 * 8.58993) / 50)
     assert bound.bounds["completion_time"] == pytest.approx(found.objective.value)
+
+
+def test_auto_prefers_routes_per_target_only_if_they_are_as_fast():
+    rng = np.random.default_rng(1)
+    steps = [[(a, int(b), 1) for a, b in enumerate(rng.permutation(6)) if a != b] for _ in "ab"]
+    workload = {**phases(*steps), "splitting": "whole"}
+    instance = load({"parallel_links": 2, "spines": 1}, workload, "per_flow")
+    chosen = pl.solve(instance)
+    plain = pl.solve(instance, chosen.method)
+    assert len(next_hops(instance.view, plain.plan).conflicts)
+    assert not len(next_hops(instance.view, chosen.plan).conflicts)
+    assert (chosen.status, chosen.value, chosen.bound) == ("optimal", plain.value, plain.bound)
+    assert pl.solve(load({}, INCAST, "per_flow")).value == 1
 
 
 def test_a_stopped_search_returns_its_first_plan(judge):
