@@ -108,7 +108,10 @@ else:
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
+            interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
         ) -> None: ...
 
     class SpineGroup(_SpineGroup):
@@ -234,7 +237,10 @@ else:
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
+            interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
             pods: int,
             cores_per_spine: int,
             core_rate: _input.Quantity,
@@ -272,7 +278,9 @@ else:
             failed_links: _abc.Sequence[_FailedEdge | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
         ) -> None: ...
 
     class Link(_Link):
@@ -324,6 +332,7 @@ else:
             self,
             *,
             splitting: _typing.Literal["free", "equal", "whole"] = ...,
+            routes: _typing.Literal["per_flow", "per_target"] = ...,
             flows: _abc.Sequence[_Flow | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             flow_table: _Sidecar | _input.Fields | _input.Array | str | None = ...,
             demands: _Demands | _input.Fields | _abc.Sequence[_typing.Any] | _input.Network | _input.Array | None = ...,
@@ -397,6 +406,7 @@ else:
             offset: int = ...,
             stride: int = ...,
             step: int | None = ...,
+            per_nic: bool | None = ...,
         ) -> None: ...
 
     class TrainingTraffic(_TrainingTraffic):
@@ -487,6 +497,7 @@ else:
             size: _abc.Sequence[_typing.Any] | _input.Array,
             up_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             down_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
+            hashed: bool = ...,
         ) -> None: ...
 
     class AggregatedPlan(_AggregatedPlan):
@@ -521,7 +532,7 @@ else:
         def __init__(
             self,
             *,
-            rule: _typing.Literal["local", "rotation", "source_index"],
+            rule: _typing.Literal["local", "rotation", "source_index", "target_index"],
             spines: int | None = ...,
         ) -> None: ...
 
@@ -536,6 +547,7 @@ else:
             size: _abc.Sequence[_typing.Any] | _input.Array,
             path_start: _abc.Sequence[_typing.Any] | _input.Array,
             arcs: _abc.Sequence[_typing.Any] | _input.Array,
+            hashed: bool = ...,
         ) -> None: ...
 
     class AggregatedArcsPlan(_AggregatedArcsPlan):
@@ -563,6 +575,7 @@ else:
             size: _abc.Sequence[_typing.Any] | _input.Array,
             up_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
             down_lane: _abc.Sequence[_typing.Any] | _input.Array = ...,
+            hashed: bool = ...,
             core: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...
 
@@ -577,5 +590,6 @@ else:
             size: _abc.Sequence[_typing.Any] | _input.Array,
             path_start: _abc.Sequence[_typing.Any] | _input.Array,
             arcs: _abc.Sequence[_typing.Any] | _input.Array,
+            hashed: bool = ...,
             step: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...

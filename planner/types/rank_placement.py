@@ -96,7 +96,10 @@ else:
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
+            interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
         ) -> None: ...
 
     class SpineGroup(_SpineGroup):
@@ -222,7 +225,10 @@ else:
             rails: _Rails | _input.Fields | None = ...,
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
+            interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
             pods: int,
             cores_per_spine: int,
             core_rate: _input.Quantity,
@@ -260,7 +266,9 @@ else:
             failed_links: _abc.Sequence[_FailedEdge | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
+            scale_up_rate: _input.Quantity | None = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
+            protocol: _typing.Literal["ib", "roce"] | None = ...,
         ) -> None: ...
 
     class Link(_Link):
