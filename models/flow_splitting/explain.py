@@ -65,8 +65,9 @@ def _causes(
         if cause is not None:
             causes.setdefault((cause.constraint, cause.where), []).append((cause, step, time))
     for (constraint, where), steps in causes.items():
-        cause = max(steps, key=lambda each: each[1].repeat * each[2])[0]
-        message = f"{cause.message}{_compared(view, [each[1:] for each in steps])}"
+        cause, step, _ = max(steps, key=lambda each: each[1].repeat * each[2])
+        repeated = f" This step runs {step.repeat:,} times." * (step.repeat > 1)
+        message = f"{cause.message}{repeated}{_compared(view, [each[1:] for each in steps])}"
         yield Reason(code="busiest", constraint=constraint, where=where, message=message)
 
 

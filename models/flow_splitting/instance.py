@@ -13,7 +13,7 @@ from planner.models.base.record import Name
 from planner.models.flow_splitting.faults import find_faults
 from planner.models.flow_splitting.faults.limits import check_limits
 from planner.models.flow_splitting.input.pins import PinError, Via, pin_error, with_pins
-from planner.models.flow_splitting.input.ranks import channel_notes, with_nccl_traffic
+from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
 from planner.models.flow_splitting.input.workload import Job, Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
@@ -105,7 +105,7 @@ class FlowSplitting(Instance):
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield how servers take part in the traffic, and if row 0 of a matrix is not node `0`."""
         for collective in self.workload.collectives:
-            yield from channel_notes(collective, self.topology)
+            yield from traffic_notes(collective, self.topology)
         for training in (self.workload.training, *(job.training for job in self.workload.jobs)):
             if training is not None:
                 yield from job_notes(server_ports(self.topology), training)

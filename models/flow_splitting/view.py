@@ -121,6 +121,8 @@ def compile_view(
     has_rails = isinstance(topology, LeafSpine) and topology.rails is not None
     if isinstance(topology, LeafSpine) and has_rails:
         rails = compile_rails(topology)
+        if (own := workload.collective) and own.per_nic and own.algorithm in ONCE_PER_NIC:
+            rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
         steps = tuple(_on_rails(step, rails, scale_up_rate(topology)) for step in steps)
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:

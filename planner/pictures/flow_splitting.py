@@ -62,6 +62,7 @@ class _Links:
             self.share = self.time / (1 if is_steady else max(self.most, self.nic or 0))
             self.scale = ("utilisation", SHARE)
         self.when = f" in step {self.step.label}" if len(setting.steps) > 1 else ""
+        self.when += f" in each of {self.step.repeat:,} rounds" * (self.step.repeat > 1)
 
     def caption(self) -> str:
         top, count = np.nanmax(self.share), int(np.isfinite(self.rate).sum())
@@ -143,7 +144,7 @@ def _loads(links: _Links, hashed: FloatArray | None) -> Picture:
     verb = "needs" if unit == "s" else "is at"
     caption = f"The busiest link{links.when} {verb} {text(links.most, unit)}"
     if hashed is not None:
-        name = "ECMP" if links.view.fabric is None else "ECMP (one sample)"
+        name = "ECMP" if links.view.fabric is None else "ECMP (one hash per flow)"
         series[name] = hashed / links.rate
         most = np.nanmax(series[name])
         caption += f"; under {name} {text(most, unit)}"

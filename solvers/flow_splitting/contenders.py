@@ -28,7 +28,7 @@ def contenders(instance: FlowSplitting) -> list[Contender]:
             name="ecmp",
             method="ecmp",
             changes={} if instance.workload.routes == "per_flow" else FREE,
-            meaning="switches choose among the shortest paths without regard to load",
+            meaning="each flow is hashed once onto a shortest path, without regard to load",
             is_default=is_default,
         ),
         *_tuned_ecmp(instance),

@@ -77,19 +77,19 @@ def _against_ecmp(
 
 
 def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> str:
-    """Return a clause on loading the plan as routes; none on graphs and fat-trees."""
-    if not isinstance(plan, FabricPlan):
-        return ""
+    """Return a sentence on how the plan is carried out, to follow another."""
+    if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
+        return ". Stock NCCL cannot follow the plan; `export nccl-env` tunes ECMP"
     try:
         if not len(next_hops(instance.view, plan).conflicts):
-            return "; `export frr` writes the plan as routes"
+            return ". `export frr` writes the plan as routes"
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return ""
     unsplit = replace(instance.view, splitting="whole")
     bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
     if ecmp_time < CLOSE * bound:
-        return "; routes cannot split flows and would gain under 5 %, so use `export nccl-env`"
-    return "; for a plan that switches can load, solve with `--set workload.routes=per_target`"
+        return ". Splitting needs `source-ports`; with stock NCCL, use `export nccl-env`"
+    return ". To load routes, solve with `--set workload.routes=per_target`, which may gain less"
 
 
 def _on_graph(instance: FlowSplitting, flows: int, outcome: Outcome) -> Headline:

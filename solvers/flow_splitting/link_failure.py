@@ -22,22 +22,29 @@ WORK = 20_000_000
 
 def failure_report(instance: FlowSplitting, plan: FabricPlan, time: float) -> list[str]:
     """Return sentences with the times of a plan and of tuned ECMP, before and after a failure."""
-    lines, routings = [], [("Plan, without replanning", time_words(instance, time), list[int]())]
+
+    def after(subflows: list[int], *, is_pinned: bool) -> str:
+        failed, tried = worst_failure(instance.view, plan, subflows, is_pinned=is_pinned)
+        words = time_words(instance, failed) if np.isfinite(failed) else "no path"
+        return f"after the worst link failure ({tried:,} tried), {words}"
+
+    single = after([1] * len(instance.view.steps), is_pinned=True)
+    lines = [f"Plan, one connection per flow: {time_words(instance, time)}; {single}."]
     if tuning := tune_queue_pairs(instance):
         subflows = [tuning.count * each for each in nccl_connections(instance)]
-        name = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
-        routings.append((name, time_words(instance, tuning.times[tuning.count].mean), subflows))
-    for name, before, subflows in routings:
-        failed, tried = worst_failure(instance.view, plan, subflows)
-        after = time_words(instance, failed) if np.isfinite(failed) else "no path"
-        lines.append(f"{name}: {before}; after the worst link failure ({tried:,} tried), {after}.")
-    return [*lines, "Hashed times are means of samples. The most exposed links are tried first."]
+        setting = f"with NCCL_IB_QPS_PER_CONNECTION={tuning.count}"
+        for name, before in (("Plan", time), ("ECMP", tuning.times[tuning.count].mean)):
+            failed = after(subflows, is_pinned=name == "Plan")
+            lines.append(f"{name} {setting}: {time_words(instance, before)}; {failed}.")
+    return [*lines, "Nothing is replanned. Hashed times are means of samples."]
 
 
-def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[float, int]:
+def worst_failure(
+    view: View, plan: FabricPlan, subflows: list[int], *, is_pinned: bool
+) -> tuple[float, int]:
     """Return the mean time after the worst failure (infinite without a path), and the links tried.
 
-    Switches keep the plan's next hops where they can. With subflows[step] per flow, all is ECMP.
+    Each flow has subflows[step]. If `is_pinned`, switches keep the plan's next hops where they can.
     """
     assert view.fabric is not None
     fabric, rng, hops = view.fabric, np.random.default_rng(0), next_hops(view, plan)
@@ -48,16 +55,17 @@ def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[fl
     def mean_time(link: int, samples: int) -> float:
         rate, total = np.array([fabric.up, fabric.down]), 0.0
         rate.reshape(2, -1)[:, link] = 0.0
-        if subflows and not fabric.is_tiered:  # The sampler expects working parallel links first.
+        if not (is_pinned or fabric.is_tiered):  # The sampler expects working links first.
             rate = -np.sort(-rate)
         failed = replace(view, fabric=(damaged := replace(fabric, up=rate[0], down=rate[1])))
         for number, step in enumerate(view.steps):
             if len((left := Routes(damaged, step.flows)).cut_off()):
                 return np.inf
-            if subflows:
-                times = Sampler(failed, step).times(subflows[number], samples, rng)
+            count = subflows[number]
+            if is_pinned:
+                times = _fallback_times(left, planned[number], preferred, (samples, count), rng)
             else:
-                times = _fallback_times(left, planned[number], preferred, samples, rng)
+                times = Sampler(failed, step).times(count, samples, rng)
             total += step.repeat * times.clip(nic_time(view, step) or 0.0).mean()
         return total
 
@@ -69,8 +77,13 @@ def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[fl
     with np.errstate(divide="ignore", invalid="ignore"):
         risk = load / rate + load.sum(2, keepdims=True) / (rate.sum(2, keepdims=True) - rate)
     links = np.argsort(-np.fmax(*risk).ravel(), kind="stable")
-    work = sum(Sampler(view, step).work(n) for step, n in zip(view.steps, subflows, strict=False))
-    budget = 1 + WORK // (4 * work or sum(len(own.flow) + fabric.up.size for own in planned))
+    counts = zip(view.steps, subflows, strict=True)
+    if is_pinned:  # The flows of one link are hashed, each over all uplinks.
+        work = sum(n * len(step.traffic) // fabric.leaves + len(step.traffic) for step, n in counts)
+        work += len(planned) * fabric.up.size
+    else:
+        work = 4 * sum(Sampler(view, step).work(n) for step, n in counts)
+    budget = 1 + WORK // work
     tried = links[fabric.up.flat[links] > 0][: 1 + budget // FEW_SAMPLES]
     worst = max(tried, key=lambda link: mean_time(link, min(MOST_SAMPLES, budget // len(tried))))
     # The largest of many noisy means is too high, so that link is sampled afresh.
@@ -78,11 +91,20 @@ def worst_failure(view: View, plan: FabricPlan, subflows: list[int]) -> tuple[fl
 
 
 def _fallback_times(
-    routes: Routes, parts: Routed, preferred: IntArray, samples: int, rng: np.random.Generator
+    routes: Routes,
+    parts: Routed,
+    preferred: IntArray,
+    draws: tuple[int, int],
+    rng: np.random.Generator,
 ) -> FloatArray:
-    """Return the busiest link's time[sample]; each hop is preferred, or else hashed uniformly."""
+    """Return the busiest link's time[sample]; each hop is preferred, or else hashed uniformly.
+
+    `draws` are the samples, and the subflows per flow.
+    """
+    samples, subflows = draws
     is_cut = routes.width(parts.flow, parts.route) == 0
-    moved, kept = parts.take(np.flatnonzero(is_cut)), parts.take(np.flatnonzero(~is_cut))
+    moved = parts.take(np.flatnonzero(is_cut).repeat(subflows))
+    kept = parts.take(np.flatnonzero(~is_cut))
     count, shape = len(routes.rate), (len(moved.flow), routes.fabric.up[0].size, routes.shape[3])
     # By tier, flow, uplink and downlink. With planes the third tier, the NIC's port, decides first.
     links = routes.every(moved.flow).reshape(len(routes.tiers), *shape)
@@ -94,6 +116,6 @@ def _fallback_times(
     down_rank = np.where(works, rank[1], -1)[np.arange(len(moved.flow)), up]
     down = (down_rank + rng.random(down_rank.shape)).argmax(axis=2)
     taken = routes.links(moved.flow, up * shape[2] + down) + count * np.arange(samples)[:, None]
-    load = sum_by(taken.ravel(), np.resize(moved.size, taken.size), samples, count)
+    load = sum_by(taken.ravel(), np.resize(moved.size / subflows, taken.size), samples, count)
     rate = np.where(routes.rate > 0, routes.rate, np.inf)
     return np.asarray(((load + routes.loads(kept)) / rate).max(axis=1))

@@ -82,7 +82,7 @@ def test_listed_ranks_order_the_servers():
 def test_a_server_with_fewer_nics_limits_all():
     data = typed(RING | {"ranks": 7})
     assert seconds(data) == pytest.approx(2 * 6 / 7 / 10)
-    assert any("`d0` limits all" in note for note in pl.load(data).origin.notes)
+    assert any("`d0` has the fewest" in note for note in pl.load(data).origin.notes)
 
 
 @pytest.mark.parametrize("choice", [{"stride": 1}, {"per_nic": False}])
@@ -164,3 +164,24 @@ def test_an_imported_ring_runs_on_the_gpu_nodes():
     )
     assert pl.load(data).is_infiniband
     assert seconds(data) == pytest.approx(2 * 127 / 128 * 8 / (4 * 50))
+
+
+def test_rings_of_a_server_without_its_first_nic_keep_their_own_nics():
+    """Two rings over 8 ranks; forwarding by rail would put both on the NIC `a1`."""
+    servers = {"a": ["a1", "a2"], "b": ["b0", "b1", "b2"], "c": ["c0", "c1", "c2"]}
+    hosts = {"x": ["b0", "c0"], "y": ["a1", "b1", "c1"], "z": ["a2", "b2", "c2"]}
+    data = typed(RING, hosts, leaves=list(hosts), servers=servers, rails={"count": 3})
+    assert seconds(data) == pytest.approx(2 * 7 / 8 / 20)
+
+
+@pytest.mark.parametrize(
+    ("data", "words", "is_noted"),
+    [
+        (typed(EXCHANGE, BY_RAIL), "PXN", True),
+        (typed(EXCHANGE, BY_RACK), "PXN", False),
+        (typed(EXCHANGE | {"operation": "all_reduce"}), "Without `algorithm`", True),
+        (typed(EXCHANGE), "Without `algorithm`", False),
+    ],
+)
+def test_traffic_that_differs_from_nccls_is_noted(data, words, is_noted):
+    assert any(words in note for note in pl.load(data).origin.notes) == is_noted

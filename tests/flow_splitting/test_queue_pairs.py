@@ -171,7 +171,7 @@ def commands(text):
     ("topology", "workload", "start", "end"),
     [
         (FABRIC, {}, "Pin 16 flows", "`export frr` writes the plan as routes."),
-        (FAILED, {}, "Pin 16 flows to paths, splitting", "so use `export nccl-env`."),
+        (FAILED, {}, "Pin 16 flows to paths, splitting", "with stock NCCL, use `export nccl-env`."),
         (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "variables."),
         (FABRIC, {"collective": RING}, "Keep ECMP instead of", "That is NCCL's default."),
         (FABRIC | {"protocol": "ib"}, {}, "Pin 16 flows", "in place of InfiniBand's tables."),
@@ -189,7 +189,9 @@ def test_a_plan_with_several_next_hops_per_target_names_the_setting():
     flows = [{"from": f"host{n}", "to": "host4", "size": "5 MB"} for n in range(2)]
     flows += [{"from": f"host{n}", "to": f"host{n + 4}", "size": "5 MB"} for n in (2, 3)]
     result = pl.solve(load(FABRIC | {"nic_rate": "1 Gbit/s"}, flows=flows))
-    assert result.headline.endswith("solve with `--set workload.routes=per_target`.")
+    assert result.headline.endswith(
+        "solve with `--set workload.routes=per_target`, which may gain less."
+    )
 
 
 def test_infiniband_gets_no_variable_and_no_row(tmp_path):

@@ -1,5 +1,7 @@
 """The hosts and servers of a collective's ranks, and NCCL's rings or trees over them."""
 
+from collections.abc import Iterator
+
 import numpy as np
 
 from planner.models.base.arrays import IntArray
@@ -68,17 +70,23 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     return collective.model_copy(update={"per_nic": True})
 
 
-def channel_notes(collective: Collective, topology: LeafSpine | Graph) -> list[str]:
-    """Return a note on the number of rings or trees, and on a server that limits it."""
-    if not collective.per_nic or collective.algorithm not in ONCE_PER_NIC:
-        return []
-    servers = rank_ports(collective, topology)
+def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterator[str]:
+    """Yield how many rings or trees there are, and where the traffic differs from NCCL's."""
+    if collective.operation != "all_to_all" and "algorithm" not in collective.model_fields_set:
+        yield "Without `algorithm`, every rank sends to every other. NCCL usually runs a `ring`."
+    if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
+        return
     fewest, most = min(servers, key=len), max(servers, key=len)
-    copies = counted(len(fewest), collective.algorithm.replace("_", " "))
-    note = f"As in NCCL, the collective runs as {copies}, one per NIC."
-    if len(fewest) < len(most):
-        note += (
-            f" Servers have up to {len(most)}, but that of "
-            f"`{topology.host_names()[int(fewest[0])]}` limits all; `ranks` can leave it out."
+    if collective.algorithm in ONCE_PER_NIC:
+        copies = counted(len(fewest), collective.algorithm.replace("_", " "))
+        port = topology.host_names()[int(fewest[0])]
+        limit = f" The server of `{port}` has the fewest; `ranks` can leave it out."
+        limit *= len(fewest) < len(most)
+        yield f"As in NCCL, the collective runs as {copies}, one per NIC.{limit}"
+    lacks_rails = isinstance(topology, LeafSpine) and topology.rails is None
+    has_leaf_per_port = len(set(host_switches(topology)[most])) == len(most) > 1
+    if collective.algorithm == "direct" and lacks_rails and has_leaf_per_port:
+        yield (
+            "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "
+            f"server: set `topology.rails: {{count: {len(most)}}}`."
         )
-    return [note] if len(servers) > 1 else []

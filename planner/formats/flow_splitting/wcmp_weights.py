@@ -35,6 +35,8 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     """
     from planner.models.flow_splitting.evaluation.labels import Labels
 
+    if instance.is_infiniband:
+        raise CapabilityError("InfiniBand has no weighted multipath groups")
     table, labels = options.whole("table", 4_096, least=1, most=10**6), Labels(instance)
     pairs = defaultdict[tuple[int, int, int], dict[int, float]](lambda: defaultdict(float))
     for step, source, target, spine, size in _amounts(instance, result):

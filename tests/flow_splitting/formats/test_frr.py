@@ -178,3 +178,25 @@ def test_the_name_of_a_switch_is_no_path(export):
 def test_a_plan_that_routes_cannot_carry_out_is_refused(changes, message, export):
     with pytest.raises(CapabilityError, match=message):
         export(solved(**changes)[1])
+
+
+def test_the_parallel_link_that_is_taken_as_down_is_named(export):
+    failed = [{"leaf": "leaf2", "spine": "spine0", "links": 1}]
+    _, result = per_target(spines=1, parallel_links=2, failed_links=failed)
+    rows = ["leaf*,spine0,a0 a1", *(f"spine0,leaf{k},l{k}0 l{k}1" for k in range(4))]
+    text = export(result, neighbours=HEAD + "\n".join(rows))["out.txt"]
+    assert "Taken as down: `leaf2 a1`, `spine0 l21`." in text
+
+
+def test_addresses_of_a_server_whose_ports_were_renumbered_are_refused(export):
+    hosts = {f"leaf{n}": [f"s{n}/{port}" for port in range(4)] for n in range(4)}
+    _, result = per_target(hosts=hosts, hosts_per_leaf=None)
+    lines = [f"s{n}/{port},10.0.{n}.{port + 1}" for n in range(4) for port in range(4)]
+    with pytest.raises(pl.InputError, match="`s3` has no port 4"):
+        export(result, addresses="\n".join([*lines, "s3/4,10.0.3.5"]))
+
+
+@pytest.mark.parametrize("name", ["frr", "wcmp-weights"])
+def test_infiniband_has_no_ethernet_routes(name, tmp_path):
+    with pytest.raises(pl.CapabilityError, match="InfiniBand"):
+        pl.export(solved(protocol="ib")[1], name, tmp_path / "out")

@@ -81,7 +81,7 @@ def test_a_failed_link_is_the_cause() -> None:
     # Four hosts send 1 each at distance 4: 4/3 over three links, in both directions of the tree.
     assert leaf.message == (
         "It has to send 4, and its links carry 3 together: the link between leaf1 and spine2 is "
-        "down. In 2 of 6 steps the links need 2.667, the NICs 2."
+        "down. This step runs 2 times. In 2 of 6 steps the links need 2.667, the NICs 2."
     )
 
 

@@ -36,6 +36,11 @@ def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> di
         named = [host for host in map(hosts.find, cells) if host is not None]
         pairs = [(host, ip) for ip in map(parse_address, cells) if ip for host in named]
         unused += [] if len(cells) == 2 and pairs else [line]
+        for server, _, port in (cell.rpartition("/") for cell in cells if not named):
+            if port.isdigit() and hosts.find(f"{server}/0") is not None:
+                message = f"`{server}` has no port {port}, so its other ports may have moved too"
+                fix = "Working ports are numbered from 0 without a gap; renumber their addresses."
+                source.fault("import-reference", message, fix, line=line)
         for host, ip in pairs:
             if found.setdefault(host, ip) != ip or owner.setdefault(ip, host) != host:
                 other = owner.get(ip, host)

@@ -49,11 +49,15 @@ def write(result: Result, instance: FlowSplitting, path: Path, options: Options)
     if len(hops.conflicts):
         message = f"a switch has two next hops for `{labels.hosts[hops.target[hops.conflicts[0]]]}`"
         raise CapabilityError(f"{message}; solve with `--set workload.routes=per_target`")
-    sessions = _links(instance, Routes(fabric), options)
+    routes = Routes(fabric)
+    sessions = _links(instance, routes, options)
     addresses = read_addresses(options, labels.hosts, hops.target.tolist())
     routers = _routers(sorted({switch for switch, _ in sessions}), options)
     notes = failure_report(instance, plan, result.value)
     notes += ["Hosts need routes to choose the planes in `qp-table`."] if fabric.is_tiered else []
+    down = [" ".join(session) for session, link in sessions.items() if not routes.rate[link]]
+    if down:
+        notes += [f"Taken as down: {choices(down)}. Of parallel links, list the failed ones last."]
     logging.getLogger(__name__).warning("%s", "\n".join(notes))
 
     removal, loading = dict.fromkeys(routers, HEADER), dict.fromkeys(routers, "")
