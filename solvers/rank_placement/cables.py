@@ -16,6 +16,9 @@ from planner.solvers.rank_placement.starts import best_start
 _EFFORT_PER_NODE = 500_000
 """About 30 ms of search."""
 _MOST_EFFORT = 400_000_000
+_MOST_ROUTES = 1024
+_TRADE_EFFORT = 90_000
+"""Per squared node count, up to about 5 s; only for tables with at most `_MOST_ROUTES` routes."""
 _WITH_TIME_LIMIT = 10
 """The effort is multiplied by this if the user has set a time limit."""
 
@@ -42,13 +45,15 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
         block = instance.workload.training.expert_group
         descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
         effort = min(_EFFORT_PER_NODE * job.nodes, _MOST_EFFORT)
-        effort *= 1 if run.budget.time_limit is None else _WITH_TIME_LIMIT
+        is_small = cables.forwarding and len(cables.routes.link) * len(job.names) <= _MOST_ROUTES
+        period = effort + (_TRADE_EFFORT * min(job.nodes, 32) ** 2 if is_small else 0)
+        limit = period * (1 if run.budget.time_limit is None else _WITH_TIME_LIMIT)
         exact = best_order(instance)
-        for is_better in descent.steps() if exact is None else ():
+        for is_better in descent.steps(effort, period) if exact is None else ():
             # Under adaptive routing the search sees only cuts, and a true time is costly.
             if is_better and cables.forwarding is not None:
                 report("search", descent.order)
-            if descent.best.sum() <= enough or descent.loads.effort > effort:
+            if descent.best.sum() <= enough or descent.loads.effort > limit:
                 break
             is_late = (left := run.remaining()) is not None and left < reserve
             if stopped := run.stopping() or ("time" if is_late else None):

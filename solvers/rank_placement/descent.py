@@ -1,12 +1,13 @@
 """Guided local search on link loads.
 
-A round sets a target time per phase, and minimises the weighted seconds by which links exceed it.
-Each step scores a batch of exchanges exactly, all aimed at flows on overloaded links, and makes
-the best. Where none helps, the links that are still overloaded gain weight.
+A round sets a target time per phase, and minimises the weighted overload of the links. Each step
+scores a batch of moves exactly and makes the best; where none helps, overloaded links gain weight.
+A trade-off round lets one phase take the time that the others save, and can move whole pipelines.
 """
 
 import itertools
 from collections.abc import Iterator
+from functools import cached_property
 
 import numpy as np
 
@@ -28,6 +29,10 @@ _NODES_PER_MOVE = 48
 """A step makes one more exchange for so many nodes, since distant ones rarely interact."""
 _STEP_EFFORT = 8_000
 _TIE = 1e-9
+_TRADE_WEIGHT_STEP = 0.3
+_SAMPLED_MOVES = 4_000
+_MARGIN = 1e-5
+"""Trade-offs treat times this close as equal, since exported sizes have six digits."""
 
 
 class Descent:
@@ -44,15 +49,15 @@ class Descent:
         self._site_size = np.bincount(self._site)
         self._site_start = self._site_size.cumsum() - self._site_size
         smallest = np.array([phase.size.min() for phase in self._job.phases])
-        self._one_flow = smallest / cables.routes.rate[np.isfinite(cables.routes.rate)].max(
-            initial=1
-        )
+        rate = cables.routes.rate
+        self._one_flow = smallest / rate[np.isfinite(rate)].max(initial=1)
         """Seconds[phase] that one flow takes on the fastest link."""
         self.loads.reset(start)
         self.order, self.best = start, self._times()
 
-    def steps(self) -> Iterator[bool]:
-        """Yield after each step whether `order` has improved; end once only NICs are limiting."""
+    def steps(self, descent_effort: int, period: int) -> Iterator[bool]:
+        """Yield whether each step improved `order`; trade-offs fill the rest of each `period`."""
+        retries: list[tuple[IntArray, FloatArray, int, float]] = []
         for number in itertools.count():
             excess = self.best - self._floor
             if excess.sum() <= _TIE * self.best.sum():
@@ -62,8 +67,16 @@ class Descent:
                 is_lowered = self._rng.random(len(excess)) < 0.3
                 is_lowered[self._rng.choice(len(excess), p=excess / excess.sum())] = True
                 target = np.maximum(self._floor, self.best - self._one_flow * is_lowered)
-            self.loads.reset(self.order)
-            yield from self._round(np.repeat(target * (1 + _TIE), self.loads.shape[1]))
+            if self.loads.effort % period <= descent_effort:
+                self.loads.reset(self.order)
+                yield from self._round(np.repeat(target * (1 + _TIE), self.loads.shape[1]))
+            else:
+                trade = (self.order, target, number // 2 % len(target), self.best.sum())
+                yield from self._trade(*trade)
+                # Restarts of the last success get further than rounds that begin at its result.
+                retries = retries if self.order is trade[0] else [trade, trade]
+                for retry in retries:
+                    yield from self._trade(*retry)
             self.loads.effort += _STEP_EFFORT
             yield False
 
@@ -86,12 +99,55 @@ class Descent:
             if is_stuck:
                 weight = 1 + (weight - 1) * _DECAY + (loads.seconds > target)
             loads.effort += _STEP_EFFORT + len(target) // 16
-            times = self._times()
-            is_better = bool(times.sum() < self.best.sum() * (1 - _TIE))
-            if is_better:
-                self.order, self.best = loads.order[: self._job.nodes].copy(), times
+            is_better = self._keep_if_best(loads.order, self._times())
             idle = 0 if is_better else idle + 1
             yield is_better
+
+    def _trade(self, start: IntArray, goal: FloatArray, slack: int, total: float) -> Iterator[bool]:
+        """Seek the times `goal`; the phase `slack` starts with the rest of `total`, then less."""
+        self.loads.reset(start)
+        order, weight, patience = self.loads.order, np.ones((1, 1)), 2 * _PATIENCE
+        target = goal * (1 + _MARGIN)
+        target[slack] += total * (1 - _MARGIN) - target.sum()
+        while patience:
+            orders = np.vstack([order[self._rng.choice(self._permutations, 2 * _BATCH)], order])
+            seconds = self.loads.of_orders(orders.T.copy())
+            # Any overload costs 1, or links that are barely too slow would be ignored.
+            penalty = (seconds > target[:, None]) * (1 + (seconds - target[:, None]) / total)
+            cost = np.einsum("lp,lpt->t", weight, penalty)
+            if cost[best := cost.argmin()] == cost[-1]:  # The last trial is the current order.
+                weight = 1 + (weight - 1) * _DECAY + _TRADE_WEIGHT_STEP * (penalty[..., best] > 0)
+            order, patience = orders[best], patience - 1
+            times = np.maximum(seconds[..., best].max(axis=0), self._floor)
+            if (times <= target).all():
+                target[slack], patience = times[slack] * (1 - _MARGIN), 3 * _PATIENCE
+            self.loads.effort += _STEP_EFFORT // 4
+            yield self._keep_if_best(order, times)
+
+    @cached_property
+    def _permutations(self) -> IntArray:
+        """Origin[move, position] of the new nodes: node swaps, and moves of pipelines."""
+        rng, job, pool = self._rng, self._job, self._job.pool[self.loads.order]
+        pipelines, identity = np.arange(job.nodes).reshape(-1, job.width).T, np.arange(len(pool))
+        moves = np.tile(identity, (_SAMPLED_MOVES, 1))
+        for move, kind in zip(moves, rng.random(_SAMPLED_MOVES), strict=True):
+            rotated, other = (np.roll(pipelines, by, 1) for by in rng.integers(job.nodes, size=2))
+            if kind < 0.2:  # Rotate or reverse some pipelines, which keeps most of their flows.
+                chosen = rng.random(job.width) < rng.random()
+                move[pipelines[chosen]] = rotated[chosen, :: rng.choice([1, -1])]
+                continue
+            these, those = rng.integers([job.nodes, len(pool)])
+            if kind < 0.7:  # Exchange parts of two pipelines, half of them in the same stages.
+                pair = [rng.choice(rotated), rng.choice(rotated if kind < 0.45 else other)]
+                these, those = np.array(pair)[:, : rng.integers(len(rotated.T)) + 1]
+            move[these], move[those] = those, these
+        is_valid = ((np.sort(moves) == identity) & (pool[moves] == pool)).all(axis=1)
+        return np.vstack([identity, moves[is_valid & (moves != identity).any(axis=1)]])
+
+    def _keep_if_best(self, order: IntArray, times: FloatArray) -> bool:
+        if is_better := bool(times.sum() < self.best.sum() * (1 - _TIE)):
+            self.order, self.best = order[: self._job.nodes].copy(), times
+        return is_better
 
     def _times(self) -> FloatArray:
         busiest = self.loads.seconds.reshape(self.loads.shape).max(axis=1, initial=0)

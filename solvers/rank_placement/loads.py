@@ -1,8 +1,10 @@
 """The link loads of an order, kept up to date while nodes are exchanged."""
 
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
+from scipy import sparse
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
@@ -54,13 +56,14 @@ class Loads:
         self._incident[self.target, slot[len(self.source) :]] = np.where(
             self.source == self.target, -1, np.arange(len(self.source))
         )
+        self._by_pool = np.argsort(job.pool, kind="stable")  # So spare positions keep their pools.
         self.effort = 0
         """Array entries processed: a measure of time that is the same on every machine."""
         self.reset(job.as_given())
 
     def reset(self, order: IntArray) -> None:
         """Start from an order of the job's positions."""
-        self.order = np.append(order, np.setdiff1d(np.arange(len(self._site)), order))
+        self.order = np.append(order, np.setdiff1d(self._by_pool, order, assume_unique=True))
         self._route = self._routes(self.order[self.source], self.order[self.target])
         flow, cell = self._cells(np.arange(len(self.source)), self._route)
         self.seconds = np.bincount(cell, self._size[flow], len(self._pace)) * self._pace
@@ -98,6 +101,22 @@ class Loads:
         cell = keys[starts] - move * len(self._pace)
         self.effort += incident.size + len(keys)
         return Changes(move, cell, np.add.reduceat(size[used][entry], starts) * self._pace[cell])
+
+    def of_orders(self, orders: IntArray) -> FloatArray:
+        """Return seconds[distinct link, phase, trial] for the orders node[position, trial]."""
+        routes, phases, trials = len(self._links), self.shape[0], orders.shape[1]
+        key = self._routes(orders[self.source], orders[self.target]) * (phases * trials)
+        key += self._first_cell[:, None] // self.shape[1] * trials + np.arange(trials)
+        sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), routes * phases * trials)
+        self.effort += key.size // 4 + (sizes.size + self._route_pace.nnz * phases * trials) // 32
+        return np.reshape(self._route_pace @ sizes.reshape(routes, -1), (-1, phases, trials))
+
+    @cached_property
+    def _route_pace(self) -> sparse.csr_array:
+        """Seconds[distinct link, route] per byte; links that always load alike count once."""
+        used = np.unique(self._links[self._links >= 0])
+        pace = [(self._links == link).sum(axis=1) * self._pace[link] for link in used]
+        return sparse.csr_array(np.unique(pace, axis=0))
 
     def exchange(self, these: IntArray, those: IntArray) -> None:
         """Exchange the nodes at two lists of distinct positions."""

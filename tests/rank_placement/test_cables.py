@@ -1,6 +1,7 @@
 """Rank orders on fabrics with cables, against hand calculations, an LP and enumeration."""
 
 import copy
+import itertools
 import json
 import threading
 from collections import Counter
@@ -22,6 +23,7 @@ from planner.models.rank_placement.explain import explain
 from planner.models.rank_placement.plan import OrderPlan
 from planner.models.rank_placement.samples import draw
 from planner.solvers.contract import Budget, Run
+from planner.solvers.rank_placement.descent import Descent
 from planner.solvers.rank_placement.loads import Loads
 from planner.solvers.rank_placement.search import solve
 
@@ -185,6 +187,47 @@ def test_search_keeps_pools_and_beats_the_usual_orders():
     assert "n3" not in result.plan.hosts, "it has a slow port"
     for method in ("by_leaf", "by_name", "as_given"):
         assert result.value < pl.solve(instance, method).value
+
+
+def test_batched_loads_equal_recomputed_ones():
+    cables, rng = pl.load(irregular(1)).cables, np.random.default_rng(0)
+    orders = np.array([rng.permutation(20) for _ in range(5)])
+    expected = np.array([cables.times(order[:16]) for order in orders])
+    found = Loads(cables).of_orders(orders.T).max(axis=0).T
+    assert found == pytest.approx(expected)
+
+
+def test_trade_offs_keep_pools_and_report_true_times():
+    # The pools alternate, so the spare nodes change their order of pools when sorted by name.
+    even = ",".join(f"n{node}" for node in range(0, 20, 2))
+    cables = pl.load(irregular(2, nodes=8) | {"limits": {"pools": [even]}}).cables
+    job, improvements = cables.allocation, 0
+    descent = Descent(cables, job.as_given(), 4, np.random.default_rng(0))
+    for is_better in itertools.islice(descent.steps(descent_effort=0, period=10**12), 1000):
+        if is_better:
+            improvements += 1
+            assert len(set(descent.order)) == 8
+            assert (job.pool[descent.order] == job.pool[:8]).all()
+            assert descent.best == pytest.approx(cables.times(descent.order))
+    assert improvements > 1
+
+
+@pytest.mark.slow
+def test_a_slower_data_phase_is_traded_for_faster_pipeline_phases(tmp_path):
+    dumps, site = ROOT / "instances/fabrics", tmp_path / "site.yaml"
+    options = [f"tables={dumps / 'site.lfts.xz'}", "workload=training", "problem=rank_placement"]
+    words = [word for option in options for word in ("--option", option)]
+    done = CliRunner().invoke(
+        main, ["import", str(dumps / "site.ibnetdiscover"), *words, "-o", str(site)]
+    )
+    assert done.exit_code == 0, done.output
+    gigabytes = [10.3632, 11.2302, 11.2302, 12.3533, 12.3533, 12.3533, 11.2302, 11.4862]
+    training = {"hosts": "gpu[01-32]", "pipeline": 8, "interleaved": True}
+    training |= {"data_size": [f"{size} GB" for size in gigabytes]}
+    training |= {"pipeline_size": "8.58993 GB", "wraparound_size": "4.29497 GB"}
+    result = pl.solve(site, overrides={"workload.training": training})
+    # At 50 GB/s: two of the ring's flows share a cable, and both pipeline phases take NIC time.
+    assert result.value <= (2 * 11.2302 + 2 * 8.58994) / 50 * (1 + 1e-9)
 
 
 def test_an_optimal_order_is_kept():
