@@ -106,7 +106,7 @@ class Descent:
     def _trade(self, start: IntArray, goal: FloatArray, slack: int, total: float) -> Iterator[bool]:
         """Seek the times `goal`; the phase `slack` starts with the rest of `total`, then less."""
         self.loads.reset(start)
-        order, weight, patience = self.loads.order, np.ones((1, 1)), 2 * _PATIENCE
+        order, weight, patience = self.loads.order, np.ones((1, 1)), _PATIENCE
         target = goal * (1 + _MARGIN)
         target[slack] += total * (1 - _MARGIN) - target.sum()
         while patience:
