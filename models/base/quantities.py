@@ -149,6 +149,12 @@ def _read(text: str, dimension: Dimension, normalised: bool) -> float:
     return number
 
 
+def unit_in(heading: str, dimension: Dimension) -> str | None:
+    """Return the unit in a heading such as `Traffic (MB)`; a single letter needs brackets."""
+    words = re.findall(r"[^\s_()\[\],:-]{2,}|(?<=[(\[])\w(?=[)\]])", heading[:200])
+    return next((word for word in reversed(words) if dimension.meaning(word) is not None), None)
+
+
 def dimension_of(text: str) -> Dimension | None:
     """Return what a text with a unit measures; `None` where it is no quantity."""
     match = _PLAIN.fullmatch(text)

@@ -44,8 +44,11 @@ def read_hf_config(data: Mapping[str, Any]) -> tuple[Fields, list[str]]:
     fields = _fields(config)
     absent = config.values.asked.difference(config.inner)
     for key in sorted(config.inner.keys() - config.values.asked):
-        for meant in difflib.get_close_matches(key[:100], absent, n=1, cutoff=_MISSPELT):
-            config.notes.append(f"The key `{key[:100]}` is not used. Did you mean `{meant}`?")
+        in_full = key[:100].replace("kv_head", "key_value_head")
+        if meant := difflib.get_close_matches(in_full, absent, n=1, cutoff=_MISSPELT):
+            config.notes.append(f"The key `{key[:100]}` is not used. Did you mean `{meant[0]}`?")
+        elif "expert" in key and config.inner[key] and not fields.get("experts"):
+            config.notes.append(f"The key `{key[:100]}` is not used: the model is read as dense.")
     return {field: value for field, value in fields.items() if value is not None}, config.notes
 
 

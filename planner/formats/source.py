@@ -147,6 +147,11 @@ class Source:
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
         self.note_ambiguous_points(table.separator)
+        # In a column that is not needed, `#A1` is more likely a label.
+        comments = {line for line, cells in table.rows if re.match(r"#\D", cells[0])}
+        if comments and table.columns[0] in needed:
+            accounting.note(f"Left out as a comment: {in_lines(sorted(comments))}.")
+            table = replace(table, rows=[row for row in table.rows if row.line not in comments])
         further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
         used = {*columns, *needed, *further}
         accounting.note_unused(table.columns, table.rows, set(table.columns) - used)

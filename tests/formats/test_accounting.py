@@ -389,6 +389,23 @@ def test_a_config_lists_its_unused_keys_quietly_and_warns_of_a_misspelt_one(impo
     assert named(data, caplog, "`num_key_value_head` is not used", "`num_key_value_heads`?")
 
 
+@pytest.mark.parametrize(
+    ("key", "hint"),
+    [("num_kv_heads", "`num_key_value_heads`?"), ("num_local_expert", "read as dense")],
+)
+def test_a_config_warns_of_unused_keys_for_heads_and_experts(key, hint, imported, caplog):
+    imported("hf-config", json.dumps(CONFIG | {"num_experts": None}))
+    assert not caplog.records
+    data = imported("hf-config", json.dumps(CONFIG | {key: 2}))
+    assert named(data, caplog, f"`{key}` is not used", hint)
+
+
+def test_a_row_that_is_commented_out_is_named(imported, caplog):
+    data = imported("edge-csv", "a,b\nx,y\n#y,w\ny,z\n")
+    assert data["topology"]["nodes"] == ["x", "y", "z"]
+    assert named(data, caplog, "Left out as a comment: line 3.")
+
+
 def test_an_unknown_attribute_of_an_edge_is_named(imported, caplog):
     text = 'graph [ node [ id 0 ] node [ id 1 ] edge [ source 0 target 1 status "down" ] ]'
     assert named(imported("gml", text), caplog, "Edge attributes not used: `status`.")
@@ -419,6 +436,19 @@ def test_an_option_fills_empty_cells_of_runs(column, option, value, imported, ca
     data = imported("training-runs", changed_cell(RUNS, 1, column, ""), **{option: value})
     assert named(data, caplog, f"`{column}` in line 2 are read as `{value}`")
     assert data["clusters"][0]["calibration"] == clean["clusters"][0]["calibration"]
+
+
+def test_columns_of_runs_take_precedence_over_options(imported, caplog):
+    data = imported("training-runs", RUNS, gpu="A100-80G", bandwidth="1 Gbit/s", gpus_per_node=8)
+    assert named(data, caplog, "take precedence over these options: `gpu`, `bandwidth`.")
+
+
+@pytest.mark.parametrize(("heading", "rate"), [("nic_GBps", "50"), ("NIC_GBPS", "400")])
+def test_the_unit_in_the_heading_of_a_nic(heading, rate, imported):
+    text = changed_cell(RUNS, 1, "nic_gbps", rate).replace("nic_gbps", heading)
+    assert (
+        imported("training-runs", text)["clusters"] == imported("training-runs", RUNS)["clusters"]
+    )
 
 
 def test_a_fit_that_is_far_from_its_runs_warns_at_import_and_in_plans(imported, caplog):
@@ -469,7 +499,7 @@ def test_a_data_file_has_its_unused_columns_and_its_defaults_named(tmp_path):
 def test_empty_cells_of_a_frame_are_named():
     frame = pd.DataFrame({"name": ["dig", "wall"], "duration": [2, 3], "demand.crew": [1, None]})
     (note,) = pl.load(PROJECT | {"activities": frame}).origin.notes
-    assert "column `demand.crew` (rows `1`, counted from 0, take the default)" in note
+    assert note == "Empty cells of `demand.crew` in row 1 (counted from 0) take the default."
 
 
 def test_empty_cells_of_a_traffic_matrix_are_named_off_its_diagonal(tmp_path, caplog):
@@ -482,6 +512,21 @@ def test_empty_cells_of_a_traffic_matrix_are_named_off_its_diagonal(tmp_path, ca
     matrix = {"values": pd.read_csv(tmp_path / "a.csv", index_col=0), "unit": "GB"}
     (note,) = pl.load(data | {"workload": {"demands": {"matrix": matrix}}}).origin.notes
     assert note == "Not used: the empty cells of row `y` (read as no demand)."
+
+
+@pytest.mark.parametrize("corner", ["Traffic (MB)", "traffic_MB", "Sent in MB", "Rate [MB/s]"])
+def test_the_unit_in_the_corner_of_a_traffic_matrix(corner, tmp_path):
+    def load(**unit):
+        links = [{"a": "x", "b": "y", "rate": "1 MB/s"}]
+        topology = {"kind": "graph", "nodes": ["x", "y"], "links": links}
+        workload = {"demands": {"table": {"file": "a.csv", **unit}}}
+        data = {"problem": "flow_splitting", "topology": topology, "workload": workload}
+        return pl.load(data, folder=tmp_path)
+
+    (tmp_path / "a.csv").write_text(f"{corner},x,y\nx,-,3\ny,0,-\n")
+    with pytest.raises(pl.InputError, match="has a different one"):
+        load(unit="GB")
+    assert pl.solve(load(unit="MB") if "/s" in corner else load()).value == pytest.approx(3)
 
 
 def test_columns_of_a_plan_table_that_are_not_read_are_named(caplog):

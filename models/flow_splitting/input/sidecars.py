@@ -10,7 +10,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue, PicklableError
-from planner.models.base.quantities import LARGEST, SIZE, SMALLEST, factor_of, parse
+from planner.models.base.quantities import LARGEST, RATE, SIZE, SMALLEST, factor_of, parse, unit_in
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar, no_number
 from planner.models.topologies.naming import Naming
@@ -84,7 +84,8 @@ def _of_matrix(car: Sidecar, loc: Loc, names: Naming, kind: str, *, normalised: 
     if shape != (len(places), len(places)):
         message = f"`matrix` in `{car.file}` has the shape {shape}, not {(len(places),) * 2}"
         raise TableError(loc, "sidecar-shape", message, "Give one row and column per node.")
-    unit = _agreed(car, loc, str(arrays["corner"][0])) if "corner" in arrays else car.unit
+    corner = str(arrays["corner"][0]) if "corner" in arrays else ""
+    unit = car.unit if normalised else _agreed(car, loc, corner)
     amounts = _sizes(car, loc, "matrix") * _factor(car, loc, unit, normalised=normalised)
     np.fill_diagonal(amounts, 0.0)
     source, target = np.nonzero(amounts)
@@ -115,13 +116,13 @@ def _unit_in(name: str) -> str | None:
 
 def _agreed(car: Sidecar, loc: Loc, name: str) -> str | None:
     """Return the unit in the name of a column, or that of the file; refuse two different ones."""
-    unit = _unit_in(name)
+    unit = _unit_in(name) or unit_in(name, SIZE) or unit_in(name, RATE)
     if unit is None or car.unit is None:
         return unit or car.unit
-    if SIZE.meaning(unit) != SIZE.meaning(car.unit):
+    if (SIZE.meaning(unit) or RATE.meaning(unit)) != SIZE.meaning(car.unit):
         message = f"the unit is `{car.unit}`, but `{name}` in `{car.file}` has a different one"
         raise TableError((*loc, "unit"), "quantity-unit-unexpected", message, "Keep one of them.")
-    return unit
+    return car.unit
 
 
 def _quantities(car: Sidecar, loc: Loc, name: str, unit: str | None) -> FloatArray:

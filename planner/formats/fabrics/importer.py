@@ -84,7 +84,7 @@ def fabric_data(
     workload = _workload(options)
     fabric = take_inventory(cables, rate_of, options)
     if not fabric.wiring.hosts:
-        fix = "Check that the file is complete, and that the options leave some servers."
+        fix = "Check that the file is complete, and the options; in a cable sheet, set `switches`."
         file.stop(
             "import-unsupported", "no server is cabled to a switch", fix, line=last_line(file)
         )

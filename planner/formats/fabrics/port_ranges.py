@@ -7,7 +7,9 @@ from pydantic_core import PydanticCustomError
 
 from planner.models.descriptions.hostlist import expand_hostlist
 
-may_be_range = re.compile(r"\d ?[-\u2013&+]|\d \d").search
+may_be_range = re.compile(r"\d ?[-\u2013&+]|\d [A-Za-z]*\d").search
+_INNER_COMMA = re.compile(r"\b(([a-z]+) ?\d+),(?= ?(?!\2)(?:[a-z]+ \d|port))", re.IGNORECASE)
+"""The comma within one name, as in `Slot 1, Port 32`."""
 _SPAN = re.compile(r"([^\[]{0,60}?)(\d{1,30})(?:[-\u2013~]|\.\.|to)(.{0,60}?)(\d{1,30})")
 
 
@@ -19,8 +21,12 @@ def dashed_prefixes(cells: Iterable[str]) -> set[str]:
 
 def ports_in(cell: str, dashed: Collection[str]) -> list[str]:
     """Return the ports of a cell, by way of Slurm's notation; none if it is malformed or huge."""
+    listed = cell.replace("\n", ";")
+    if word := re.match(r"[A-Za-z]+", cell):  # Where it recurs, a port begins: `swp1/swp2`.
+        listed = re.sub(rf"(?<=\d)(?:[\s,/&+]|and)+(?={word[0]}\W?\d)", ";", listed)
+    listed = "".join(_INNER_COMMA.sub(r"\1", listed).split())
     items, prefix = [], ""
-    for written in re.split(r"[,;](?![-\d,]{0,999}\])", "".join(cell.replace("\n", ",").split())):
+    for written in re.split(r"[,;](?![-\d,]{0,999}\])", listed):
         item = prefix + written if re.fullmatch(r"[-\d]+", written) else written
         if span := _SPAN.fullmatch(item):
             stem, first, repeated, last = span.groups()

@@ -42,9 +42,9 @@ FORMAT = Format(
         "rate_column": "the column of the rate (default: BandWidth, speed, rate, ...)",
         "rate_unit": "the unit of bare rates (default: from the heading; Mbit/s in SONiC's sheets)",
         "rate": "the rate of cables that have none in the sheet, such as 400G",
-        "count_column": "the column of the number of cables (default: Qty, count, ..., or none)",
-        "status_column": "the column of the status (default: status, state, ..., or none)",
-        "connected": "the statuses of working cables (default: connected, up, active, ...)",
+        "count_column": "the column of the number of cables, or `none` (default: Qty, count, ...)",
+        "status_column": "the column of the status, or `none` (default: status, state, ...)",
+        "connected": "statuses of working cables besides connected, up, active, ...",
         "single_ports": "true: a port such as 1-2 is a name, not a range (default: false)",
         "switches": "the devices that forward, such as leaf*,spine* (default: guessed, and listed)",
         **FABRIC_OPTIONS,
@@ -63,7 +63,7 @@ def _headings(sides: Collection[str], *nouns: str) -> tuple[str, ...]:
     return (*(side + noun for side, noun in pairs), *(noun + side for side, noun in pairs))
 
 
-_FIRST = ("start", "source", "src", "from", "local", "a", "side a", "1")
+_FIRST = ("start", "source", "src", "from", "local", "a", "side a", "a end", "1")
 _SECOND = (
     "end",
     "target",
@@ -76,11 +76,12 @@ _SECOND = (
     "b",
     "side b",
     "z",
+    "z end",
     "2",
 )
 _DEVICES = {
-    "from_column": (*_headings(_FIRST, "device"), "side a"),
-    "to_column": (*_headings(_SECOND, "device"), "side b"),
+    "from_column": ("Device A", *_headings(_FIRST, "device"), "side a"),
+    "to_column": ("Device B", *_headings(_SECOND, "device"), "side b"),
 }
 _PORTS = {
     "from_port_column": (*_headings(_FIRST, "port", "interface"), "side a name", "termination a"),
@@ -110,6 +111,7 @@ _NOT_CONNECTED = re.compile(
 )
 _OTHER_TYPE = re.compile(r"(dcim)?(power|console)(\w*port|outlet|feed|cable|cord)?|circuit\w*")
 _OTHER_PORT = re.compile(r"psu|pwr|power|outlet|console|mgmt|management|bmc|ipmi|idrac|ilo")
+_NO_PORT = re.compile(r"n/?a|tb[acd]|none|null|unknown|[-?\u2013\u2014]*", re.IGNORECASE)
 _PANEL = re.compile(r"(?<![a-z])(patch|odf)|panel|(front|rear) ?port", re.IGNORECASE)
 
 
@@ -122,27 +124,26 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
     file = Source(source)
     named = {name: (options.text(name, ""),) for name in _COLUMNS if name in options}
-    needed = list(_DEVICES | named)
+    ignored = {name for name in named if named[name] == ("none",)} - _DEVICES.keys()
     empty = dict.fromkeys(_PORTS, "unnamed ports") | dict.fromkeys(_TYPES, "network cables")
     empty |= {"count_column": "one cable per port", "status_column": "connected"}
     # Power cables and circuits have no rate or device; in other rows these are required later.
     empty |= dict.fromkeys(_DEVICES, "missing") | {"rate_column": options.text("rate", "missing")}
     table = file.table(
-        _COLUMNS | named,
-        needed=needed,
+        {name: headings for name, headings in (_COLUMNS | named).items() if name not in ignored},
+        needed=[name for name in _DEVICES | named if name not in ignored],
         numbers=["rate_column", "count_column"],
         quantities={"rate_column": LINK_RATE},
         empty=empty,
     )
     rates: dict[str, Fraction] = {}
-    cables, _ = merge_ends(file, _links(file, table, options, rates))
+    cables, unconfirmed = merge_ends(file, _links(file, table, options, rates))
     devices = {end.device for link in cables for end in (link.near, link.far)}
     doubts = [Finding("Similar names", list(lookalike_notes(sorted(devices), "devices")))]
-    if "from_port_column" not in table.columns or "to_port_column" not in table.columns:
-        pairs = {(link.near.device, link.far.device) for link in cables}
-        both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
-        title = "Devices listed in both directions without ports; each row counts as a cable"
-        doubts.append(Finding(title, both_ways))
+    pairs = {(link.near.device, link.far.device) for link in unconfirmed}
+    both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
+    title = "Devices listed in both directions without matching ports; each row counts as a cable"
+    doubts.append(Finding(title, both_ways))
     if "switches" in options:
         switches = matching(options, "switches", devices)
     else:
@@ -173,10 +174,13 @@ def _links(file: Source, table: Table, options: Options, rates: dict[str, Fracti
     links: list[Link] = []
     readings: defaultdict[str, list[int]] = defaultdict(list)
     for line, cells in rows.items():
-        has_ports = all(cells[name] for name in _PORTS)
+        has_ports = not any(_NO_PORT.fullmatch(cells[name]) for name in _PORTS)
         if reason := reasons[line] or (has_ports and mirrored.get(_ends(cells))):
             readings[f"Left out as no working network cable ({quote(reason)})"].append(line)
             continue
+        if not all(clean_name(cells[name]) for name in _DEVICES):
+            fix = "Remove totals and section titles, and fill in merged cells."
+            file.stop("import-syntax", "the row does not name two devices", fix, line=line)
         rate = _rate(file, line, cells["rate_column"], unit, options)
         speed = rate_text(rate)
         rates[speed] = rate
@@ -210,13 +214,14 @@ def _reason_to_skip(file: Source, line: int, cells: dict[str, str], options: Opt
     if reasons or whole_cell(cells["count_column"]) == 0:
         return reasons[0] if reasons else "count 0"
     status = cells["status_column"]
-    if status and "connected" in options:
-        if fold(status) not in map(fold, options.text("connected", "").split(",")):
+    listed = map(fold, options.text("connected", "").split(","))
+    if status and fold(status) not in listed and not _CONNECTED.fullmatch(fold(status)):
+        if "connected" in options or _NOT_CONNECTED.fullmatch(fold(status)):
             return status
-    elif _NOT_CONNECTED.fullmatch(fold(status)):
-        return status
-    elif status and not _CONNECTED.fullmatch(fold(status)):
-        fix = "List the statuses of working cables in the option `connected`, such as `up,tested`."
+        fix = (
+            "List further statuses of working cables in the option `connected`; other unknown "
+            "ones are then left out. The option `status_column=none` ignores the column."
+        )
         file.stop("import-syntax", f"the status {quote(status)} is unknown", fix, line=line)
     if panel := next(filter(_PANEL.search, (cells[name] for name in (*_TYPES, *_DEVICES))), ""):
         fix = "Write one row for the whole path, with the devices at its two ends."
@@ -228,7 +233,7 @@ def _port_pairs(
     file: Source, line: int, cells: dict[str, str], dashed: Collection[str] | None
 ) -> list[tuple[str, str]]:
     """Return both ports of each cable of a row; with `dashed=None` no cell is a range."""
-    written = [cells[name] for name in _PORTS]
+    written = ["" if _NO_PORT.fullmatch(cells[name]) else cells[name] for name in _PORTS]
     ends = [[cell] if dashed is None else ports_in(cell, dashed) for cell in written]
     counts = {quote(cell): len(end) for cell, end in zip(written, ends, strict=True) if cell}
     if cell := cells["count_column"]:
@@ -238,7 +243,7 @@ def _port_pairs(
         problem = "different numbers of cables" if others else "no valid number of cables"
         fix = (
             f"Give equally many ports at both ends, at most {MOST_PER_ROW}, and a row to each leg "
-            "of a breakout. If a port such as `1-2` is a name, add the option `single_ports=true`."
+            "of a breakout. Or use `single_ports=true` (`1-2` is a name) or `count_column=none`."
         )
         file.stop("import-count", f"the row gives {problem}: {', '.join(counts)}", fix, line=line)
     near, far = (end * (count // len(end)) for end in ends)
@@ -247,8 +252,8 @@ def _port_pairs(
 
 def _end(file: Source, line: int, cell: str, port: str) -> End:
     device = clean_name(cell)
-    if not device or re.search(r"\d,\S|\[\d+[-,]", cell):
-        message = f"{quote(cell)} is several devices" if device else "a device has no name"
+    if re.search(r"^#|\d,\S|\[\d+[-,]", cell):
+        message = f"{quote(cell)} is {'a comment' if cell[0] == '#' else 'several devices'}"
         file.stop("import-syntax", message, "Name one device at each end.", line=line)
     return End("adapter", device, port, f"{device} {port}")
 

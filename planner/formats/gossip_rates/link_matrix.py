@@ -1,9 +1,8 @@
 """Measured bandwidths between all pairs of workers, as a square table; 0 or `-` for no link.
 
-The first row and the first column name the workers. Entries are in Gbit/s unless `unit` says
-otherwise. The option `latency` names a second table of the same form, in ms. The slower
-direction
-of a pair counts. Cells are separated by commas, semicolons, tabs or spaces.
+The first row and the first column name the workers. Entries are in the unit that the corner or
+`unit` gives, else in Gbit/s. The option `latency` names a second table of the same form, in ms.
+The slower direction of a pair counts. Commas, semicolons, tabs or spaces separate cells.
 """
 
 import re
@@ -22,7 +21,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
 from planner.loading.data_files.tables import find_separator, read_rows, trimmed
-from planner.loading.words import in_lines
+from planner.loading.words import in_lines, quote
 
 FORMAT = Format(
     name="link-matrix",
@@ -38,7 +37,7 @@ FORMAT = Format(
         "problem": (
             "`gossip_rates` (default), or `wan_training`, which takes only the option `unit`"
         ),
-        "unit": "unit of the entries (default: 1 Gbit/s)",
+        "unit": "unit of the entries (default: that in the corner, else 1 Gbit/s)",
         "latency": "file with a matrix of latencies in ms, in the same layout (default: none)",
     },
 )
@@ -79,22 +78,32 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     from planner.formats.gossip_rates.gossip.links import Link, network
     from planner.formats.graphs.figures import is_in_bytes
-    from planner.models.base.quantities import LINK_RATE, RATE
+    from planner.models.base.quantities import DURATION, LINK_RATE, RATE, unit_in
 
-    unit = options.quantity("unit", RATE, "1 Gbit/s")
-    dimension = RATE if is_in_bytes(options.text("unit", "")) else LINK_RATE
-    names, rate = _table(Source(source))
+    file = Source(source)
+    corner, names, rate = _table(file)
+    own = unit_in(corner, RATE)
+    written = options.text("unit", f"1 {own or 'Gbit/s'}")
+    unit = options.quantity("unit", RATE, written)
+    dimension = RATE if is_in_bytes(written) else LINK_RATE
+    if bool(own) == ("unit" in options):  # Neither gives the unit, or both do.
+        note(f"An entry of 1 is read as {written}. The option `unit` overrides any in the file.")
     pairs = {
         (a, b): min(forth, back) * unit
         for a, b in combinations(range(len(names)), 2)
         if (forth := rate[a][b]) is not None and (back := rate[b][a]) is not None
     }
+    if not pairs:
+        fix = "Fill in both halves of the table: the slower direction of a pair counts."
+        file.stop("import-unsupported", "no pair has a bandwidth in both directions", fix)
     if options.choice("problem", FORMAT.problems, "gossip_rates") == "wan_training":
         return _sites(source, names, pairs, options)
     delay = None
     if "latency" in options:
         file = Source(source.parent / options.text("latency", ""))
-        others, delay = _table(file)
+        corner, others, delay = _table(file)
+        if DURATION.meaning(unit_in(corner, DURATION) or "ms") != DURATION.meaning("ms"):
+            file.stop("import-unsupported", f"{quote(corner)} is not in ms", "Convert it to ms.")
         if others != names:
             message = "the tables name different workers"
             file.stop("import-reference", message, "Give both the same header, in the same order.")
@@ -134,15 +143,15 @@ def _sites(
     )
 
 
-def _table(file: Source) -> tuple[list[str], list[list[float | None]]]:
-    """Return the names and the entries, `None` for no link; the diagonal is not looked at."""
+def _table(file: Source) -> tuple[str, list[str], list[list[float | None]]]:
+    """Return corner, names and entries, `None` for no link; the diagonal is not looked at."""
     refuse_known(file, find_matrices(file.text))
     rows = _rows(file)
     if len(rows) < 2:
         file.stop("import-syntax", "this is not a table", _FORM)
     names = [cell for cell in rows[0].cells if cell]
-    if len(names) == len(rows) and [row.cells[0] for row in rows[1:]] == names[1:]:
-        names = names[1:]  # the corner has a title
+    has_corner = len(names) == len(rows) and [row.cells[0] for row in rows[1:]] == names[1:]
+    corner = names.pop(0) if has_corner else ""
     if len(rows) - 1 != len(names):
         message = f"{len(rows) - 1} lines for {len(names)} workers"
         file.stop("import-count", message, _FORM, line=rows[0].line)
@@ -157,7 +166,7 @@ def _table(file: Source) -> tuple[list[str], list[list[float | None]]]:
     file.stop_if_faulty()
     if lines := [row.line for row in rows[1:] if "" in row.cells]:
         note(f"Empty cells of `{file.name}` in {in_lines(lines)} are read as 0.")
-    return names, found
+    return corner, names, found
 
 
 def _rows(file: Source) -> list[Row]:

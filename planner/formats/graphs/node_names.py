@@ -29,7 +29,6 @@ def changed(
     """Return one sentence each on nodes that were renamed and links from a node to itself."""
     renamed = [f"{a} ({b})" for a, b in zip(given, names, strict=True) if str(a) != b]
     found = [f"Renamed nodes: {', '.join(renamed)}."] if renamed else []
-    loops = sum(a == b for a, b in ends)
-    if loops:
-        found.append(f"{loops} self-loops are left out.")
+    if loops := sum(a == b for a, b in ends):
+        found.append(f"Links from a node to itself (self-loops) are left out: {loops}.")
     return tuple(found)

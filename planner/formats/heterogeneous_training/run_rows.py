@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from planner.formats.accounting import note
 from planner.formats.options import Options
 from planner.formats.source import Source, whole_cell
-from planner.loading.words import quote
+from planner.loading.words import choices, fold, quote
 from planner.models.base.errors import InputError
 from planner.models.base.quantities import LINK_RATE
 
@@ -121,6 +121,8 @@ def read_runs(source: Path, options: Options) -> Runs:
     empty = _EMPTY | given | {_COLUMN_OF.get(name, name): text for name, text in given.items()}
     numbers = (*_COUNTS, *_FIGURES)
     table = file.table(_COLUMNS, needed=NEEDED, numbers=numbers, empty=empty, empty_fix=_FILL)
+    if overridden := [x for x in given if {x, _COLUMN_OF.get(x)}.intersection(table.columns)]:
+        note(f"The columns take precedence over these options: {choices(overridden)}.")
     column = next((name for name in _TIMES if name in table.columns), None)
     if column is None or not table.rows:
         file.stop(
@@ -130,6 +132,9 @@ def read_runs(source: Path, options: Options) -> Runs:
         )
     defaults = _defaults(options, table.columns)
     found = Runs([], [], _notes(table.columns, options, defaults))
+    # Headings are matched without case, but `GBps` is eight times `Gbps`.
+    is_in_bytes = any(fold(cell) == "nicgbps" and "Bp" in cell for cell in table.header.cells)
+    defaults["nic_unit"] = "GB/s" if is_in_bytes else "Gbit/s"
     for each in found.notes:
         note(each)
     for first, second in (tuple(_TIMES), ("sharding", "sharded_optimizer")):
@@ -255,7 +260,7 @@ def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
     width = row["gpus_per_node"]
     nic = {"bandwidth": f"{row['bandwidth']} B/s"}
     if "nic_gbps" in row:
-        nic = {"count": width, "bandwidth": f"{row['nic_gbps']} Gbit/s"}
+        nic = {"count": width, "bandwidth": f"{row['nic_gbps']} {row['nic_unit']}"}
     sharding = row.get("sharding") or ("optimizer" if row["sharded_optimizer"] else "none")
     # The published runs of TorchTitan are older than its chunked loss and its present `selective`.
     as_exported = row.get("as_exported", row.get("framework") != "torchtitan")

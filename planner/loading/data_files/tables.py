@@ -328,9 +328,14 @@ def _names(
                 found[name] = places[0]
                 free.remove(places[0])
     if missing := [name for name in needed if name not in found]:
-        message = f"no column is called {choices(missing)}; the header is `{_shown(header)}`"
+        # A name that ends in `_column` is no heading, but the importer's option that gives one.
+        options = {name: next(iter(columns[name])) for name in missing if name.endswith("_column")}
+        shown = choices(options.get(name, name) for name in missing)
+        message = f"no column is called {shown}; the header is `{_shown(header)}`"
         wanted = " and ".join(_with_others(name, columns.get(name, ())) for name in needed)
         fix = f"Write a header with the columns {wanted}."
+        if options:
+            fix = f"Give your heading as an option: {choices(f'{x}=HEADING' for x in options)}."
         raise TableError(message, fix, header.line)
     for name, place in found.items():
         names[place] = name

@@ -71,11 +71,12 @@ def spelling_note(document: Document) -> tuple[str, ...]:
     read = [f"{quote(written)} as {quote(meant)}" for written, meant in document.spellings]
     if len(read) > _MOST:
         read[_MOST:] = [f"{len(read) - _MOST} more in the same way"]
-    unused = list(document.unused)
+    complete = [each for each in document.unused if each.endswith(".")]
+    unused = [each for each in document.unused if not each.endswith(".")]
     if len(unused) > _MOST:
         unused[_MOST:] = [f"{len(unused) - _MOST} more"]
     notes = {"Read": read, "Not used:": unused}
-    return tuple(f"{start} {', '.join(parts)}." for start, parts in notes.items() if parts)
+    return (*(f"{start} {', '.join(parts)}." for start, parts in notes.items() if parts), *complete)
 
 
 class _Speller:

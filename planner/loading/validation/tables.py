@@ -9,7 +9,7 @@ from typing import Any
 from planner.loading.documents.objects import node_name
 from planner.loading.validation import precedences
 from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
-from planner.loading.words import choices, same_word
+from planner.loading.words import choices, in_lines, same_word
 from planner.models.base.quantities import RATE, SIZE, dimension_of
 
 _TABLE_KEYS = {"index", "columns", "data"}
@@ -202,10 +202,10 @@ def _records(
     used = reading.used_keys(keys, form, "column")
     records = [_record(columns, row, used) for row in rows]
     for at, name in enumerate(columns):
-        empty = [str(number) for number, row in enumerate(rows) if row[at] is None]
+        empty = [number for number, row in enumerate(rows) if row[at] is None]
         if empty and name.partition(".")[0] in used:
-            rest = f"rows {choices(empty, 8)}, counted from 0, take the default"
-            reading.unused[f"the empty cells of column `{name}` ({rest})"] = None
+            where = f"{in_lines(empty).replace('line', 'row')} (counted from 0)"
+            reading.unused[f"Empty cells of `{name}` in {where} take the default."] = None
     if before is not None:
         cells = [row[columns.index(before)] for row in rows]
         precedences.add(records, before, cells, form, reading)

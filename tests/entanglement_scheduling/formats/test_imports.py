@@ -162,4 +162,4 @@ def test_what_is_renamed_or_left_out_is_told(tmp_path):
     assert [node["name"] for node in found["topology"]["nodes"]] == ["a", "a_2"]
     header = " ".join(found.header)
     assert "a (a_2)" in header
-    assert "1 self-loops" in header
+    assert "(self-loops) are left out: 1." in header

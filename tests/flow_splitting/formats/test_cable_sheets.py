@@ -86,6 +86,10 @@ def test_unknown_status_and_a_cable_that_is_down_at_one_end(read):
         ("swp25 to swp27", "swp25 swp26 swp27"),
         ("swp[08-09,11]", "swp08 swp09 swp11"),
         ("swp1-2, 7", "swp1 swp2 swp7"),
+        ("swp1 swp2 and swp4", "swp1 swp2 swp4"),
+        ("Eth1/1/Eth1/2 & Eth1/4", "Eth1/1 Eth1/2 Eth1/4"),
+        ("Port 1, Port 2, Port 4", "Port1 Port2 Port4"),
+        ("Slot 1, Port 1-2, Slot 2, Port 1", "Slot1Port1 Slot1Port2 Slot2Port1"),
         ("swp1;swp2;swp10", "swp1 swp2 swp10"),
         ("Ethernet 1/1-3", "Ethernet1/1 Ethernet1/2 Ethernet1/3"),
         ("Ethernet1/1-1/3", "Ethernet1/1 Ethernet1/2 Ethernet1/3"),
@@ -187,3 +191,66 @@ def test_port_names_reach_an_instance_through_a_cluster_file(read, tmp_path):
         "leaf2": {"spine1": ("swp9",)},
         "spine1": {"leaf1": ("1", "2"), "leaf2": ("3",)},
     }
+
+
+def test_a_comma_within_a_port_name(read):
+    data = read(uplinks("Slot 1, Port 32", "Slot1,Port2"), **ALL_TO_ALL)
+    assert data["topology"]["interfaces"]["leaf1"] == {"spine1": ["Slot1Port32"]}
+
+
+@pytest.mark.parametrize("port", ["n/a", "TBD", "?"])
+def test_placeholders_are_unnamed_ports(read, port):
+    rows = "leaf1,{0},spine1,{0},100G\nleaf2,{0},spine1,{0},100G\n" * 2
+    assert read(sheet(rows.format(port)))["fabrics"] == read(sheet(rows.format("")))["fabrics"]
+
+
+@pytest.mark.parametrize(
+    ("back", "warns"), [("swp1,leaf1,swp9", False), ("SWP1,leaf1,SWP9", True), ("2,leaf1,", True)]
+)
+def test_rows_in_both_directions_that_do_not_match_warn(read, back, warns):
+    data = read(sheet(f"leaf1,swp9,spine1,swp1,1G\nspine1,{back},1G\nleaf2,9,spine1,9,1G"))
+    assert ("listed in both directions" in " ".join(data.header)) == warns
+
+
+def test_a_device_that_is_commented_out(read):
+    data = read(sheet(TWO_UPLINKS + "#gpu9,eth0,leaf1,9,400G"))
+    assert data["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
+    assert "Left out as a comment: line 9." in data.header
+    assert refusal(read, sheet("leaf1,9,#gpu9,eth0,400G")).message == "`#gpu9` is a comment"
+
+
+def test_the_option_connected_adds_statuses(read):
+    rows = "leaf1,31,spine1,1,400G,done\nleaf1,32,spine2,1,400G,spare\nleaf2,31,spine1,2,400G,up"
+    data = read(sheet(rows, "Status", "Connected"), connected="done,spare")
+    assert data["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
+
+
+@pytest.mark.parametrize(
+    ("heading", "option"), [("State", "status_column"), ("Links", "count_column")]
+)
+def test_a_column_can_be_ignored(read, heading, option):
+    text = sheet(TWO_UPLINKS.replace("\n", ",TX\n"), heading, "TX")
+    assert f"`{option}=none`" in refusal(read, text).fix
+    data = read(text, **{option: "none"})
+    assert data["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
+    assert f"Columns not used: `{heading}` (`TX`)." in data.header
+
+
+def test_a_total_names_no_two_devices(read):
+    finding = refusal(read, sheet("Total,,,,,4", "Qty", "1"))
+    assert (finding.line, finding.message) == (6, "the row does not name two devices")
+
+
+def test_other_headings_of_devices(read):
+    text = sheet(TWO_UPLINKS)
+    ends = text.replace(HEADER, "A-End Device,A-End Port,Z-End Device,Z-End Port,Speed")
+    assert read(ends)["fabrics"] == read(text)["fabrics"]
+    finding = refusal(read, text.replace("Device A", "Near"))
+    assert finding.message.startswith("no column is called `Device A`;")
+    assert "`from_column=HEADING`" in finding.fix
+
+
+def test_servers_on_a_management_network_need_the_option_switches(read):
+    text = sheet(TWO_UPLINKS + "".join(f"gpu{at},BMC,oob1,{at},1G\n" for at in range(1, 5)))
+    assert "`switches`" in refusal(read, text).fix
+    assert read(text, switches="leaf*,spine*")["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from planner import InputError
 from planner.formats import import_file
 
 TABLES = {
@@ -21,3 +22,33 @@ def test_forms_of_a_table(tmp_path, kind):
     edges = data["topology"]["edges"]
     rates = {(edge["a"], edge["b"]): edge["bandwidth"] for edge in edges}
     assert rates == {("A", "B"): "1.5 GB/s", ("B", "C"): "2.25 GB/s"}
+
+
+@pytest.mark.parametrize(
+    ("corner", "options", "bandwidth", "is_named"),
+    [
+        ("Bandwidth (Mbit/s)", {}, "100 Mbit/s", False),
+        ("bw_mbps", {}, "100 Mbit/s", False),
+        ("GB/s", {}, "100 GB/s", False),
+        ("from/to", {}, "100 Gbit/s", True),
+        ("GB/s", {"unit": "1 Mbit/s"}, "100 Mbit/s", True),
+    ],
+)
+def test_the_unit_in_the_corner(tmp_path, corner, options, bandwidth, is_named):
+    (tmp_path / "rates.csv").write_text(f"{corner},a,b\na,-,100\nb,100,-\n")
+    data = import_file("link-matrix", tmp_path / "rates.csv", options)
+    assert data["topology"]["edges"][0]["bandwidth"] == bandwidth
+    assert ("An entry of 1 is read as" in " ".join(data.header)) == is_named
+
+
+def test_latencies_in_another_unit_are_refused(tmp_path):
+    (tmp_path / "rates.csv").write_text(",a,b\na,-,1\nb,1,-\n")
+    (tmp_path / "delays.csv").write_text("Latency (us),a,b\na,-,1\nb,1,-\n")
+    with pytest.raises(InputError, match="is not in ms"):
+        import_file("link-matrix", tmp_path / "rates.csv", {"latency": "delays.csv"})
+
+
+def test_a_triangle_is_refused(tmp_path):
+    (tmp_path / "rates.csv").write_text(",a,b,c\na,,10,5\nb,,,2\nc,,,\n")
+    with pytest.raises(InputError, match="Fill in both halves"):
+        import_file("link-matrix", tmp_path / "rates.csv", {})
