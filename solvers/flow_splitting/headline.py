@@ -20,6 +20,7 @@ MOST_FLOWS = 2_000_000
 MOST_NODES = 150
 MOST_PATHS = 500
 """Of a graph: nodes for ECMP, and demands for routing one after another."""
+ON_INFINIBAND = "No export pins flows on InfiniBand; `rank_placement` orders nodes for its tables"
 
 
 def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
@@ -44,7 +45,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
     # A failure outdates the fabric's own tables, and then they refuse.
     if outcome.method != "tables" and flows <= MOST_FLOWS and tables.refuses(instance) is None:
         static = Baseline(name="the fabric's forwarding tables", method="tables")
-        return replace(parts, baselines=[static])
+        remark = f"{ON_INFINIBAND}." if instance.topology.protocol == "ib" else ""
+        return replace(parts, baselines=[static], remark=remark)
     if outcome.method == "ecmp":
         return parts
     return replace(parts, refined=lambda: _against_ecmp(instance, plan, parts, outcome, flows))
@@ -65,7 +67,7 @@ def _against_ecmp(
         remark += f" ({tuning.limit})"
     if instance.is_infiniband:
         name = "random static routes on average"
-        remark = "That baseline assumes one random route per flow, in place of InfiniBand's tables"
+        remark = ON_INFINIBAND
     elif time >= CLOSE * outcome.value or instance.pin:  # ECMP cannot keep the user's pins.
         remark += _how_to_load(instance, plan, time) if flows <= MOST_FLOWS else ""
     else:

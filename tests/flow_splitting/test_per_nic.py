@@ -185,3 +185,7 @@ def test_rings_of_a_server_without_its_first_nic_keep_their_own_nics():
 )
 def test_traffic_that_differs_from_nccls_is_noted(data, words, is_noted):
     assert any(words in note for note in pl.load(data).origin.notes) == is_noted
+
+
+def test_the_headline_says_that_infiniband_cannot_pin():
+    assert "No export pins flows on InfiniBand" in pl.solve(typed(RING, protocol="ib")).headline
