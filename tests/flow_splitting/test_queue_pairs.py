@@ -174,7 +174,7 @@ def commands(text):
         (FAILED, {}, "Pin 16 flows to paths, splitting", "with stock NCCL, use `export nccl-env`."),
         (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "variables."),
         (FABRIC, {"collective": RING}, "Keep ECMP instead of", "That is NCCL's default."),
-        (FABRIC | {"protocol": "ib"}, {}, "Pin 16 flows", "in place of InfiniBand's tables."),
+        (FABRIC | {"protocol": "ib"}, {}, "Pin 16 flows", "orders nodes for its tables."),
     ],
 )
 def test_the_headline_says_what_to_do(topology, workload, start, end):
