@@ -39,7 +39,9 @@ def imported(fabric, folder, workload):
 def test_busiest_cable_of_an_all_to_all(fabric, tmp_path):
     answers = json.loads((DATA / "answers.json").read_text())
     size = f"{answers[DUMPS[fabric]]['end_ports']} MB"
-    instance = imported(fabric, tmp_path, {"collective": {"operation": "all_to_all", "size": size}})
+    # The reference also sends between the ports of one server over the fabric.
+    collective = {"operation": "all_to_all", "size": size, "per_nic": False}
+    instance = imported(fabric, tmp_path, {"collective": collective})
     expected = answers[f"{fabric}.lfts.xz"]["all_to_all_cables_ms"]
     assert 1000 * pl.solve(instance, "tables").metrics["theta"] == pytest.approx(expected, rel=1e-6)
 

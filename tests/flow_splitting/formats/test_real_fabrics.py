@@ -27,6 +27,13 @@ def imported(name, **options):
     return pl.import_(FOLDER / name, options={"workload": "all_to_all", **options})
 
 
+def among_all_ports(name, **workload):
+    """The reference's all-to-all: 1 MB between any two ports, also of storage or of one server."""
+    size = f"{answer(name)['end_ports']} MB"
+    collective = {"operation": "all_to_all", "size": size, "per_nic": False}
+    return {**imported(name), "workload": {"collective": collective, **workload}}
+
+
 def tally(values):
     return {str(value): count for value, count in Counter(values).items()}
 
@@ -131,14 +138,13 @@ def test_tables(name):
 @pytest.mark.parametrize("name", [*DUMPS, "loopback.ibnetdiscover"])
 def test_all_to_all(name):
     expected = answer(name)
-    result = pl.solve(imported(name, size=f"{expected['end_ports']} MB"))
+    result = pl.solve(among_all_ports(name))
     assert result.status == "optimal"
     assert result.objective.value * 1e3 == pytest.approx(expected["all_to_all_ms"]["time"])
 
 
 @pytest.mark.slow
 def test_pinned_flows_reach_the_splittable_optimum():
-    data = imported("plafrim.ports", size="125 MB")
-    result = pl.solve({**data, "workload": {**data["workload"], "splitting": "whole"}})
+    result = pl.solve(among_all_ports("plafrim.ports", splitting="whole"))
     expected = answer("plafrim.ports")["all_to_all_ms"]["time"]
     assert result.objective.value * 1e3 == pytest.approx(expected)
