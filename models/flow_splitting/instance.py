@@ -18,7 +18,7 @@ from planner.models.flow_splitting.input.workload import Job, Limits, Workload
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
-from planner.models.topologies.fabrics.servers import job_notes, server_ports
+from planner.models.topologies.fabrics.servers import job_notes, rails_of, server_ports
 
 
 class FlowSplitting(Instance):
@@ -62,7 +62,7 @@ class FlowSplitting(Instance):
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
-        has_servers = topology.servers or getattr(topology, "rails", None)
+        has_servers = topology.servers or rails_of(topology)
         if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
             return self
         if any(find_faults(topology, workload, normalised=self.is_normalised)):

@@ -11,11 +11,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.sidecar import Sidecar
 from planner.models.flow_splitting.input.collectives import Phase, distinct, tree_messages
 from planner.models.flow_splitting.input.ranks import (
-    ONCE_PER_NIC,
     channel_ports,
     host_switches,
     rank_hosts,
     rank_ports,
+    runs_per_nic,
 )
 from planner.models.flow_splitting.input.sidecars import Rows, read_rows
 from planner.models.flow_splitting.input.workload import (
@@ -41,6 +41,7 @@ from planner.models.topologies.fabrics.rails import RailMap, compile_rails
 from planner.models.topologies.fabrics.servers import (
     host_servers,
     job_ports,
+    rails_of,
     scale_up_rate,
     server_ports,
 )
@@ -118,10 +119,9 @@ def compile_view(
 ) -> View:
     """Compile a topology and a workload in which no fault was found."""
     steps = _compile_steps(workload, topology, normalised=normalised)
-    has_rails = isinstance(topology, LeafSpine) and topology.rails is not None
-    if isinstance(topology, LeafSpine) and has_rails:
+    if isinstance(topology, LeafSpine) and topology.rails is not None:
         rails = compile_rails(topology)
-        if (own := workload.collective) and own.per_nic and own.algorithm in ONCE_PER_NIC:
+        if workload.collective and runs_per_nic(workload.collective):
             rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
         steps = tuple(_on_rails(step, rails, scale_up_rate(topology)) for step in steps)
     hosts = network = None
@@ -133,7 +133,7 @@ def compile_view(
         steps = tuple(_on_hosts(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
-    if not has_rails and any(collective.per_nic for collective in workload.collectives):
+    if not rails_of(topology) and any(collective.per_nic for collective in workload.collectives):
         server = host_servers(topology)
         steps = tuple(_in_servers(step, server, scale_up_rate(topology)) for step in steps)
     per_target = workload.routes == "per_target"
@@ -256,7 +256,7 @@ def _collective_steps(collective: Collective, topology: LeafSpine | Graph) -> tu
     hosts, leaf = rank_hosts(collective, topology), host_switches(topology)
     ports = hosts[:, None]  # Host[member of the ring or tree, channel].
     hops_inside = 0.0  # Hops of a channel within a server, per GPU.
-    if collective.per_nic and collective.algorithm in ONCE_PER_NIC:
+    if runs_per_nic(collective):
         servers = rank_ports(collective, topology)
         if len(servers) > 1:
             ports, hops_inside = channel_ports(servers), 1 - 1 / max(map(len, servers))

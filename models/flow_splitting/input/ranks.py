@@ -12,10 +12,15 @@ from planner.models.topologies.fabrics.arrays import host_leaves
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import server_ports
+from planner.models.topologies.fabrics.servers import rails_of, server_ports
 
 ONCE_PER_NIC = ("ring", "double_binary_tree")
 """The algorithms of which NCCL runs one copy (channel) per NIC."""
+
+
+def runs_per_nic(collective: Collective) -> bool:
+    """Return whether the collective is a ring or tree with one copy per NIC."""
+    return bool(collective.per_nic) and collective.algorithm in ONCE_PER_NIC
 
 
 def host_switches(topology: LeafSpine | Graph) -> IntArray:
@@ -60,7 +65,7 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     servers = rank_ports(collective, topology)
     has_channels = collective.algorithm in ONCE_PER_NIC
     # Rails already keep the traffic within a server off the fabric.
-    has_rails = isinstance(topology, LeafSpine) and topology.rails is not None
+    has_rails = rails_of(topology) is not None
     if max(map(len, servers)) == 1 or (has_rails and (len(servers) == 1 or not has_channels)):
         return collective
     if has_channels and "stride" in collective.model_fields_set:
@@ -77,15 +82,17 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
     if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
         return
     fewest, most = min(servers, key=len), max(servers, key=len)
-    if collective.algorithm in ONCE_PER_NIC:
+    if runs_per_nic(collective):
         copies = counted(len(fewest), collective.algorithm.replace("_", " "))
-        port = topology.host_names()[int(fewest[0])]
-        limit = f" The server of `{port}` has the fewest; `ranks` can leave it out."
-        limit *= len(fewest) < len(most)
-        yield f"As in NCCL, the collective runs as {copies}, one per NIC.{limit}"
-    lacks_rails = isinstance(topology, LeafSpine) and topology.rails is None
-    has_leaf_per_port = len(set(host_switches(topology)[most])) == len(most) > 1
-    if collective.algorithm == "direct" and lacks_rails and has_leaf_per_port:
+        note = f"As in NCCL, the collective runs as {copies}, one per NIC."
+        if len(fewest) < len(most):
+            port = topology.host_names()[int(fewest[0])]
+            note += f" The server of `{port}` has the fewest; `ranks` can leave it out."
+        yield note
+    if collective.algorithm != "direct" or isinstance(topology, Graph) or topology.rails:
+        return
+    has_leaf_per_port = len(set(host_leaves(topology)[most])) == len(most) > 1
+    if has_leaf_per_port:
         yield (
             "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "
             f"server: set `topology.rails: {{count: {len(most)}}}`."

@@ -8,7 +8,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.readable import counted
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine, Rails
 from planner.models.topologies.naming import Naming
 from planner.models.topologies.training_traffic import TrainingTraffic
 
@@ -44,9 +44,14 @@ def host_servers(topology: LeafSpine | Graph) -> IntArray:
     return server
 
 
+def rails_of(topology: LeafSpine | Graph) -> Rails | None:
+    """Return the rails of a fabric; a graph has none."""
+    return topology.rails if isinstance(topology, LeafSpine) else None
+
+
 def scale_up_rate(topology: LeafSpine | Graph) -> float:
     """Return the bytes per second of a GPU within its server; infinite if not given."""
-    rails = topology.rails if isinstance(topology, LeafSpine) else None
+    rails = rails_of(topology)
     return (rails and rails.scale_up_rate) or topology.scale_up_rate or np.inf
 
 

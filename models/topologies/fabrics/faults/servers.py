@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import host_names
+from planner.models.topologies.fabrics.servers import host_names, rails_of
 from planner.models.topologies.naming import Naming, unknown_node
 
 _REPORTED = 10
@@ -22,7 +22,7 @@ def check_servers(topology: LeafSpine | Graph) -> Iterator[Issue]:
 
 
 def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
-    rails = topology.rails if isinstance(topology, LeafSpine) else None
+    rails = rails_of(topology)
     owner: dict[str, str] = {}
     for server, ports in topology.servers.items():
         loc = ("topology", "servers", server)
