@@ -47,6 +47,21 @@ def split_peaks(view: View, weights: FloatArray, placed: IntArray) -> FloatArray
     return peaks(weights, placed, view.speed, shares_of(view, placed))
 
 
+def step_peaks(steps: FloatArray, slots: IntArray, shares: FloatArray, speed: FloatArray) -> float:
+    """Return the sum over `steps` [T, E] of the peak of one layer [G, c] with `shares` [G, c]."""
+    load = np.einsum("tgc,gc->tg", steps[:, slots], shares)
+    return float((load / speed).max(axis=1).sum())
+
+
+def step_loads(
+    view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
+) -> FloatArray:
+    """Return [L]: each layer's `step_peaks` with these `shares`; `None` means equal."""
+    shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
+    layers = zip(map(routing.by_step, range(view.layers)), placed, shares, strict=True)
+    return np.array([step_peaks(*layer, view.speed) for layer in layers])
+
+
 def homes(placed: IntArray, experts: int) -> IntArray:
     """Return [L, E]: the GPU of each expert; of one with copies the first."""
     return np.asarray(holdings(placed, experts).argmax(axis=1))
@@ -115,6 +130,8 @@ def layer_costs(
 ) -> FloatArray:
     """Return the objective without the price of moves, by layer or by pair of layers."""
     goal = view.fields.objective
+    if goal == "step_load":
+        return step_loads(view, routing, placed, shares_of(view, placed, shares))
     if view.fields.balances:
         return peaks(routing.weights, placed, view.speed, shares_of(view, placed, shares))
     if goal == "distance":

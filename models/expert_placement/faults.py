@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.expert_placement.fields import Fields
+from planner.models.expert_placement.fields import LOADS, Fields
 from planner.models.expert_placement.view import LARGEST, View
 
 FAULTS = {
@@ -64,12 +64,14 @@ def _needs(fields: Fields) -> Iterator[Issue]:
     work, limits, model = fields.workload, fields.limits, fields.model.completed()
     has_pairs = work.trace is not None or work.transitions is not None
     is_chain = fields.objective in ("affinity", "max_link")
+    is_first = fields.migration is None
     has_size = model.hidden and model.intermediate
     for path, is_lacking, what in (
         ("workload", not has_pairs and work.loads is None, "`trace`, `loads` or `transitions`"),
         ("objective", is_chain and not has_pairs, "`workload.trace` or `workload.transitions`"),
         ("objective", fields.objective == "fan_out" and work.trace is None, "`workload.trace`"),
-        ("limits.moves", limits.moves is not None and not fields.migration, "`migration`"),
+        ("limits.moves", limits.moves is not None and is_first, "`migration`"),
+        ("limits.moves_per_gpu", limits.moves_per_gpu is not None and is_first, "`migration`"),
         ("limits.groups_on_nodes", limits.groups_on_nodes and not model.groups, "`model.groups`"),
         ("limits.memory", limits.memory and not has_size, "`model.hidden`, `model.intermediate`"),
     ):
@@ -80,12 +82,13 @@ def _needs(fields: Fields) -> Iterator[Issue]:
 
 
 def _conflicts(fields: Fields) -> Iterator[Issue]:
-    work, limits, loads = fields.workload, fields.limits, ("load", "activated_experts")
+    work, limits, loads = fields.workload, fields.limits, LOADS
     for path, is_given, goals in (
         ("split", fields.split == "uneven", loads),
-        ("workload.risk", work.risk, ("load",)),
+        ("workload.risk", work.risk, ("load", "step_load")),
         ("migration.price", fields.migration and fields.migration.price, loads),
         ("limits.moves", limits.moves is not None, loads),
+        ("limits.moves_per_gpu", limits.moves_per_gpu is not None, loads),
         ("limits.groups_on_nodes", limits.groups_on_nodes, loads),
         ("limits.redundant_experts", limits.redundant_experts, (*loads, "affinity")),
         ("limits.peak_to_average", limits.peak_to_average, ("affinity", "max_link", "fan_out")),
@@ -111,8 +114,9 @@ def _rule_conflicts(fields: Fields) -> Iterator[Issue]:
     """Yield the settings that replicas cannot be planned with under an engine's rule."""
     is_chained = fields.runtime_model == "context_coherent"
     may_repeat = fields.split == "by_rank" and not fields.limits.distinct_gpus
+    counts_tokens = fields.objective in ("load", "step_load")
     for conflicts, given, needed in (
-        (fields.objective != "load", f"objective: {fields.objective}", "objective: load"),
+        (not counts_tokens, f"objective: {fields.objective}", "objective: load"),
         (is_chained, "runtime_model: context_coherent", "runtime_model: dispatch_combine"),
         (may_repeat, "limits.distinct_gpus: false", "limits.distinct_gpus: true"),
     ):

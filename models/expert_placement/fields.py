@@ -38,7 +38,11 @@ Cost = Annotated[float, Field(ge=0, le=1e15), NUMBER]
 Factor = Annotated[float, Field(ge=1e-6, le=1e9), NUMBER]
 Places = Annotated[tuple[Name, ...], BeforeValidator(_as_list)]
 Split = Literal["even", "uneven", "nearest", "by_rank"]
-Goal = Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"]
+Goal = Literal[
+    "load", "step_load", "activated_experts", "affinity", "max_link", "fan_out", "distance"
+]
+LOADS = ("step_load", "load", "activated_experts")
+"""The objectives that are the peak of a load."""
 
 
 class Model(NamedRecord):
@@ -180,7 +184,8 @@ class Workload(Record):
     """Tokens [layers - 1, experts, experts] from an expert to one of the next layer."""
     held_back: Annotated[float, Field(ge=0, lt=1), SHARE] | None = None
     """Fraction of the tokens or steps, taken from the end, that is held out for evaluation. By
-    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all.
+    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all. `step_load` holds
+    out from 2 steps on, for a trial plan, and then plans on all.
     """
     pairs: Literal["primary", "all"] = "primary"
     """Whether transitions in a trace count primary experts only, or all k x k pairs."""
@@ -197,7 +202,7 @@ class Migration(Record):
     placement: Numbers
     """Expert in each slot [layers, slots] of all `topology.gpus`; -1 for none."""
     price: Cost = 0.0
-    """Penalty per move, added to the objective `load` or `activated_experts`."""
+    """Penalty per move, added to the objective `step_load`, `load` or `activated_experts`."""
 
 
 class Limits(Record):
@@ -207,7 +212,7 @@ class Limits(Record):
     """Extra replicas per layer; experts plus replicas must be a multiple of the GPUs."""
     slots_per_gpu: Few | None = None
     """Slots per GPU and layer, instead of `redundant_experts`; by default the minimum. Spare slots
-    hold replicas for `load` and `activated_experts`, and stay empty otherwise.
+    hold replicas for the load objectives, and stay empty otherwise.
     """
     distinct_gpus: bool = True
     """Whether the replicas of an expert must be on different GPUs; EPLB has no such rule."""
@@ -218,7 +223,11 @@ class Limits(Record):
     peak_to_average: Annotated[float, Field(ge=1, le=1e9), NUMBER] | None = None
     """For `affinity`, `max_link` and `fan_out`: cap on the max / mean GPU load in each layer."""
     moves: Index | None = None
-    """For `load` and `activated_experts`: maximum number of moves over all layers."""
+    """For the load objectives: maximum number of moves over all layers."""
+    moves_per_gpu: Index | None = None
+    """The same for the replicas that one GPU receives in one layer. GPUs copy in parallel, so the
+    busiest one sets the pause.
+    """
     experts_per_gpu: Count | None = None
     """Maximum slots per GPU over all layers. For `distance`, empty slots do not count."""
     memory: Size | None = None
@@ -263,4 +272,4 @@ class Fields(Instance):
     @property
     def balances(self) -> bool:
         """Whether the objective is the peak of a load."""
-        return self.objective in ("load", "activated_experts")
+        return self.objective in LOADS

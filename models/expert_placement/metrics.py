@@ -19,6 +19,11 @@ METRICS = {
         label="peak GPU load",
         unit="tokens",
     ),
+    "step_load": Measure(
+        meaning="Like `load`, with the busiest GPU of every step, summed over the steps.",
+        label="peak GPU load by step",
+        unit="tokens",
+    ),
     "activated_experts": Measure(
         meaning="Like `load`, for the mean number of experts that a GPU runs per step, "
         "assuming one "

@@ -3,10 +3,21 @@
 from typing import Literal
 
 import numpy as np
+from pydantic import Field
 
 from planner.models.base.arrays import FloatTable, IntArray, IntegerTable
 from planner.models.base.artefacts import Plan
+from planner.models.base.record import Record
 from planner.models.expert_placement.view import View
+
+
+class Trial(Record):
+    """What the same method finds without the held-out steps, so that it can be scored on them."""
+
+    experts: IntegerTable
+    shares: FloatTable | None = None
+    checksum: int
+    """CRC-32 of the steps that it was planned on; with other steps the trial is ignored."""
 
 
 class Placement(Plan):
@@ -17,6 +28,8 @@ class Placement(Plan):
     """Expert in each slot [MoE layers, slots]; -1 for none."""
     shares: FloatTable | None = None
     """With `split: uneven`, each slot's share of the tokens of its expert; equal if not given."""
+    trial: Trial | None = Field(default=None, exclude_if=lambda trial: trial is None)
+    """For `step_load`: the plan that the `evaluation_...` metrics refer to."""
 
     def by_gpu(self, view: View) -> IntArray:
         """Return the experts as [L, G, c]."""
@@ -24,6 +37,16 @@ class Placement(Plan):
 
 
 PLANS = (Placement,)
+
+
+def held_out_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
+    """Return the view with held-out tokens and a plan that has not seen them, if there are any."""
+    if view.evaluation is not None:
+        return view, plan
+    trial = plan.trial
+    if view.trial is None or trial is None or trial.checksum != view.trial.profile.checksum:
+        return None
+    return view.trial, Placement(experts=trial.experts, shares=trial.shares)
 
 
 def changes(old: Placement, new: Placement) -> int | None:

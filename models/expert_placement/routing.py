@@ -1,8 +1,9 @@
 """Recorded routing as counts, split into the profile that is planned on and the evaluation."""
 
 import functools
+import zlib
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -35,6 +36,12 @@ class Routing:
         assert records is not None
         return records
 
+    @property
+    def step_count(self) -> int:
+        """Steps; the last one of a trace may be short."""
+        batch = 1 if self.trace is None else self.fields.workload.batch_tokens
+        return -(-len(self.records) // batch)
+
     def by_step(self, layer: int, batch: int | None = None) -> FloatArray:
         """Return the tokens [steps, E] of one layer."""
         if self.trace is None:
@@ -52,6 +59,11 @@ class Routing:
         return np.array([self.by_step(layer, count).sum(axis=0) for layer in range(layers)])
 
     @functools.cached_property
+    def checksum(self) -> int:
+        """CRC-32 of the records."""
+        return zlib.crc32(np.ascontiguousarray(self.records).data)
+
+    @functools.cached_property
     def weights(self) -> FloatArray:
         """[L, E]: what is balanced.
 
@@ -61,7 +73,7 @@ class Routing:
         layers = map(self.by_step, range(len(self.loads)))
         if self.fields.objective == "activated_experts":
             return np.array([(steps > 0).mean(axis=0) for steps in layers])
-        if risk := self.fields.workload.risk:
+        if self.fields.objective == "load" and (risk := self.fields.workload.risk):
             return np.array(
                 [each.sum(axis=0) + risk * len(each) * each.std(axis=0) for each in layers]
             )
@@ -84,6 +96,13 @@ class Routing:
         return counts
 
 
+class Parts(NamedTuple):
+    """A recording split in time."""
+
+    earlier: Routing
+    held_out: Routing
+
+
 def pair_counts(first: NDArray[Any], second: NDArray[Any], experts: int) -> FloatArray:
     """Return [E, E]: tokens with an expert in `first` and one in `second`, both [tokens, k]."""
     width = experts + 1
@@ -92,15 +111,19 @@ def pair_counts(first: NDArray[Any], second: NDArray[Any], experts: int) -> Floa
     return counts[1:, 1:].astype(np.float64)
 
 
-def read_routing(fields: Fields, model: Model) -> tuple[Routing, Routing | None, list[str]]:
-    """Return profile, evaluation, and notes on what was left out; raises `UnfitError`."""
+def read_routing(fields: Fields, model: Model) -> tuple[Routing, Parts | None, list[str]]:
+    """Return the recording, its parts if one is held out, and notes; raises `UnfitError`."""
     notes: list[str] = []
     is_trace = fields.workload.trace is not None
     whole = _traced(fields, model, notes) if is_trace else _counted(fields, model, notes)
     entity, count = "tokens" if is_trace else "steps", len(whole.records)
     share, can_split = fields.workload.held_back, count > 1 and whole.given_transitions is None
+    by_step = fields.objective == "step_load"
+    if by_step and fields.workload.risk:
+        notes.append("`workload.risk` is ignored: `step_load` accounts for varying loads.")
     if share is None:
-        share = HELD_BACK if can_split and count >= FEWEST[entity] else 0.0
+        is_long = whole.step_count > 1 if by_step else count >= FEWEST[entity]
+        share = HELD_BACK if can_split and is_long else 0.0
     if not share:
         return whole, None, notes
     if not can_split:
@@ -112,15 +135,16 @@ def read_routing(fields: Fields, model: Model) -> tuple[Routing, Routing | None,
             fix,
         )
     kept = count - min(max(round(share * count), 1), count - 1)
-    notes.append(
-        f"Planned on the first {kept} of {count} {entity} and evaluated on the rest; "
-        "`workload.held_back: 0` plans on all."
-    )
-    profile, evaluation = (
+    if not by_step:
+        notes.append(
+            f"Planned on the first {kept} of {count} {entity} and evaluated on the rest; "
+            "`workload.held_back: 0` plans on all."
+        )
+    earlier, held_out = (
         replace(whole, trace=part) if is_trace else replace(whole, steps=part)
         for part in np.split(whole.records, [kept])
     )
-    return profile, evaluation, notes
+    return whole, Parts(earlier, held_out), notes
 
 
 def moe_rows(array: NDArray[Any], model: Model, path: str, *, are_idle: bool) -> NDArray[Any]:

@@ -1,7 +1,7 @@
 """An instance as arrays: L layers, E experts, G working GPUs with c slots in each layer."""
 
 import functools
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -48,6 +48,8 @@ class View:
     allowed: BoolArray | None
     """[L, G, E]: whether `pin` lets a GPU hold an expert; `None` without pins."""
     notes: tuple[str, ...]
+    trial: "View | None" = None
+    """For `step_load`, whose profile has all steps: the view that holds the last ones out."""
 
     @property
     def gpus(self) -> int:
@@ -104,7 +106,13 @@ class View:
     @property
     def counts_moves(self) -> bool:
         """Whether moves have a price or a limit."""
-        return self.price > 0 or self.fields.limits.moves is not None
+        limits = self.fields.limits
+        return self.price > 0 or limits.moves is not None or limits.moves_per_gpu is not None
+
+    @property
+    def sums_steps(self) -> bool:
+        """Whether the objective has a peak for each of several steps, so it is not `load`."""
+        return self.fields.objective == "step_load" and self.profile.step_count > 1
 
     @property
     def can_steady(self) -> bool:
@@ -215,7 +223,7 @@ def holdings(placed: IntArray, experts: int) -> BoolArray:
 def compile_view(fields: Fields) -> View:
     """Return the arrays of fields in which `find_faults` finds nothing; raises `UnfitError`."""
     topology, model = fields.topology, fields.model.completed()
-    profile, evaluation, notes = read_routing(fields, model)
+    profile, parts, notes = read_routing(fields, model)
     layers, experts = profile.records.shape[1], profile.experts
     model = model.model_copy(update={"layers": layers, "experts": experts})
     working = np.setdiff1d(np.arange(topology.gpus), topology.failed_gpus)
@@ -224,11 +232,11 @@ def compile_view(fields: Fields) -> View:
     if groups and (groups % len(sizes) or np.ptp(sizes)):
         groups = 0
     needed = experts + (fields.limits.redundant_experts or 0)
-    return View(
+    view = View(
         fields=fields,
         model=model,
         profile=profile,
-        evaluation=evaluation,
+        evaluation=None,
         layers=layers,
         experts=experts,
         slots=fields.limits.slots_per_gpu or -(-needed // topology.gpus),
@@ -242,6 +250,10 @@ def compile_view(fields: Fields) -> View:
         allowed=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
     )
+    if parts is None:
+        return view
+    split = replace(view, profile=parts.earlier, evaluation=parts.held_out)
+    return replace(view, trial=split) if fields.objective == "step_load" else split
 
 
 def _distance(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:

@@ -26,6 +26,7 @@ else:
     from planner.models.expert_placement.instance import ExpertPlacement as _ExpertPlacement
     from planner.models.expert_placement.numbers import ArrayFile as _ArrayFile
     from planner.models.expert_placement.plan import Placement as _Placement
+    from planner.models.expert_placement.plan import Trial as _Trial
 
     class ExpertPlacement(_ExpertPlacement):
         """Place the experts of each mixture-of-experts layer, and their replicas, on GPUs."""
@@ -53,7 +54,7 @@ else:
             topology: _Topology | _input.Fields = ...,
             workload: _Workload | _input.Fields = ...,
             migration: _Migration | _input.Fields | None = ...,
-            objective: _typing.Literal["load", "activated_experts", "affinity", "max_link", "fan_out", "distance"] = ...,
+            objective: _typing.Literal["load", "step_load", "activated_experts", "affinity", "max_link", "fan_out", "distance"] = ...,
             limits: _Limits | _input.Fields = ...,
             pin: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
         ) -> None: ...
@@ -145,6 +146,7 @@ else:
             groups_on_nodes: bool = ...,
             peak_to_average: float | None = ...,
             moves: int | None = ...,
+            moves_per_gpu: int | None = ...,
             experts_per_gpu: int | None = ...,
             memory: _input.Quantity | None = ...,
         ) -> None: ...
@@ -152,10 +154,24 @@ else:
     class Placement(_Placement):
         """The physical-to-logical expert map: with c slots per GPU, slot q is on GPU q // c."""
 
+        trial: Trial | None
+
         def __init__(
             self,
             *,
             kind: _typing.Literal["placement"] = ...,
             experts: _abc.Sequence[_typing.Any] | _input.Array,
             shares: _abc.Sequence[_typing.Any] | _input.Array | None = ...,
+            trial: _Trial | _input.Fields | None = ...,
+        ) -> None: ...
+
+    class Trial(_Trial):
+        """What the same method finds without the held-out steps, so that it can be scored on them."""
+
+        def __init__(
+            self,
+            *,
+            experts: _abc.Sequence[_typing.Any] | _input.Array,
+            shares: _abc.Sequence[_typing.Any] | _input.Array | None = ...,
+            checksum: int,
         ) -> None: ...

@@ -10,7 +10,7 @@ from planner.models.base.errors import refuse
 from planner.models.expert_placement.certificate import ShortageCertificate
 from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.plan import Placement, Trial
 from planner.models.expert_placement.proofs.shortage import shortage
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run
@@ -29,12 +29,27 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
             return impossible()
         with blas_threads(run.budget.workers):
             try:
-                answer = solve(instance.view, run)
+                answer = _with_trial(solve, instance.view, run)
             except NoDealError:
                 answer = Answer(notes=(NO_DEAL,))
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
 
     return entry
+
+
+def _with_trial(solve: Callable[[View, Run], Answer], view: View, run: Run) -> Answer:
+    """Plan on all steps, and again without the held-out ones if time is left."""
+    answer = solve(view, run)
+    if view.trial is None or not isinstance(answer.plan, Placement) or run.stopping():
+        return answer
+    run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
+    part = run.part()
+    part.options = run.options
+    plan = solve(view.trial, part).plan
+    if not isinstance(plan, Placement):
+        return answer
+    trial = Trial(experts=plan.experts, shares=plan.shares, checksum=view.trial.profile.checksum)
+    return replace(answer, plan=answer.plan.model_copy(update={"trial": trial}))
 
 
 def impossible(layer: int | None = None) -> Answer:

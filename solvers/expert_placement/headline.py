@@ -13,6 +13,7 @@ MOST_CELLS = 5_000_000
 _CONTIGUOUS = "contiguous placement"
 _OUTCOMES = {
     "load": "peak GPU load {}",
+    "step_load": "peak GPU load {}",
     "activated_experts": "peak GPU activation {}",
     "affinity": "cross-GPU traffic cost {}",
     "max_link": "traffic cost {} on the busiest links",

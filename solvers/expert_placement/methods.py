@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from planner.models.expert_placement.certificate import PartitionCertificate, WindowCertificate
+from planner.models.expert_placement.fields import LOADS
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.proofs import packings, partitions, replica_sets
 from planner.solvers.contract import Answer, Method
@@ -10,7 +11,6 @@ from planner.solvers.contract import Answer, Method
 _HERE = "planner.solvers.expert_placement"
 _OPENING = f"{_HERE}.baselines:opening"
 _EFFORT = "Multiplier for the search length; 1 by default."
-_LOADS = ("load", "activated_experts")
 _PARTITIONS = ("affinity", "max_link", "fan_out")
 
 Refusal = Callable[[ExpertPlacement], str | None]
@@ -108,7 +108,7 @@ METHODS = (
         entry=f"{_HERE}.load.exact:solve",
         isolated=True,
         opening=_OPENING,
-        refuses=_takes(_LOADS, _no_programme),
+        refuses=_takes(LOADS, _no_programme),
         fits=_few_slots,
         follows=_may_close_gap,
         wins_on="eplb_readme",
@@ -121,7 +121,7 @@ METHODS = (
         uses_seed=True,
         is_quick=_is_small,
         opening=_OPENING,
-        refuses=_takes(_LOADS),
+        refuses=_takes(LOADS),
         fits=lambda instance: "the objective is load balance and there are many slots",
         wins_on="deepseek_like",
         options={
@@ -138,7 +138,7 @@ METHODS = (
         entry=f"{_HERE}.load.balance:quick",
         opening=_OPENING,
         is_quick=lambda instance: _is_small(instance) or not instance.view.counts_moves,
-        refuses=_takes(_LOADS),
+        refuses=_takes(LOADS),
     ),
     Method(
         name="assignment",
