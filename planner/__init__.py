@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from planner.results.verification import Verification
     from planner.solvers.contract import Budget, Method, Progress
     from planner.solvers.formulation import Formulation
+    from planner.solvers.rebalancing.policy import rebalance
     from planner.studies.present import plot, report
     from planner.studies.run import StudyRun
     from planner.studies.sources import study
@@ -96,6 +97,7 @@ __all__ = [
     "new",
     "plot",
     "problems",
+    "rebalance",
     "recertify",
     "replace",
     "report",
@@ -141,6 +143,7 @@ _WHERE = {
     "planner.results.verification": ("Verification",),
     "planner.solvers.contract": ("Budget", "Method", "Progress"),
     "planner.solvers.formulation": ("Formulation",),
+    "planner.solvers.rebalancing.policy": ("rebalance",),
     "planner.studies.present": ("plot", "report"),
     "planner.studies.run": ("StudyRun",),
     "planner.studies.sources": ("study",),

@@ -3,8 +3,9 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import split_peaks
+from planner.models.expert_placement.costs import layer_costs
 from planner.models.expert_placement.view import View, holdings
+from planner.solvers.rebalancing.policy import in_old_slots
 
 
 def cheapest(costs: FloatArray) -> IntArray:
@@ -62,22 +63,7 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
             result[layer, symmetry.best(-each)] = placed[layer]
     if view.planning_rule is not None:
         # The order of the GPUs decides which replica a rank takes.
-        weights = view.profile.weights
-        allowed = split_peaks(view, weights, placed) * (1 + 1e-14)
-        is_worse = split_peaks(view, weights, result) > allowed
+        allowed = layer_costs(view, view.profile, placed) * (1 + 1e-14)
+        is_worse = layer_costs(view, view.profile, result) > allowed
         result[is_worse] = placed[is_worse]
-    return _in_old_slots(result, view.current)
-
-
-def _in_old_slots(placed: IntArray, current: IntArray) -> IntArray:
-    """Return the placement with every expert that stays on its GPU in the slot that it has."""
-    slots = placed.shape[2]
-    rows = placed.reshape(-1, slots).tolist()
-    for new, old in zip(rows, current.reshape(len(rows), -1).tolist(), strict=True):
-        staying = {}
-        for slot, expert in enumerate(old[:slots]):
-            if expert in new:
-                staying[slot] = new.pop(new.index(expert))
-        for slot, expert in staying.items():
-            new.insert(slot, expert)
-    return np.array(rows).reshape(placed.shape)
+    return in_old_slots(result, view.current)

@@ -23,9 +23,10 @@ from planner.solvers.expert_placement.labels import relabelled
 from planner.solvers.expert_placement.load.greedy import eplb, pick
 from planner.solvers.expert_placement.load.migration import within_moves
 from planner.solvers.expert_placement.load.replica_layout import replications
-from planner.solvers.expert_placement.load.steady import SLACK, steadied
+from planner.solvers.expert_placement.load.steps import SLACK, steadied, step_searched
 from planner.solvers.expert_placement.load.swaps import Rows, descend, paired, search
 from planner.solvers.expert_placement.pins import dealt_within_pins, layer_within, within_pins
+from planner.solvers.rebalancing.policy import in_old_slots
 
 TURNS = 120
 RULE_GAP = 1e-4
@@ -36,8 +37,11 @@ DEALS = 8
 
 @method
 def quick(view: View, run: Run) -> Answer:
-    """Return a placement in about the time of EPLB."""
-    return finished(view, quick_placement(view, run), counted_proof(view), run)
+    """Return EPLB's placement after a few swaps, or with several steps after one descent."""
+    placed = quick_placement(view, run)
+    if view.sums_steps and not view.counts_moves:
+        placed = step_searched(view, [placed], run)
+    return finished(view, placed, counted_proof(view), run)
 
 
 @method
@@ -48,8 +52,7 @@ def solve(view: View, run: Run) -> Answer:
     part = run.part(0.3 if view.counts_moves else 0.85)
     placed = best = searched_placement(view, turns, part)
     if steadies and not part.stopping():
-        rounds = turns * min(view.gpus, 32) // 32
-        placed = steadied(view, best, quick_placement(view, part), rounds, part)
+        placed = steadied(view, best, quick_placement(view, part), part)
     if stopped := part.stopping():
         placed = best  # Of a run that is cut short the plan with the least objective is kept.
     answer = replace(finished(view, placed, proof, run), stopped_by=stopped)
@@ -66,6 +69,8 @@ def solve(view: View, run: Run) -> Answer:
 def _steadies(view: View, run: Run) -> bool:
     """Return the option `steady`, or its default; raises `InputError`."""
     wanted = switch(run, "steady")
+    if view.fields.objective == "step_load":
+        return False  # The objective itself asks for steady loads.
     if wanted and not view.can_steady:
         message = (
             "it needs `objective: load`, no `split: uneven`, no cost or limit on moves, and a "
@@ -86,11 +91,13 @@ def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> 
     if view.counts_moves:
         found = within_moves(view, placed, run)
         if found is None:
-            note = "No plan was found that keeps the groups on their nodes within `limits.moves`."
-            if view.allowed is not None:
-                note = "No plan was found that keeps `pin` within `limits.moves`."
+            kept = "the groups on their nodes" if view.groups else "every expert"
+            kept = kept if view.allowed is None else "`pin`"
+            limit = "moves" if view.fields.limits.moves_per_gpu is None else "moves_per_gpu"
+            note = f"No plan was found that keeps {kept} within `limits.{limit}`."
             return Answer(certificate=proof, notes=(note,))
-        placed = relabelled(view, found)
+        assert view.current is not None
+        placed = in_old_slots(found, view.current)
     return with_shares(view, placed, proof, run)
 
 
@@ -200,6 +207,16 @@ def quick_placement(view: View, run: Run) -> IntArray:
 
 def searched_placement(view: View, turns: int, run: Run) -> IntArray:
     """Return [L, G, c] after so many turns of local search."""
+    if not view.sums_steps:
+        return _searched_on_totals(view, turns, run)
+    # The last digits of the totals' balance are lost in the variation between steps.
+    start = _searched_on_totals(view, turns // 5, run.part(0.3))
+    if view.counts_moves and not view.groups:
+        return start  # `finished` descends from the placement in force.
+    return step_searched(view, [quick_placement(view, run), start], run)
+
+
+def _searched_on_totals(view: View, turns: int, run: Run) -> IntArray:
     gap = run.budget.gap
     if view.planning_rule and turns <= TURNS and view.width > 32:
         gap = max(gap, RULE_GAP)

@@ -1,0 +1,77 @@
+"""A Chernoff bound on the expected peak GPU load of one layer, and how changes affect it.
+
+If the time of GPU g is normal with mean m_g and variance v_g, then for every b > 0
+
+    E[max time] <= log(sum_g exp(b m_g + b^2 v_g / 2)) / b.
+
+Each GPU has its own term, so one matrix product scores all swaps, and the effects of changes on
+different GPUs add up. The *growth* of a term is its increase relative to the present sum.
+"""
+
+import numpy as np
+
+from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing.forecast import Forecast
+
+SHARPNESS = 3.0
+"""b times the standard deviation of the GPUs' mean times, if loads do not vary. If variation
+dominates, b is one over its standard deviation; a larger b overrates it, as GPUs are correlated."""
+
+
+class Bound:
+    """The bound for `slots` [G, c] that take `shares` [G, c] of their experts' tokens."""
+
+    def __init__(
+        self, forecast: Forecast, slots: IntArray, shares: FloatArray, speed: FloatArray
+    ) -> None:
+        self.forecast, self.slots, self.shares = forecast, slots, shares
+        replicas = forecast.of_replicas(slots, shares)
+        self.gpus = Forecast(*(part.sum(axis=1) for part in replicas))
+        """The distribution of each GPU's load."""
+        time, variance = self.gpus.mean / speed, self.gpus.variance / speed**2
+        scale = np.sqrt(time.var() / SHARPNESS**2 + variance.mean())
+        self.beta = 1 / (max(scale, 1e-5 * time.mean()) or 1.0)
+        self._per_token = self.beta / speed
+        self._per_variance = self._per_token**2 / 2
+        exponents = self.beta * time + self.beta**2 / 2 * variance
+        self.log_terms = exponents - np.logaddexp.reduce(exponents)
+        """[G] logarithm of each GPU's part of the sum."""
+
+    def exchanged(self, gpu: IntArray, old: Forecast, new: Forecast) -> FloatArray:
+        """Return the growth [n, m] if a GPU [n] gives up its replica `old` [n] for a `new` [m]."""
+        per_token, per_variance = self._per_token[gpu], self._per_variance[gpu]
+        others = self.gpus.factors[gpu] - old.factors
+        old_variance = old.variance + 2 * (others * old.factors).sum(axis=1)
+        without = self.log_terms[gpu] - per_token * old.mean - per_variance * old_variance
+        left = np.column_stack(
+            [without, per_token, per_variance, 2 * per_variance[:, None] * others]
+        )
+        right = np.column_stack([np.ones_like(new.mean), new.mean, new.variance, new.factors])
+        return self._growth(gpu[:, None], left @ right.T)
+
+    def resized(self, shares: FloatArray) -> FloatArray:
+        """Return the growth [G, c] if a slot alone gets the share that `shares` [G, c] has."""
+        added = self.forecast.of_replicas(self.slots, shares - self.shares)
+        covariance = np.einsum("gcr,gr->gc", added.factors, self.gpus.factors)
+        covariance += self.forecast.own[self.slots] * self.shares * (shares - self.shares)
+        gpu = np.arange(len(shares))[:, None]
+        return self._grown(gpu, added.mean, added.variance + 2 * covariance)
+
+    def changed(self, experts: IntArray, before: FloatArray, after: FloatArray) -> FloatArray:
+        """Return the growth [n, G] if the GPUs' shares [n, 2, G] of two `experts` [n, 2] change."""
+        mean, factors, own = (part[experts] for part in self.forecast)
+        added = after - before
+        covariance = 2 * factors @ self.gpus.factors.T + factors @ factors.swapaxes(1, 2) @ added
+        variance = added * covariance + own[:, :, None] * (after**2 - before**2)
+        load = (added * mean[:, :, None]).sum(axis=1)
+        return self._grown(np.arange(len(self.slots)), load, variance.sum(axis=1))
+
+    def _grown(self, gpu: IntArray, load: FloatArray, variance: FloatArray) -> FloatArray:
+        added = self._per_token[gpu] * load + self._per_variance[gpu] * variance
+        return self._growth(gpu, self.log_terms[gpu] + added)
+
+    def _growth(self, gpu: IntArray, log_terms: FloatArray) -> FloatArray:
+        # Terms beyond these limits decide nothing, but would overflow or be slow to compute.
+        terms = np.exp(np.clip(log_terms, -40.0, 10.0, out=log_terms), out=log_terms)
+        terms -= np.exp(self.log_terms[gpu])
+        return terms

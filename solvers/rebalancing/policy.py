@@ -1,0 +1,174 @@
+"""`rebalance`: the next expert map of a running engine, from recent loads and the current map."""
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing.forecast import Forecast
+from planner.solvers.rebalancing.groups import group_counts, holds, hosts, regrouped
+from planner.solvers.rebalancing.layer import Layer, Rules, even_shares
+from planner.solvers.rebalancing.search import descend
+
+LEAST_GAIN = 0.01
+"""Share of the summed peak loads below which the current map is kept."""
+MOVE_PRICE = 3e-5
+"""Least gain of a move, relative to the mean load of a GPU in a layer."""
+
+
+def rebalance(
+    loads: ArrayLike,
+    current: ArrayLike,
+    gpus: int,
+    nodes: int = 1,
+    groups: int = 1,
+    max_moves: int | None = None,
+    max_moves_per_gpu: int | None = None,
+) -> IntArray:
+    """Return the expert map [layers, slots] for coming steps, with few moves from `current`.
+
+    Replicas are assumed to share their expert's tokens equally, and those that stay on their GPU
+    keep their slot. Equal arguments give equal maps, so every rank can call it for itself.
+    The current map is returned if there are no tokens, or if the peak loads of the recorded steps
+    would fall by less than 1 % although `max_moves` is not used up.
+
+    Parameters
+    ----------
+    loads
+        Tokens [steps, layers, experts] or [layers, experts]. A step may be a batch or a window.
+    current
+        The expert in each slot [layers, slots], GPU by GPU.
+    gpus, nodes
+        Size of the expert-parallel group.
+    groups
+        Expert groups of the model. If the nodes divide them, each stays on one node, as in EPLB.
+    max_moves
+        Replicas that GPUs may have to fetch, in all layers together.
+    max_moves_per_gpu
+        The same for one GPU in one layer.
+
+    Raises
+    ------
+    ValueError
+        If the arguments do not fit one another.
+
+    """
+    steps, rows = np.asarray(loads), np.asarray(current)
+    steps = steps[None] if steps.ndim == 2 else steps
+    _check(steps, rows, gpus, nodes, groups, (max_moves, max_moves_per_gpu))
+    result, experts = rows.astype(np.int64), steps.shape[2]
+    busy = np.flatnonzero(steps.any(axis=(0, 2)))
+    if not len(busy):
+        return result
+    old = result[busy].reshape(len(busy), gpus, -1)
+    forecasts = [Forecast.fitted(steps[:, layer].astype(np.float64)) for layer in busy]
+    starts, moves_left = old.copy(), max_moves
+    if nodes > 1 and groups % nodes == 0:
+        starts = _affordable_regrouping(forecasts, old, nodes, groups, max_moves, max_moves_per_gpu)
+    else:
+        nodes = groups = 1
+    layers = []
+    for forecast, slots, start in zip(forecasts, old, starts, strict=True):
+        rules = Rules(
+            speed=np.ones(gpus),
+            allowed=hosts(group_counts(start, nodes, groups) > 0, gpus, experts),
+            is_move=~holds(slots, experts),
+            moves_per_gpu=max_moves_per_gpu,
+        )
+        layers.append(Layer(forecast, rules, start))
+    if max_moves is not None:
+        moves_left = max_moves - int(_moves(old, starts).sum())
+    mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
+    descend(layers, moves_left, MOVE_PRICE * float(mean_load))
+
+    new = np.array([layer.slots for layer in layers])
+    # With a tight limit each call gains little, but the gains of many calls add up.
+    is_limited = max_moves is not None and _moves(old, new).sum() >= max_moves - 1
+    before, after = (
+        np.array(
+            [_peak_sum(steps[:, layer], slots) for layer, slots in zip(busy, each, strict=True)]
+        )
+        for each in (old, new)
+    )
+    is_better = after < before * (1 - 1e-9)
+    if is_limited or (before - after)[is_better].sum() >= LEAST_GAIN * before.sum():
+        result[busy[is_better]] = in_old_slots(new, old).reshape(len(busy), -1)[is_better]
+    return result
+
+
+def _check(
+    steps: FloatArray,
+    rows: IntArray,
+    gpus: int,
+    nodes: int,
+    groups: int,
+    limits: tuple[int | None, ...],
+) -> None:
+    if steps.ndim != 3 or rows.ndim != 2 or len(rows) != steps.shape[1]:
+        raise ValueError(
+            f"`loads` {steps.shape} must be [steps, layers, experts], and `current` {rows.shape} "
+            "[layers, slots]"
+        )
+    experts, width = steps.shape[2], rows.shape[1]
+    if (
+        steps.dtype.kind not in "iuf"
+        or not 0 <= steps.min(initial=0) <= steps.max(initial=0) < np.inf
+    ):
+        raise ValueError("`loads` must hold finite numbers, none below zero")
+    if min(gpus, nodes, groups) < 1 or width % gpus or gpus % nodes or experts % groups:
+        raise ValueError(
+            f"`gpus` ({gpus}) must divide the {width} slots, `nodes` ({nodes}) the GPUs, and "
+            f"`groups` ({groups}) the {experts} experts"
+        )
+    for layer, row in enumerate(rows):
+        if not np.array_equal(np.unique(row), np.arange(experts)):
+            raise ValueError(
+                f"layer {layer} of `current` must hold each of the experts 0 to {experts - 1}, "
+                "and nothing else"
+            )
+    if any(limit is not None and limit < 0 for limit in limits):
+        raise ValueError("a limit on moves must be zero or more, or None")
+
+
+def _moves(old: IntArray, new: IntArray) -> IntArray:
+    """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
+    return np.asarray((new[..., None] != old[..., None, :]).all(axis=3).sum(axis=2))
+
+
+def _affordable_regrouping(
+    forecasts: list[Forecast],
+    old: IntArray,
+    nodes: int,
+    groups: int,
+    max_moves: int | None,
+    max_moves_per_gpu: int | None,
+) -> IntArray:
+    """Return `old` [L, G, c] with the layers regrouped that half of the moves pay for."""
+    most_groups = None if max_moves is None else max_moves // 2 * groups // old[0].size
+    new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
+    moves = _moves(old, new)
+    is_taken = np.ones(len(old), dtype=bool)
+    if max_moves_per_gpu is not None:
+        is_taken = moves.max(axis=1) <= max_moves_per_gpu
+    if max_moves is not None:
+        is_taken &= (moves.sum(axis=1) * is_taken).cumsum() <= max_moves // 2
+    return np.where(is_taken[:, None, None], new, old)
+
+
+def _peak_sum(steps: FloatArray, slots: IntArray) -> float:
+    """Return the load of the busiest GPU of a layer [G, c], summed over `steps` [T, E]."""
+    load = np.einsum("tgc,gc->tg", steps[:, slots], even_shares(slots[None])[0])
+    return float(load.max(axis=1).sum())
+
+
+def in_old_slots(placed: IntArray, current: IntArray) -> IntArray:
+    """Return the placement with every expert that stays on its GPU in the slot that it has."""
+    slots = placed.shape[2]
+    rows = placed.reshape(-1, slots).tolist()
+    for new, old in zip(rows, current.reshape(len(rows), -1).tolist(), strict=True):
+        staying = {}
+        for slot, expert in enumerate(old[:slots]):
+            if expert in new:
+                staying[slot] = new.pop(new.index(expert))
+        for slot, expert in staying.items():
+            new.insert(slot, expert)
+    return np.array(rows).reshape(placed.shape)

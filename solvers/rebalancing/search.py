@@ -1,0 +1,52 @@
+"""Greedy descent on all layers: the changes with the highest gain per move are made first."""
+
+import heapq
+from collections.abc import Callable, Sequence
+
+from planner.solvers.rebalancing import IntArray
+from planner.solvers.rebalancing.layer import Change, Layer
+
+ROUNDS_PER_GPU = 2
+"""Limit on the rounds of a layer; nearly all end earlier, in a local optimum."""
+BATCH = 0.3
+"""Under a limit on moves, a round makes the changes with this share of the best gain per move."""
+
+
+def descend(
+    layers: Sequence[Layer],
+    max_moves: int | None = None,
+    price: float = 0.0,
+    should_stop: Callable[[], object] = lambda: None,
+) -> list[list[IntArray]]:
+    """Improve the layers with `max_moves` further moves; return each one's placements in turn."""
+    paths = [[layer.slots] for layer in layers]
+    rounds = [ROUNDS_PER_GPU * max(len(layer.slots), 16) for layer in layers]
+    moves_left = float("inf") if max_moves is None else max_moves
+    queue: list[tuple[float, int, list[Change]]] = []
+
+    def enqueue(at: int) -> None:
+        rounds[at] -= 1
+        if rounds[at] >= 0 and not should_stop() and (changes := layers[at].changes(price)):
+            heapq.heappush(queue, (-changes[0].gain_per_move, at, changes))
+
+    for at in range(len(layers)):
+        enqueue(at)
+    while queue:
+        _, at, changes = heapq.heappop(queue)
+        changes = [change for change in changes if change.moves <= moves_left]
+        if not changes:
+            continue
+        least = 0.0 if max_moves is None else BATCH * changes[0].gain_per_move
+        gpus: set[int] = set()
+        experts: set[int] = set()
+        for change in changes:
+            is_wanted = change.moves <= 0 or change.gain_per_move >= least
+            is_apart = gpus.isdisjoint(change.gpus) and experts.isdisjoint(change.experts)
+            if is_wanted and is_apart and change.moves <= moves_left:
+                gpus |= change.gpus
+                experts |= change.experts
+                moves_left -= change.moves
+                paths[at].append(paths[at][-1] + change.difference)
+        layers[at].place(paths[at][-1], gpus)
+        enqueue(at)
+    return paths
