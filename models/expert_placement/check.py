@@ -83,7 +83,7 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
 
 
 def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
-    least, claims = peaks.least_peaks(view), certificate.exhausted
+    least, claims = peaks.least_costs(view), certificate.exhausted
     if claims is not None:
         if len(claims) != view.layers or not keeps_digits(claims):
             return refused(

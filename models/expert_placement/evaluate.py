@@ -112,6 +112,9 @@ def broken_rules(view: View, placed: IntArray) -> Iterator[Violation]:
         yield Violation(
             code="moves-exceeded", constraint="limits.moves", where="all layers", amount=float(over)
         )
+    if limits.moves_per_gpu is not None:
+        excess = costs.moves(view, placed) - limits.moves_per_gpu
+        yield from _first("moves-exceeded", "limits.moves_per_gpu", "GPU", excess, gpus)
 
 
 def surplus_groups(view: View, placed: IntArray) -> IntArray:

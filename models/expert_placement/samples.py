@@ -8,9 +8,10 @@ from numpy.typing import NDArray
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return a tiny instance of any objective as a user would write it."""
-    goal = str(rng.choice(["load", "load", "affinity", "max_link", "fan_out", "distance"]))
+    goal = str(rng.choice(["load", "step_load", "affinity", "max_link", "fan_out", "distance"]))
     gpus, experts = [(2, 4), (2, 3), (3, 3)][rng.integers(3)]
-    layers = 1 if goal == "load" else 2
+    is_load = goal in ("load", "step_load")
+    layers = 1 if is_load else 2
     trace = rng.random((12, layers, experts)) * np.arange(1, experts + 1)
     topology: dict[str, Any] = {"gpus": gpus}
     limits: dict[str, Any] = {}
@@ -18,7 +19,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         topology["speeds"] = rng.choice([0.5, 1.0], gpus).tolist()
     if rng.random() < 0.3:
         topology["distance"] = (rng.integers(1, 5, (gpus, gpus)) * (1 - np.eye(gpus))).tolist()
-    if goal == "load":
+    if is_load:
         limits["slots_per_gpu"] = -(-experts // gpus) + int(rng.integers(2))
         limits["distinct_gpus"] = bool(rng.integers(2))
     elif goal != "distance" and rng.random() < 0.3:
@@ -34,7 +35,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "name": "sample",
         "model": {"experts": experts},
         "topology": topology,
-        "workload": {"trace": trace.argsort(axis=2)[:, :, :2].tolist()},
+        "workload": {"trace": trace.argsort(axis=2)[:, :, :2].tolist(), "batch_tokens": 4},
         "objective": goal,
         "limits": limits,
         "split": split,

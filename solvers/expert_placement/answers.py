@@ -18,6 +18,7 @@ from planner.solvers.engines.threads import blas_threads
 from planner.solvers.expert_placement.pins import NoDealError
 
 NO_DEAL = "No plan was found that keeps both `pin` and `limits.groups_on_nodes`."
+LOOSE = "The bound lets each step have its own placement, so it is loose when steps differ."
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
@@ -32,6 +33,9 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
                 answer = _with_trial(solve, instance.view, run)
             except NoDealError:
                 answer = Answer(notes=(NO_DEAL,))
+        bound = max(getattr(answer.certificate, "bound", float("inf")), answer.solver_bound or 0.0)
+        if instance.view.sums_steps and (answer.objective or 0.0) > bound * (1 + 1e-4):
+            answer = replace(answer, notes=(*answer.notes, LOOSE))
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
 
     return entry

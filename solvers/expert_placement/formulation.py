@@ -10,28 +10,26 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import METRICS
 from planner.models.expert_placement.plan import Placement, into_slots
 from planner.models.expert_placement.proofs import replica_sets
-from planner.models.expert_placement.proofs.peaks import least_peaks
+from planner.models.expert_placement.proofs.peaks import least_costs
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
 from planner.solvers.expert_placement.load.exact import Programme, has_whole_loads
 from planner.solvers.formulation import Builder, Formulation, Library, too_large
 
-_FEWER = "use fewer layers or GPUs"
-
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
     if instance.objective == "affinity":
         return _refuses_affinity(instance.view)
     if not instance.balances:
-        return "it supports the objectives load, activated_experts and affinity"
+        return "it supports the objectives load, step_load, activated_experts and affinity"
     return _refuses_load(instance.view)
 
 
 def _refuses_cp(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if not instance.balances:
-        return "it supports the objectives load and activated_experts"
+        return "it supports the objectives load, step_load and activated_experts"
     if not has_whole_loads(view, list(range(view.layers))):
         return "CP-SAT needs integer loads and prices, equal GPUs, and no `split: uneven`"
     return _refuses_load(view)
@@ -41,22 +39,19 @@ def _refuses_load(view: View) -> str | None:
     if view.planning_rule and not replica_sets.are_few(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
     per_gpu = 1 + (1 if view.fields.split == "uneven" else replica_sets.most_replicas(view))
-    return too_large(view.layers * view.experts * view.gpus * per_gpu, _FEWER)
+    # Every step repeats the load rows, whose terms take as long to build as variables.
+    peaks = view.layers * (view.profile.step_count if view.sums_steps else 1)
+    return too_large(peaks * view.experts * view.gpus * per_gpu, "use fewer layers, GPUs or steps")
 
 
 def _refuses_affinity(view: View) -> str | None:
     if view.has_copies or view.width != view.experts:
         return "for affinity it supports neither replicas nor empty slots"
-    if view.groups or view.counts_moves:
-        return "for affinity it supports neither `limits.groups_on_nodes` nor `limits.moves`"
     if _level_costs(view) is None:
         return "for affinity it needs one cost within nodes and a higher one between them"
     # Each pair of experts has two rows per GPU, which take as long to build as variables.
-    return too_large(view.gpus * (view.layers * view.experts + _pairs(view)), _FEWER)
-
-
-def _pairs(view: View) -> int:
-    return int(np.count_nonzero(view.profile.transitions))
+    pairs = int(np.count_nonzero(view.profile.transitions))
+    return too_large(view.gpus * (view.layers * view.experts + pairs), "use fewer layers or GPUs")
 
 
 def _level_costs(view: View) -> tuple[float, float] | None:
@@ -76,7 +71,7 @@ def _linear(instance: ExpertPlacement) -> Formulation:
 def _of_load(view: View, library: Library) -> Formulation:
     # The least peaks are lower bounds, which stay valid when constraints are added.
     layers = list(range(view.layers))
-    programme = Programme(view, layers, least_peaks(view), is_whole=library == "cpsat")
+    programme = Programme(view, layers, least_costs(view), is_whole=library == "cpsat")
     copies = {
         (layer, expert, gpu): count
         for layer, by_gpu in enumerate(programme.counts)

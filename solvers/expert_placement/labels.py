@@ -3,7 +3,7 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import split_peaks
+from planner.models.expert_placement.costs import layer_costs, moves
 from planner.models.expert_placement.view import View, holdings
 
 
@@ -62,10 +62,13 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
             result[layer, symmetry.best(-each)] = placed[layer]
     if view.planning_rule is not None:
         # The order of the GPUs decides which replica a rank takes.
-        weights = view.profile.weights
-        allowed = split_peaks(view, weights, placed) * (1 + 1e-14)
-        is_worse = split_peaks(view, weights, result) > allowed
+        allowed = layer_costs(view, view.profile, placed) * (1 + 1e-14)
+        is_worse = layer_costs(view, view.profile, result) > allowed
         result[is_worse] = placed[is_worse]
+    if (most := view.fields.limits.moves_per_gpu) is not None:
+        # Fewer moves in all can mean more on one GPU.
+        is_over = moves(view, result).max(axis=1) > moves(view, placed).max(axis=1, initial=most)
+        result[is_over] = placed[is_over]
     return _in_old_slots(result, view.current)
 
 

@@ -49,6 +49,8 @@ def _no_programme(instance: ExpertPlacement) -> str | None:
             "it handles up to 96 slots per layer, and 1024 in total if moves are limited; use "
             "`balance`"
         )
+    if view.sums_steps and view.profile.step_count > 64:
+        return "it handles up to 64 steps; use `balance`"
     if view.planning_rule and not replica_sets.are_few(view):
         return f"`split: {instance.split}` leaves too many ways to place an expert; use `balance`"
     return None
@@ -58,14 +60,16 @@ def _few_slots(instance: ExpertPlacement) -> str | None:
     view = instance.view
     together = view.layers if view.counts_moves or instance.split == "uneven" else 1
     is_small = view.width <= 16 and together * view.width <= 48
+    if view.sums_steps:  # Counting seldom closes the gap, so every layer needs the solver.
+        is_small = view.width <= 8 and view.layers * view.profile.step_count <= 8
     return "a layer has few enough slots for an exact search" if is_small else None
 
 
 def _may_close_gap(instance: ExpertPlacement) -> bool:
     """Return whether `packing` often proves, or improves, what `balance` has found."""
     view = instance.view
-    # With held-out tokens `balance` gives up a little of the objective on purpose.
-    is_steadied = view.evaluation is not None and view.can_steady
+    # For future traffic `balance` gives up a little of the objective on purpose.
+    is_steadied = view.sums_steps or (view.evaluation is not None and view.can_steady)
     return view.width <= packings.SLOTS * (view.nodes if view.groups else 1) and not is_steadied
 
 

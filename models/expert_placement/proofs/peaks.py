@@ -1,5 +1,8 @@
 """Least peak loads by counting: the mean, the heaviest copy with its companions, and moves."""
 
+import math
+from dataclasses import replace
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -11,6 +14,8 @@ from planner.models.expert_placement.view import View
 
 DEALS = 3_000
 """Ways of dealing groups to nodes up to which each has a bound of its own."""
+STEP_WORK = 10_000_000
+"""Array elements, at 10,000 per call, for the bounds of all steps together: about 0.1 s."""
 
 
 def _share_divisors(view: View, most: int) -> tuple[FloatArray, FloatArray]:
@@ -131,24 +136,54 @@ def _counted_peaks(view: View) -> FloatArray:
     return least
 
 
-def needed_moves(view: View) -> IntArray:
-    """Return [L] moves that every placement makes: for lost experts, or to fill the slots."""
+def step_weights(view: View, most: int) -> FloatArray:
+    """Return [parts, L, E]: the steps of `step_load`, merged down to `most`; else the total."""
+    if not view.sums_steps:
+        return view.profile.weights[None]
+    count = view.profile.step_count
+    starts = np.linspace(0, count, min(most, count), endpoint=False, dtype=np.int64)
+    layers = map(view.profile.by_step, range(view.layers))
+    return np.stack([np.add.reduceat(steps, starts) for steps in layers], axis=1)
+
+
+def least_costs(view: View) -> FloatArray:
+    """Return [L]: the better of `least_peaks` for the total and its sum over the steps.
+
+    The peak of merged steps is at most the sum of their peaks, so any partition gives a bound.
+    """
+    nodes = view.nodes if view.groups else 1
+    group_sets = min(math.comb(view.groups, view.groups // nodes), DEALS)
+    passes = max(view.width - view.experts, 0) // nodes + 3
+    calls = passes + group_sets + view.layers * min(len(view.fields.pin), view.gpus)
+    work = passes * view.layers * group_sets * view.experts // nodes + 10_000 * calls
+    if not view.sums_steps or 2 * work > STEP_WORK:
+        return least_peaks(view)
+    parts = step_weights(view, STEP_WORK // work)
+    routings = (replace(view.profile, trace=None, steps=part[None]) for part in parts)
+    summed = sum(least_peaks(replace(view, profile=routing)) for routing in routings)
+    return np.maximum(least_peaks(view), summed)
+
+
+def needed_moves(view: View) -> tuple[IntArray, IntArray]:
+    """Return [L] moves for lost experts or to fill the slots: in all, and to the busiest GPU."""
     wanted = view.slots if view.fields.limits.distinct_gpus else 1
     held = view.held if view.allowed is None else view.held & view.allowed
-    unfilled = np.maximum(wanted - held.sum(axis=2), 0).sum(axis=1)
-    return np.asarray(np.maximum((~held.any(axis=1)).sum(axis=1), unfilled))
+    unfilled = np.maximum(wanted - held.sum(axis=2), 0)
+    total = np.maximum((~held.any(axis=1)).sum(axis=1), unfilled.sum(axis=1))
+    return total, np.maximum(unfilled.max(axis=1), -(-total // view.gpus))
 
 
 def load_bound(view: View, least: FloatArray) -> float:
-    """Return the bound on the objective that follows from least peaks [L], rounded down."""
+    """Return the bound on the objective that follows from `least_costs` [L], rounded down."""
     total = _with_moves(view, least) if view.counts_moves else float(least.sum())
     is_exact = total < 2**40 and not view.price and (least == np.rint(least)).all()
-    return total if is_exact else lower(total, view.width + view.layers + 8)
+    additions = view.profile.step_count if view.sums_steps else 0
+    return total if is_exact else lower(total, view.width + view.layers + additions + 8)
 
 
 def _with_moves(view: View, least: FloatArray) -> float:
     """Return the least sum of peaks and prices over all ways to share the moves among layers."""
-    needed, budget = needed_moves(view), view.fields.limits.moves
+    needed, budget = needed_moves(view)[0], view.fields.limits.moves
     table = np.maximum(least[:, None], _peaks_by_moves(view) * (needed == 0)[:, None])
     table += view.price * (needed[:, None] + np.arange(table.shape[1]))
     if budget is None or budget - needed.sum() >= table.size:

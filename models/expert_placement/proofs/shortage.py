@@ -3,6 +3,7 @@
 import math
 
 from planner.models.base.evaluation import Reason
+from planner.models.base.readable import counted
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.packings import can_pack
 from planner.models.expert_placement.proofs.peaks import least_peaks, needed_moves
@@ -43,18 +44,23 @@ def shortage(view: View) -> Reason | None:
         return Reason(code=code, constraint=field, where="all layers", message=message)
     if (reason := pin_shortage(view)) is not None:
         return reason
-    if (
-        fields.limits.moves is not None
-        and (least := needed_moves(view).sum()) > fields.limits.moves
-    ):
-        message = f"it takes at least {least} moves to hold every expert and fill every slot"
-        if fields.limits.distinct_gpus:
-            message += " without an expert twice on a GPU (`limits.distinct_gpus`)"
-        message += _given_pins(view)
-        return Reason(
-            code="moves-too-few", constraint="limits.moves", where="all layers", message=message
-        )
-    return None
+    return _move_shortage(view) if view.counts_moves else None
+
+
+def _move_shortage(view: View) -> Reason | None:
+    limits, (total, per_gpu) = view.fields.limits, needed_moves(view)
+    if limits.moves is not None and total.sum() > limits.moves:
+        field, where, least = "limits.moves", "all layers", f"{total.sum()} moves"
+    elif limits.moves_per_gpu is not None and per_gpu.max() > limits.moves_per_gpu:
+        field, where = "limits.moves_per_gpu", f"MoE layer {per_gpu.argmax()}"
+        least = f"{counted(int(per_gpu.max()), 'move')} to one GPU"
+    else:
+        return None
+    message = f"it takes at least {least} to hold every expert and fill every slot"
+    if limits.distinct_gpus:
+        message += " without an expert twice on a GPU (`limits.distinct_gpus`)"
+    message += _given_pins(view)
+    return Reason(code="moves-too-few", constraint=field, where=where, message=message)
 
 
 def overload(view: View, layer: int) -> Reason | None:

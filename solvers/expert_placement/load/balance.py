@@ -13,6 +13,7 @@ from planner.models.expert_placement.proofs.peaks import (
     deal_bounds,
     experts_of,
     group_deals,
+    least_costs,
     least_peaks,
     load_bound,
 )
@@ -77,7 +78,7 @@ def _steadies(view: View, run: Run) -> bool:
 
 def counted_proof(view: View) -> PeakCertificate:
     """Return the certificate that rests on counting alone."""
-    return PeakCertificate(bound=load_bound(view, least_peaks(view)))
+    return PeakCertificate(bound=load_bound(view, least_costs(view)))
 
 
 def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> Answer:

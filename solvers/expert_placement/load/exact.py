@@ -3,6 +3,7 @@
 y[e, r] = 1 if expert e has r copies, x[e, r, h] of them on GPU h; each carries w[e] / r. CP-SAT
 solves it where loads times lcm(1..r) are whole numbers, HiGHS otherwise and with free shares.
 Under a replica rule each expert instead picks one of its replica sets, whose shares are known.
+`step_load` has one peak variable per step.
 """
 
 import math
@@ -17,7 +18,7 @@ from planner.models.expert_placement import costs
 from planner.models.expert_placement.certificate import PeakCertificate
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.proofs.packings import is_least
-from planner.models.expert_placement.proofs.peaks import least_peaks, load_bound
+from planner.models.expert_placement.proofs.peaks import least_costs, load_bound, step_weights
 from planner.models.expert_placement.proofs.replica_sets import most_replicas, replica_sets
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run
@@ -100,7 +101,7 @@ class _Proofs:
 
     def __init__(self, view: View, run: Run) -> None:
         self.view, self.run = view, run
-        self.least, self.exhausted = least_peaks(view), np.zeros(view.layers)
+        self.least, self.exhausted = least_costs(view), np.zeros(view.layers)
 
     def extend(self, placed: IntArray, layers: list[int]) -> None:
         """Try to show that these layers of a placement have the least peaks."""
@@ -128,7 +129,7 @@ def _whole_scale(view: View) -> int:
 
 def has_whole_loads(view: View, layers: list[int]) -> bool:
     """Return whether the programme of some layers can be written in integers, for CP-SAT."""
-    numbers = np.append(view.profile.weights[layers], view.price)
+    numbers = np.append(step_weights(view, view.profile.step_count)[:, layers], view.price)
     return (
         view.fields.split != "uneven"
         and bool((view.speed == 1).all() and (numbers == np.rint(numbers)).all())
@@ -144,8 +145,7 @@ class Programme:
 
     def __init__(self, view: View, layers: list[int], least: FloatArray, *, is_whole: bool) -> None:
         self.view, self.variables, self.is_whole = view, 0, is_whole
-        limits = view.fields.limits
-        self.repeats = 1 if limits.distinct_gpus else view.slots
+        self.repeats = 1 if view.fields.limits.distinct_gpus else view.slots
         self.most = most_replicas(view)
         self.scale: float = _whole_scale(view)
         if self.is_whole:
@@ -156,17 +156,11 @@ class Programme:
             import pulp
 
             self.model, self.scale = pulp.LpProblem("packing"), 1e3 / (least[layers].max() or 1.0)
+        self.steps = step_weights(view, view.profile.step_count)
         self.counts: list[list[list[Any]]] = []
         self.objective = sum(self._layer(layer, float(least[layer])) for layer in layers)
         if view.counts_moves:
-            moves = self._variable(
-                len(layers) * view.width if limits.moves is None else limits.moves
-            )
-            needs = [
-                self._any(self.counts[at][h][e]) for at, h, e in np.argwhere(~view.held[layers])
-            ]
-            self.model.add(moves >= sum(needs))
-            self.objective += self._scaled(view.price) * moves
+            self.objective += self._scaled(view.price) * self._moves(layers)
         (self.model.minimize if is_whole else self.model.setObjective)(self.objective)
 
     def _scaled(self, value: float) -> float:
@@ -183,40 +177,59 @@ class Programme:
         self.model.add(count <= self.repeats * is_held)
         return is_held
 
+    def _moves(self, layers: list[int]) -> Any:
+        """Add the limits on moves and return their number."""
+        view, limits = self.view, self.view.fields.limits
+        total = self._variable(len(layers) * view.width if limits.moves is None else limits.moves)
+        received = []
+        for count, held in zip(self.counts, view.held[layers], strict=True):
+            for row, has in zip(count, held, strict=True):
+                received.append(sum(self._any(row[e]) for e in np.flatnonzero(~has)))
+                if limits.moves_per_gpu is not None and not has.all():
+                    self.model.add(received[-1] <= limits.moves_per_gpu)
+        self.model.add(total >= sum(received))
+        return total
+
     def _layer(self, layer: int, least: float) -> Any:
-        """Add the rows of a layer and return its peak."""
-        view, weights, add = self.view, self.view.profile.weights[layer], self.model.add
-        count = [[self._variable(self.repeats) for _ in weights] for _ in range(view.gpus)]
+        """Add the rows of a layer and return the sum of its peaks."""
+        view, add, experts = self.view, self.model.add, range(self.view.experts)
+        count = [[self._variable(self.repeats) for _ in experts] for _ in range(view.gpus)]
         self.counts.append(count)
         for gpu, expert in () if view.allowed is None else np.argwhere(~view.allowed[layer]):
             add(count[gpu][expert] == 0)
-        loads = [
-            self._expert(e, w, [row[e] for row in count]) for e, w in enumerate(weights.tolist())
-        ]
-        peak = self._variable(self._scaled(weights.sum() / view.speed.min()) + 1, "Continuous")
-        add(peak >= self._scaled(least * (1 - 1e-12)))
-        for gpu, speed in enumerate(view.speed.tolist()):
-            add(sum(count[gpu]) == view.slots)
-            add(sum(each[gpu] for each in loads) <= (peak if self.is_whole else speed * peak))
+        shares = [self._expert(e, [row[e] for row in count]) for e in experts]
+        peaks = sum(self._peak(weights, shares) for weights in self.steps[:, layer])
+        add(peaks >= self._scaled(least * (1 - 1e-12)))
+        for row in count:
+            add(sum(row) == view.slots)
         for node in range(view.nodes if view.groups else 0):
             has = [self._variable(1) for _ in range(view.groups)]
             add(sum(has) == view.groups // view.nodes)
             for gpu in np.flatnonzero(view.node == node).tolist():
                 for expert, copies in enumerate(count[gpu]):
                     add(copies <= self.repeats * has[expert * view.groups // view.experts])
+        return peaks
+
+    def _peak(self, weights: FloatArray, shares: list[list[Any]]) -> Any:
+        """Return a variable that is at least every GPU's load; `shares` [E][G] are scaled."""
+        peak = self._variable(self._scaled(weights.sum() / self.view.speed.min()) + 1, "Continuous")
+        tokens = (weights.astype(np.int64) if self.is_whole else weights).tolist()
+        for gpu, speed in enumerate(self.view.speed.tolist()):
+            load = sum(weight * share[gpu] for weight, share in zip(tokens, shares, strict=True))
+            self.model.add(load <= (peak if self.is_whole else speed * peak))
         return peak
 
-    def _expert(self, expert: int, weight: float, count: list[Any]) -> list[Any]:
-        """Add the rows of an expert with `count` copies on each GPU; return its load on each."""
+    def _expert(self, expert: int, count: list[Any]) -> list[Any]:
+        """Add the rows of an expert with `count` copies on each GPU; return its share on each."""
         add, numbers = self.model.add, range(1, self.most + 1)
         if self.view.fields.split == "uneven":
             shares = [self._variable(1, "Continuous") for _ in count]
             add(sum(shares) == 1)
             for share, copies in zip(shares, count, strict=True):
                 add(share <= copies)
-            return [self._scaled(weight) * share for share in shares]
+            return [self.scale * share for share in shares]
         if self.view.planning_rule:
-            return self._replica_set(expert, weight, count)
+            return self._replica_set(expert, count)
         y = {r: self._variable(1) for r in numbers}
         x = [{r: self._variable(min(r, self.repeats)) for r in numbers} for _ in count]
         add(sum(y.values()) == 1)
@@ -224,21 +237,19 @@ class Programme:
             add(sum(here[r] for here in x) == r * y[r])
         for here, copies in zip(x, count, strict=True):
             add(sum(here.values()) == copies)
-        return [sum(self._scaled(weight / r) * here[r] for r in numbers) for here in x]
+        return [sum(self._scaled(1 / r) * here[r] for r in numbers) for here in x]
 
-    def _replica_set(self, expert: int, weight: float, count: list[Any]) -> list[Any]:
+    def _replica_set(self, expert: int, count: list[Any]) -> list[Any]:
         """Do the same under a replica rule, with a binary variable for each replica set."""
         replicas, shares = replica_sets(self.view, expert)
         is_chosen = [self._variable(1) for _ in replicas]
         self.model.add(sum(is_chosen) == 1)
-        loads = []
+        on_gpu = []
         for gpu, held in enumerate(count):
             ways = np.flatnonzero(replicas[:, gpu])
             self.model.add(sum(int(replicas[way, gpu]) * is_chosen[way] for way in ways) == held)
-            loads.append(
-                sum(self._scaled(weight * shares[way, gpu]) * is_chosen[way] for way in ways)
-            )
-        return loads
+            on_gpu.append(sum(self._scaled(shares[way, gpu]) * is_chosen[way] for way in ways))
+        return on_gpu
 
     def solve(self, run: Run) -> Outcome:
         """Return what CP-SAT or HiGHS finds."""
