@@ -61,7 +61,7 @@ def _few_slots(instance: ExpertPlacement) -> str | None:
     together = view.layers if view.counts_moves or instance.split == "uneven" else 1
     is_small = view.width <= 16 and together * view.width <= 48
     if view.sums_steps:  # Counting seldom closes the gap, so every layer needs the solver.
-        is_small = view.width <= 8 and view.layers * view.profile.step_count <= 8
+        is_small = view.gpus <= 4 and view.width <= 8 and view.layers * view.profile.step_count <= 8
     return "a layer has few enough slots for an exact search" if is_small else None
 
 

@@ -120,6 +120,14 @@ def test_experts_stay_on_the_gpu_that_a_constraint_names(kind):
     assert pl.evaluate(data, plan).value == 9 + 5
 
 
+@pytest.mark.parametrize("kind", ["linear", "cp"])
+def test_experts_are_placed_for_the_peak_of_every_step(kind):
+    workload = {"loads": [[[100, 80, 10, 10]], [[10, 10, 120, 60]]]}
+    fields = {"topology": {"gpus": 2}, "workload": workload, "objective": "step_load"}
+    data = instance("expert_placement", **fields)
+    assert pl.evaluate(data, solved(pl.formulate(data, kind))).value == 110 + 130
+
+
 def test_a_resident_model_without_requests_stays_in_the_plan():
     placement = template("model_placement")
     formulation = pl.formulate(placement)

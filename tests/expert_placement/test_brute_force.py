@@ -7,6 +7,7 @@ from collections import Counter
 import numpy as np
 import pytest
 from repeats import repeated
+from scipy.optimize import linprog
 
 import planner as pl
 from planner.models.expert_placement.proofs.packings import is_least
@@ -85,6 +86,102 @@ def test_loads(make, seed):
             "distinct_gpus": distinct,
             "groups_on_nodes": grouped,
             "moves": budget,
+        },
+    )
+    hold_to(instance, min((fronts[0][a] + fronts[1][b] for a, b in pairs), default=math.inf))
+
+
+def replica_shares(layer, split):
+    """Return each GPU's share of the experts that it holds; every GPU is a node of its own."""
+    gpus = len(layer)
+    shares = [Counter() for _ in layer]
+    for expert in set().union(*layer):
+        holders = [h for h, gpu in enumerate(layer) for e in gpu if e == expert]
+        for rank in range(gpus):
+            targets = holders
+            if split == "by_rank":
+                targets = [holders[rank % len(holders)]]
+            elif split == "nearest" and rank in holders:
+                targets = [rank]
+            for target in targets:
+                shares[target][expert] += 1 / gpus / len(targets)
+    return shares
+
+
+def summed_peaks(layer, steps, speeds, split):
+    if split != "uneven":
+        shares = replica_shares(layer, split)
+        return sum(
+            max(
+                sum(step[e] * share for e, share in gpu.items()) / speed
+                for gpu, speed in zip(shares, speeds, strict=True)
+            )
+            for step in steps
+        )
+    slots = [(h, e) for h, gpu in enumerate(layer) for e in gpu]
+    whole = [[e == expert for _, e in slots] + [0] * len(steps) for expert in range(len(steps[0]))]
+    below = [
+        [step[e] * (h == gpu) for h, e in slots] + [-speed * (t == at) for t in range(len(steps))]
+        for at, step in enumerate(steps)
+        for gpu, speed in enumerate(speeds)
+    ]
+    cost = [0] * len(slots) + [1] * len(steps)
+    return linprog(cost, below, [0] * len(below), whole, [1] * len(whole)).fun
+
+
+@repeated("seed", range(400), quick=10)
+def test_steps_and_moves_per_gpu(make, seed):
+    rng = np.random.default_rng(seed)
+    shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
+    gpus, slots, experts = shapes[seed % 7]
+    split = ["even", "nearest", "uneven", "even", "by_rank"][seed % 5]
+    loads = rng.lognormal(2, 1.2, (rng.integers(1, 5), 2, experts)).astype(int)
+    loads = loads * rng.choice([1, 1, 0.37])
+    speeds = rng.choice([0.6, 1.0, 1.3] if rng.random() < 0.3 else [1.0], gpus).tolist()
+    distinct, grouped, moving, pinned = (rng.random(4) < [0.7, 0.5, 0.7, 0.3]).tolist()
+    distinct |= split in ("by_rank", "uneven")
+    grouped &= seed % 7 in (3, 5) and split != "nearest"
+    choose = itertools.combinations if distinct else itertools.combinations_with_replacement
+    layers = itertools.product(choose(range(experts), slots), repeat=gpus)
+    layers = [each for each in layers if len(set().union(*each)) == experts]
+    if grouped:
+        halves = (slice(gpus // 2), slice(gpus // 2, None))
+        layers = [
+            each
+            for each in layers
+            if all(len({2 * e // experts for gpu in each[at] for e in gpu}) == 1 for at in halves)
+        ]
+    old = np.array([layers[at] for at in rng.integers(len(layers), size=2)])
+    if rng.random() < 0.4:
+        old = rng.integers(-1, experts, old.shape)
+    if pinned:
+        layers = [each for each in layers if 0 not in set().union(*each[1:])]
+    price = int(rng.integers(3)) * moving
+    budget = int(rng.integers(8)) if moving and rng.random() < 0.4 else None
+    per_gpu = int(rng.choice([0, 1, 1, 1, 2])) if moving and rng.random() < 0.7 else None
+    fronts = [{}, {}]
+    for front, steps, before in zip(fronts, loads.swapaxes(0, 1), old.tolist(), strict=True):
+        for layer in layers:
+            received = [len(set(a) - set(b)) for a, b in zip(layer, before, strict=True)]
+            if per_gpu is None or max(received) <= per_gpu:
+                moves = sum(received)
+                cost = summed_peaks(layer, steps.tolist(), speeds, split) + price * moves
+                front[moves] = min(cost, front.get(moves, math.inf))
+    pairs = [(a, b) for a, b in itertools.product(*fronts) if budget is None or a + b <= budget]
+    instance = make(
+        {"gpus": gpus, "nodes": 2 if grouped else gpus, "speeds": speeds},
+        {"loads": loads.tolist(), "held_back": 0 if seed % 4 else None},
+        "step_load" if len(loads) > 1 or seed % 2 else "load",
+        model={"groups": 2},
+        split=split,
+        pin={"expert_0": "gpu_0"} if pinned else {},
+        migration={"placement": old.reshape(2, -1).tolist(), "price": price},
+        limits={
+            "slots_per_gpu": slots,
+            "distinct_gpus": distinct,
+            "groups_on_nodes": grouped,
+            "moves": budget,
+            "moves_per_gpu": per_gpu,
         },
     )
     hold_to(instance, min((fronts[0][a] + fronts[1][b] for a, b in pairs), default=math.inf))
