@@ -30,9 +30,9 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if not instance.balances:
         return "it supports the objectives load, step_load and activated_experts"
-    if not has_whole_loads(view, list(range(view.layers))):
-        return "CP-SAT needs integer loads and prices, equal GPUs, and no `split: uneven`"
-    return _refuses_load(view)
+    if (reason := _refuses_load(view)) or has_whole_loads(view, list(range(view.layers))):
+        return reason
+    return "CP-SAT needs integer loads and prices, equal GPUs, and no `split: uneven`"
 
 
 def _refuses_load(view: View) -> str | None:
