@@ -3,7 +3,7 @@
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs import layer_costs
+from planner.models.expert_placement.costs import layer_costs, moves
 from planner.models.expert_placement.view import View, holdings
 from planner.solvers.rebalancing.policy import in_old_slots
 
@@ -66,4 +66,8 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
         allowed = layer_costs(view, view.profile, placed) * (1 + 1e-14)
         is_worse = layer_costs(view, view.profile, result) > allowed
         result[is_worse] = placed[is_worse]
+    if (most := view.fields.limits.moves_per_gpu) is not None:
+        # Fewer moves in all can mean more on one GPU.
+        is_over = moves(view, result).max(axis=1) > moves(view, placed).max(axis=1, initial=most)
+        result[is_over] = placed[is_over]
     return in_old_slots(result, view.current)
