@@ -11,7 +11,7 @@ from planner.models.base.evaluation import Evaluation, Objective, Violation
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.metrics import METRICS, measure, resident
-from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.plan import Placement, held_out_pair
 from planner.models.expert_placement.view import View, holdings
 from planner.models.expert_placement.warnings import find_warnings
 
@@ -41,6 +41,7 @@ VIOLATIONS = {
     "gpu-overfull": ("A GPU holds more experts than its limit.", "522 where 500 fit"),
     "moves-exceeded": ("The plan moves more replicas than allowed.", "120 moves with `moves: 100`"),
 }
+TRIAL = "Held-out figures are those of a trial plan made without the last steps; the plan uses all."
 
 
 def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
@@ -54,14 +55,21 @@ def evaluate(instance: ExpertPlacement, plan: Placement) -> Evaluation:
     objectives = (Objective(name=name, value=value, unit=str(METRICS[name].unit)),)
     if fault:
         return Evaluation(objectives=objectives, metrics={}, violations=(fault,))
-    metrics = measure(view, plan)
+    pair = scored_pair(view, plan)
+    metrics = measure(view, plan, pair)
     return Evaluation(
         objectives=objectives,
         metrics=metrics,
         violations=tuple(broken_rules(view, plan.by_gpu(view))),
-        notes=view.notes,
+        notes=(*view.notes, TRIAL) if pair and view.trial else view.notes,
         warnings=tuple(find_warnings(view, plan, metrics)),
     )
+
+
+def scored_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
+    """Return the `held_out_pair`, unless its plan is malformed."""
+    pair = held_out_pair(view, plan)
+    return None if pair is None or any(malformations(*pair)) else pair
 
 
 def malformations(view: View, plan: Placement) -> Iterator[Violation]:

@@ -27,17 +27,20 @@ def explain(
     view = instance.view
     placed = plan.by_gpu(view)
     load = costs.gpu_loads(view, view.profile, placed, plan.shares)
-    ratios = peak_to_average(view, load)
+    shares = costs.shares_of(view, placed, plan.shares)
+    peak = costs.step_loads(view, view.profile, placed, shares) if view.sums_steps else None
+    ratios, totals = peak_to_average(view, load, peak), peak_to_average(view, load)
     layer = int(ratios.argmax())
     gpu, mean = int((load[layer] / view.speed).argmax()), load[layer].mean()
-    shares = costs.shares_of(view, placed, plan.shares)
     slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
     field = "limits.redundant_experts" if instance.balances else "objective"
     message = (
-        f"GPU {view.working[gpu]} receives {ratios[layer]:.4g} times the mean of {mean:.6g} "
+        f"GPU {view.working[gpu]} receives {totals[layer]:.4g} times the mean of {mean:.6g} "
         f"tokens; its busiest replica, of expert {placed[layer, gpu, slots.argmax()]}, receives "
         f"{slots.max():.6g}"
     )
+    if view.sums_steps:
+        message = f"max/mean is {ratios[layer]:.4g} per step; over all steps, {message}"
     if instance.balances and ratios[layer] < 1.005:
         field = "topology.gpus"
         message = "no GPU is 0.5 % above the mean, so only more or faster GPUs would help"
@@ -47,7 +50,8 @@ def explain(
     elif instance.limits.peak_to_average is not None:
         field = "limits.peak_to_average"
     elif view.counts_moves:
-        field = "migration.price" if instance.limits.moves is None else "limits.moves"
+        limit = "limits.moves_per_gpu" if instance.limits.moves is None else "limits.moves"
+        field = "migration.price" if view.price and instance.limits.moves is None else limit
         message += f"; moves in this layer: {costs.moves(view, placed)[layer].sum()}"
     elif view.groups and (node := load[layer, view.node == view.node[gpu]].mean()) > slots.max():
         field = "limits.groups_on_nodes"

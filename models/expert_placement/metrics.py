@@ -26,8 +26,7 @@ METRICS = {
     ),
     "activated_experts": Measure(
         meaning="Like `load`, for the mean number of experts that a GPU runs per step, "
-        "assuming one "
-        "active replica per expert.",
+        "assuming one active replica per expert.",
         unit="experts",
     ),
     "affinity": Measure(
@@ -71,8 +70,15 @@ METRICS = {
         label="max / mean load, held out",
         is_main=True,
     ),
+    "step_balance": Measure(
+        meaning="Sum of max / sum of mean load over steps and layers.",
+        label="max / mean load per step",
+        is_main=True,
+    ),
     "evaluation_step_peak_to_average": Measure(
-        meaning="For `load`: sum of max / sum of mean over held-out steps, mean over layers."
+        meaning="Sum of max / sum of mean over held-out steps, mean over layers.",
+        label="max / mean load per step, held out",
+        is_main=True,
     ),
     "peak_to_average_by_layer": Measure(meaning="Max / mean load in each layer."),
     "peak_to_average_worst": Measure(meaning="Max / mean load in the worst layer."),
@@ -128,15 +134,21 @@ METRICS = {
     "moves": Measure(
         meaning="Replicas that must be copied to a GPU.", label="replicas moved", is_main=True
     ),
+    "moves_per_gpu": Measure(meaning="Most replicas that one GPU receives in one layer."),
     "migration_size": Measure(meaning="Size of the moved replicas.", unit=SIZE),
     "migration_time": Measure(
         meaning="Time to copy them sequentially at the lower of the two bandwidths.", unit=DURATION
     ),
+    "migration_pause": Measure(
+        meaning="Time to copy them in parallel: in each layer, that of the GPU that receives most, "
+        "at the lower of `gpu_bandwidth` and its share of `node_bandwidth`.",
+        unit=DURATION,
+    ),
 }
 
 
-def measure(view: View, plan: Placement) -> dict[str, Metric]:
-    """Return the metrics of a well-formed plan that the instance has the data for."""
+def measure(view: View, plan: Placement, pair: tuple[View, Placement] | None) -> dict[str, Metric]:
+    """Return the metrics of a well-formed plan, and the held-out ones of its `held_out_pair`."""
     placed, shares = plan.by_gpu(view), plan.shares
     load = costs.gpu_loads(view, view.profile, placed, shares)
     metrics: dict[str, Metric] = {
@@ -156,21 +168,34 @@ def measure(view: View, plan: Placement) -> dict[str, Metric]:
         home, tokens = costs.homes(placed, view.experts), len(view.profile.trace)
         for name, part in (("gpus_per_token", home), ("nodes_per_token", view.node[home])):
             metrics[name] = float(costs.fan_out(view.profile, part).mean() / tokens)
-    if (unseen := view.evaluation) is not None:
-        cost, ratio = _against_contiguous(view, unseen, plan)
+    if view.profile.step_count > 1 and (view.fields.balances or not view.has_copies):
+        metrics["step_balance"] = step_balance(view, placed, costs.shares_of(view, placed, shares))
+    if pair is not None and (unseen := pair[0].evaluation) is not None:
+        placed, shares = pair[1].by_gpu(view), pair[1].shares
+        cost, ratio = _against_contiguous(view, unseen, pair[1])
         metrics |= {"evaluation_objective": cost, "evaluation_to_contiguous": ratio}
-        ratios = peak_to_average(view, costs.gpu_loads(view, unseen, placed, shares))
-        metrics["evaluation_peak_to_average"] = float(ratios.mean())
-        metrics |= _by_step(view, unseen, plan)
+        load = costs.gpu_loads(view, unseen, placed, shares)
+        metrics["evaluation_peak_to_average"] = float(peak_to_average(view, load).mean())
+        if view.fields.objective in ("load", "step_load"):
+            peak = costs.step_loads(view, unseen, placed, costs.shares_of(view, placed, shares))
+            ratios = peak_to_average(view, load, peak)
+            metrics["evaluation_step_peak_to_average"] = float(ratios.mean())
         if chain := _chain(view, unseen, placed):
             metrics["evaluation_hops_per_token"] = chain["hops_per_token"]
     return metrics
 
 
-def peak_to_average(view: View, load: FloatArray) -> FloatArray:
-    """Return [L] of tokens [L, G]: the slowest GPU's time over that of a perfect balance."""
-    peak, mean = (load / view.speed).max(axis=1), load.sum(axis=1) / view.speed.sum()
+def peak_to_average(view: View, load: FloatArray, peak: FloatArray | None = None) -> FloatArray:
+    """Return [L] of tokens [L, G]: the slowest GPU's time, or `peak`, over a perfect balance."""
+    peak = (load / view.speed).max(axis=1) if peak is None else peak
+    mean = load.sum(axis=1) / view.speed.sum()
     return np.asarray(np.divide(peak, mean, out=np.ones_like(peak), where=mean > 0))
+
+
+def step_balance(view: View, placed: IntArray, shares: FloatArray | None) -> float:
+    """Return the sum of max over the sum of mean load, over the profile's steps and layers."""
+    peak = costs.step_loads(view, view.profile, placed, shares).sum()
+    return float(peak * view.speed.sum() / view.profile.loads.sum()) if peak else 1.0
 
 
 def balance_with(
@@ -208,21 +233,6 @@ def _balance(view: View, load: FloatArray) -> dict[str, Metric]:
         # A difference of nearly equal numbers: its last digits differ between machines.
         "imbalance_ratio_trtllm": round(float(ratio.mean()) - 1, 9),
     }
-
-
-def _by_step(view: View, routing: Routing, plan: Placement) -> dict[str, Metric]:
-    steps = len(routing.records) // (
-        1 if routing.trace is None else view.fields.workload.batch_tokens
-    )
-    if view.fields.objective != "load" or steps * view.layers * view.width > LARGEST:
-        return {}
-    placed, ratios = plan.by_gpu(view), []
-    shares = costs.shares_of(view, placed, plan.shares)
-    for layer, parts in enumerate(costs.slot_loads(np.ones_like(routing.loads), placed, shares)):
-        load = (routing.by_step(layer)[:, placed[layer]] * parts).sum(axis=2)
-        peak = (load / view.speed).max(axis=1).sum()
-        ratios.append(peak * view.speed.sum() / load.sum() if peak else 1.0)
-    return {"evaluation_step_peak_to_average": float(np.mean(ratios))}
 
 
 def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
@@ -315,10 +325,14 @@ def _memory(view: View, placed: IntArray) -> dict[str, Metric]:
     if size:
         found["memory_per_gpu"] = held * size
     if view.current is not None:
-        found["moves"] = moves = int(costs.moves(view, placed).sum())
+        received = costs.moves(view, placed)
+        found |= {"moves": (moves := int(received.sum())), "moves_per_gpu": int(received.max())}
         rates = [topology.gpu_bandwidth, topology.node_bandwidth if view.nodes > 1 else None]
         if size:
             found["migration_size"] = moves * size
         if size and any(rates):
             found["migration_time"] = moves * size / min(rate for rate in rates if rate)
+            sharers = (1, topology.gpus // topology.nodes)
+            slowest = min(rate / gpus for rate, gpus in zip(rates, sharers, strict=True) if rate)
+            found["migration_pause"] = int(received.max(axis=1).sum()) * size / slowest
     return found

@@ -26,4 +26,5 @@ def table(instance: ExpertPlacement, plan: Placement) -> Table:
             Column("load", load[layer, gpu], "tokens"),
         ]
 
-    return Table("GPUs by layer", view.layers * view.gpus, make)
+    totals = "These loads are totals; the objective takes the busiest GPU of each step"
+    return Table("GPUs by layer", view.layers * view.gpus, make, totals if view.sums_steps else "")

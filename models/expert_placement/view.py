@@ -76,6 +76,13 @@ class View:
         return None
 
     @property
+    def node_groups(self) -> int:
+        """Groups that could be kept on nodes; 0 unless several equal nodes divide them."""
+        groups, sizes = self.model.groups or 1, np.bincount(self.node)
+        is_uneven = groups % self.nodes or self.experts % groups or np.ptp(sizes)
+        return 0 if is_uneven or self.nodes == 1 else groups
+
+    @property
     def has_replicas(self) -> bool:
         """Whether some expert is in several slots."""
         return self.has_copies and self.width > self.experts

@@ -1,9 +1,11 @@
 """Why the objective or a time of a placement may not hold in a serving engine."""
 
+import math
 from collections.abc import Iterator, Mapping
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.plan import Placement
@@ -16,9 +18,9 @@ WARNINGS = {
         "Use the objective that the message names.",
     ),
     "placement-unbalanced": (
-        "The plan saves traffic but loads one GPU far above the mean.",
+        "One GPU is loaded far above the mean, in total or per step, and the objective ignores it.",
         "`objective: affinity` without a load cap",
-        "Set `limits.peak_to_average`.",
+        "Set `limits.peak_to_average`, or replace `objective: load` by `step_load`.",
     ),
     "placement-overfitted": (
         "On held-out tokens the plan is no better than the contiguous placement.",
@@ -26,9 +28,9 @@ WARNINGS = {
         "Record more tokens.",
     ),
     "expert-groups-ignored": (
-        "Expert groups cannot be divided evenly among the nodes, so they are not kept together.",
+        "Expert groups are spread over nodes: they do not divide evenly, or no limit keeps them.",
         "8 groups on 9 nodes",
-        "Change the number of nodes, or remove `limits.groups_on_nodes`.",
+        "Set `limits.groups_on_nodes`, with a number of nodes that divides the groups.",
     ),
     "replicas-activated-together": (
         "The objective assumes one active replica per expert and step, but engines use several.",
@@ -46,9 +48,9 @@ WARNINGS = {
         "Give the field that the message names.",
     ),
     "expert-trace-partial": (
-        "The trace holds fewer experts per token than the model routes to.",
+        "The recording lacks some of each token's experts, or the experts of some ranks.",
         "a top-1 trace of a top-8 model with `objective: load`",
-        "Record all experts of each token.",
+        "Record all experts of each token, on all ranks.",
     ),
 }
 
@@ -56,6 +58,10 @@ UNBALANCED = 1.25
 """Peak-to-average load above which a plan for traffic gets a warning."""
 UNDERSTATED = 1.01
 """Ratio of the real to the stated number of activated experts above which a plan gets one."""
+NOTABLE = 1.05
+"""Ratio of per-step to total balance, or of remote nodes per token, above which a plan gets one."""
+SAMPLE = 1024
+"""Most tokens of a trace, evenly spaced, whose remote nodes are counted."""
 
 
 def find_warnings(
@@ -66,6 +72,8 @@ def find_warnings(
     yield from _outcome(view, metrics)
     yield from _topology(view)
     yield from _missing_data(view, metrics)
+    if view.fields.balances and view.node_groups and not view.groups:
+        yield from _spread_groups(view, plan)
     if view.fields.objective == "activated_experts" and view.has_replicas:
         yield from _activated_replicas(view, plan)
 
@@ -106,6 +114,15 @@ def _outcome(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]
             message=f"The busiest GPU receives {ratio:.2f} times the mean load; "
             "`limits.peak_to_average` caps that.",
         )
+    steps = metrics.get("step_balance") if fields.objective == "load" else None
+    total = metrics["peak_to_average_weighted"]
+    if isinstance(steps, float) and isinstance(total, float) and steps > NOTABLE * total:
+        yield PlanWarning(
+            code="placement-unbalanced",
+            field="objective",
+            message=f"Max/mean is {total:.2f} for the total load but {steps:.2f} per step, and "
+            "GPUs wait for the busiest one in every step. Solve with `--set objective=step_load`.",
+        )
     seen = metrics["profile_to_contiguous"]
     unseen = metrics.get("evaluation_to_contiguous")
     if isinstance(seen, float) and isinstance(unseen, float) and seen < 1 <= unseen:
@@ -142,6 +159,42 @@ def _topology(view: View) -> Iterator[PlanWarning]:
     yield PlanWarning(code="expert-ranks-irregular", field="topology.failed_gpus", message=message)
 
 
+def _spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
+    in_order = np.tile(np.arange(view.experts), (view.layers, 1))
+    spread, kept = _remote_nodes(view, plan.experts), _remote_nodes(view, in_order)
+    basis = "estimated for half of the groups per token" if view.profile.trace is None else "traced"
+    if spread > NOTABLE * kept:
+        yield PlanWarning(
+            code="expert-groups-ignored",
+            field="limits.groups_on_nodes",
+            message=f"The plan spreads expert groups, so a token reaches {spread:.1f} remote nodes "
+            f"per layer, against {kept:.1f} with groups on nodes as in hierarchical EPLB ({basis})"
+            ". `--set limits.groups_on_nodes=true` gives up balance for less traffic.",
+        )
+
+
+def _remote_nodes(view: View, experts: IntArray) -> float:
+    """Return the mean number of other nodes that a token is sent to in a layer."""
+    nodes, trace, missed = view.nodes, view.profile.trace, []
+    groups, top_k = view.node_groups, view.model.experts_per_token or 8
+    drawn = min(groups // 2, top_k)
+    for layer, loads in enumerate(view.profile.loads.reshape(view.layers, groups, -1) + 1e-9):
+        copies = costs.by_expert(experts[layer].reshape(nodes, -1), view.experts)
+        hit = copies / copies.sum(axis=0)
+        if view.fields.split == "nearest":  # Only the nodes without a replica send.
+            hit *= (copies == 0).sum(axis=0) / (nodes - 1)
+        if trace is not None:
+            chosen = trace[:: -(-len(trace) // SAMPLE), layer]
+            missed.append((1 - hit[:, chosen]).prod(axis=2, where=chosen >= 0).mean())
+            continue
+        # A token draws groups uniformly, and equally many experts from each by load. `poly` sums
+        # the chance of missing a node over all sets of groups.
+        by_group = ((1 - hit).reshape(nodes, groups, -1) * loads).sum(axis=2) / loads.sum(axis=1)
+        sums = [np.poly(-row)[drawn] for row in by_group ** (top_k / drawn)]
+        missed.append(np.mean(sums) / math.comb(groups, drawn))
+    return float((nodes - 1) * (1 - np.mean(missed)))
+
+
 def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
     model = view.model
     if metrics.get("migration_time") and view.nodes > 1 and not view.fields.topology.node_bandwidth:
@@ -149,7 +202,7 @@ def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
             code="expert-figure-assumed",
             field="topology.node_bandwidth",
             message="`migration_time` assumes that weights move between nodes as fast as within "
-            "one. Give `topology.node_bandwidth`.",
+            "one, as does `migration_pause`. Give `topology.node_bandwidth`.",
         )
     if "compute_time" in metrics and model.shared_experts and not model.experts_per_token:
         yield PlanWarning(
@@ -166,6 +219,15 @@ def _missing_data(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
             field="workload.trace",
             message=f"The trace holds {trace.shape[2]} of the {model.experts_per_token} experts "
             "of each token, so the load and traffic of the others are not counted. Record all.",
+        )
+    used = np.flatnonzero(view.profile.loads.any(axis=0))
+    # With ten tokens per expert, chance does not leave half of the ids unused in every layer.
+    if view.profile.loads.sum() >= 10 * view.experts and np.ptp(used) < view.experts // 2:
+        yield PlanWarning(
+            code="expert-trace-partial",
+            field="workload.loads" if trace is None else "workload.trace",
+            message=f"The recording looks incomplete: in every layer only experts {used[0]} to "
+            f"{used[-1]} of {view.experts} have tokens, as in one rank's counts. Record all ranks.",
         )
 
 

@@ -10,6 +10,7 @@ from planner.models.base.timeline import Timeline
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.metrics import step_balance
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.pictures import charts
@@ -89,21 +90,22 @@ def _load(view: View, plan: Placement) -> Picture:
     both = ((before, None), (plan.by_gpu(view), plan.shares))
     loads = np.array([costs.gpu_loads(view, routing, *each) / view.speed / mean for each in both])
     figure, panels = canvas(2.9, columns=2, sharey=True)
-    for axes, title, load in zip(panels, (name, "plan"), loads, strict=True):
+    for axes, title, load, (slots, split) in zip(panels, (name, "plan"), loads, both, strict=True):
         charts.heat_map(
             axes,
             load.T,
             ("GPU" if title == name else "", _gpus(view)),
             ("MoE layer", None),
-            ("load / mean", "1"),
+            ("total load / mean", "1"),
             span=(loads.min(), loads.max()),
             key=title != name and panels,
         )
-        axes.set_title(title)
+        steps = step_balance(view, slots, costs.shares_of(view, slots, split))
+        axes.set_title(f"{title}\nmax / mean per step {steps:.2f}" if view.sums_steps else title)
     old, new = loads.max(axis=2)
     caption = (
         f"On the {'held-out' if view.evaluation else 'profiled'} tokens the busiest GPU of a layer "
-        f"has on average {new.mean():.3f} times the mean load ({name}: {old.mean():.3f})."
+        f"has on average {new.mean():.3f} times the mean total load ({name}: {old.mean():.3f})."
     )
     table = [
         {"MoE layer": str(layer), "peak / mean": f"{new[layer]:.3f}", name: f"{old[layer]:.3f}"}

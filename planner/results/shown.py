@@ -126,8 +126,8 @@ def brief(
     unit = "%" if is_share else objective_unit(problem, objective)
     if dimension_of(unit) is not None:
         return quantity(value, unit)
-    # Just above or below 1, as of a utilisation or a convergence factor, the distance matters.
-    digits = MORE_DIGITS if abs(value - 1) < 0.005 else DIGITS - 1
+    # Near 1, as of a utilisation, the distance matters; and 114.5 would be rounded to 114.
+    digits = MORE_DIGITS if abs(value - 1) < 0.005 or math.isclose(value % 1, 0.5) else DIGITS - 1
     return quantity(100 * value if is_share else value, unit, digits)
 
 

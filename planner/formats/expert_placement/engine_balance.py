@@ -7,7 +7,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.fields import Split
-from planner.models.expert_placement.metrics import balance_with, peak_to_average
+from planner.models.expert_placement.metrics import balance_with, peak_to_average, step_balance
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
@@ -38,13 +38,17 @@ def state_balance(
     if round(actual, DIGITS) > round(planned, DIGITS):
         text += f", not the planned {planned:.{DIGITS}f}. "
         text += f"To plan for that, solve with `{_settings_for(view, split)}`"
+    if view.profile.step_count > 1:
+        text += (
+            f". Per step it takes {step_balance(view, placed, shares):.{DIGITS}f} times the mean"
+        )
     log.warning("%s.", text)
 
 
 def _settings_for(view: View, split: Split) -> str:
     fields = view.fields
     settings = [f"split={split}"]
-    if fields.objective != "load":
+    if fields.objective not in ("load", "step_load"):
         settings.append("objective=load")
     if fields.runtime_model == "context_coherent":
         settings.append("runtime_model=dispatch_combine")
