@@ -58,7 +58,7 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     ratio = None if outcome.method == "contiguous" else metrics.get("evaluation_to_contiguous")
     remark = "" if ratio is None else f"On held-out tokens it is {_versus(ratio, 1)} {_CONTIGUOUS}."
     is_primary = outcome.objective in ("affinity", "max_link") and instance.workload.pairs != "all"
-    if is_primary and trace is not None and trace.shape[2] > 1:
+    if is_primary and trace is not None and min(trace.shape[1:]) > 1:
         words += " for each token's first expert"
         remark = _all_experts(view, plan, in_order)
     cells = max(view.layers * view.gpus * view.width, 0 if trace is None else trace.size)
@@ -110,8 +110,8 @@ def _all_experts(view: View, plan: Placement, in_order: Placement) -> str:
     routing = replace(routing, given_transitions=np.array(counts))
     own, usual = (costs.layer_costs(view, routing, p.by_gpu(view)).sum() for p in (plan, in_order))
     return (
-        f"For all {layers.shape[2]} experts{' of held-out tokens' if view.evaluation else ''} it "
-        f"is {own:,.0f}, {_versus(own, usual)} {_CONTIGUOUS} ({usual:,.0f}); "
+        f"For all {layers.shape[2]} experts it is {_versus(own, usual)} {_CONTIGUOUS} ({own:,.0f} "
+        f"against {usual:,.0f}{' on held-out tokens' if view.evaluation else ''}); "
         "`workload.pairs: all` plans for every pair."
     )
 

@@ -162,7 +162,7 @@ def test_affinity_says_that_it_counts_first_experts_and_gives_the_cost_of_all(ma
     rows = [[0, 1, 2, 3], [2, 3, 0, 1]]
     headline = judged(make(2, {"trace": trace}, "affinity", **fields), rows).headline
     assert "cost 0 for each token's first expert" in headline
-    assert "all 2 experts it is 8, 50 % lower than contiguous placement (16)" in headline
+    assert "all 2 experts it is 50 % lower than contiguous placement (8 against 16)" in headline
     assert "`workload.pairs: all`" in headline
     every_pair = make(2, {"trace": trace, "pairs": "all"}, "affinity", **fields)
     assert "first expert" not in judged(every_pair, rows).headline

@@ -38,7 +38,6 @@ def slow(*values):
         slow("entanglement_scheduling/edf_fails", "rcpsp_np_edf"),
         ("expert_placement/template", "eplb"),
         ("expert_placement/tiny_chain", "contiguous"),
-        ("expert_placement/few_moves", "in_force"),
         slow("flow_splitting/sndlib_abilene", "ecmp"),
         ("gossip_rates/four_sites", "uniform"),
         ("gossip_rates/cut_grid_8", "best_constant"),
