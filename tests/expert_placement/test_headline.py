@@ -234,4 +234,4 @@ def test_explanation_table_and_export_show_steps_behind_a_balanced_total(make, t
     assert "each step" in table(instance, plan).unlisted
     with caplog.at_level(logging.WARNING):
         pl.export(pl.evaluate(instance, plan), "eplb", tmp_path / "map.json")
-    assert "1.0000 times the mean load. Per step it takes 1.8000 times the mean." in caplog.text
+    assert "1.0000 times the mean load. Per step, max/mean is 1.8000." in caplog.text

@@ -39,9 +39,7 @@ def state_balance(
         text += f", not the planned {planned:.{DIGITS}f}. "
         text += f"To plan for that, solve with `{_settings_for(view, split)}`"
     if view.profile.step_count > 1:
-        text += (
-            f". Per step it takes {step_balance(view, placed, shares):.{DIGITS}f} times the mean"
-        )
+        text += f". Per step, max/mean is {step_balance(view, placed, shares):.{DIGITS}f}"
     log.warning("%s.", text)
 
 
