@@ -105,28 +105,10 @@ def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> 
 def with_shares(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> Answer:
     """Return the answer for a placement, with the best shares where they may be uneven."""
     if view.fields.split != "uneven":
-        return replace(answer_of(view, placed, proof), notes=_behind_eplb(view, placed))
+        return answer_of(view, placed, proof)
     from planner.solvers.expert_placement.load.shares import best_shares
 
     return answer_of(view, placed, proof, best_shares(view, placed, run))
-
-
-def _behind_eplb(view: View, placed: IntArray) -> tuple[str, ...]:
-    """Return a note if SGLang would be more than 0.1 % better off without a map."""
-    if view.fields.split != "nearest" or not view.planning_rule or view.counts_moves:
-        return ()
-    if view.allowed is not None:
-        return ()
-    weights = view.profile.weights
-    hierarchy = (view.groups, view.nodes) if view.groups else ()
-    theirs = peaks(weights, eplb(weights, view.gpus, view.slots, *hierarchy), view.speed).sum()
-    if split_peaks(view, weights, placed).sum() <= 1.001 * theirs:
-        return ()
-    note = (
-        f"EPLB with equal shares has a lower load here, {theirs:.6g}. SGLang splits equally if "
-        "`--init-expert-location` gets the recorded `logical_count` instead of a map."
-    )
-    return (note,)
 
 
 class _Nodes:
