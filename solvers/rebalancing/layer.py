@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.chernoff import Bound
@@ -18,7 +19,7 @@ SOURCES = 64
 PARTNERS = 320
 """Slots that they may swap with; in a larger layer these are drawn at random."""
 SHORTLIST = 12
-"""Replacements, and about as many swaps, that a round evaluates exactly."""
+"""Most swaps, and most replacements, that a round evaluates exactly."""
 LEAST_GAIN = 3e-3
 """Of a change, relative to the term of an average GPU."""
 FREE_MOVE = 0.5
@@ -51,25 +52,31 @@ class Rules:
 
 
 class Change(NamedTuple):
-    """An improvement. Changes that share neither GPUs nor experts can be made together."""
+    """A swap or a replacement that lowers the bound."""
 
     gain_per_move: float
     """In tokens."""
     moves: int
     difference: IntArray
     """[G, c] to be added to the placement."""
-    gpus: set[int]
-    """Those whose load changes."""
-    experts: set[int]
 
 
-def _rounded(scores: FloatArray) -> FloatArray:
-    """Drop the last digits, which differ between processors and must not break ties."""
-    return np.round(scores, 9)
+def _score(growth: FloatArray, moves: IntArray) -> NDArray[np.float32]:
+    # The last digits of a double differ between processors, and must not break ties.
+    return growth.astype(np.float32) / -np.maximum(moves, np.float32(FREE_MOVE))
 
 
-def _score(growth: FloatArray, moves: IntArray) -> FloatArray:
-    return _rounded(-growth / np.maximum(moves, FREE_MOVE))
+def _matching(score: NDArray[np.float32], row_keys: IntArray, column_keys: IntArray) -> IntArray:
+    """Return rows and columns [2, n] of the best positive scores that share no key."""
+    cells = []
+    for _ in range(SHORTLIST):
+        row, column = divmod(int(score.argmax()), len(column_keys))
+        if score[row, column] <= 0:
+            break
+        cells.append((row, column))
+        score[row_keys == row_keys[row]] = 0
+        score[:, column_keys == column_keys[column]] = 0
+    return np.array(cells, dtype=np.int64).reshape(-1, 2).T
 
 
 class Layer:
@@ -81,34 +88,35 @@ class Layer:
         self._is_settled = np.zeros(len(slots), dtype=bool)
         """Don't-look bits: GPUs that had no good change, and have not changed since."""
         self._rng = np.random.default_rng(0)
-        self.place(slots, set())
+        self.slots = slots
+        self.place(slots)
 
-    def place(self, slots: IntArray, changed_gpus: set[int]) -> None:
+    def place(self, slots: IntArray) -> None:
         """Continue from another placement."""
         rules = self.rules
+        self._is_settled &= (slots == self.slots).all(axis=1)
         self.slots, self._expert = slots, slots.ravel()
         self._bound = Bound(self.forecast, slots, rules.shares(slots[None])[0], rules.speed)
-        self._is_settled[list(changed_gpus)] = False
         self._is_barred = ~rules.allowed
         self._is_barred[self._gpu, self._expert] |= rules.distinct
         self._moved = rules.is_move[self._gpu, self._expert].astype(np.int8)
 
     def changes(self, price: float) -> list[Change]:
-        """Return changes that gain more than `price` per move, the best first; none at the end."""
+        """Return independent changes that gain more than `price` per move, the best first."""
         gpus, per_gpu = self.slots.shape
-        found: list[Change] = []
-        while not found and (unsettled := int((~self._is_settled).sum())):
-            active = np.lexsort((-_rounded(self._bound.log_terms), self._is_settled))
+        while unsettled := int((~self._is_settled).sum()):
+            active = np.lexsort((-self._bound.log_terms.round(9), self._is_settled))
             sources = active[: min(max(SOURCES // per_gpu, 1), unsettled)]
             if gpus * per_gpu > PARTNERS:
                 self._rng.shuffle(active[len(sources) :])
                 active = active[: max(PARTNERS // per_gpu, 2)]
             slots = (active[:, None] * per_gpu + np.arange(per_gpu)).ravel()
-            trials = self._swaps(slots[: len(sources) * per_gpu], slots) + self._replacements(slots)
-            found = self._evaluated(np.array(trials), price) if trials else []
-            hopeless = set(sources.tolist()).difference(*(change.gpus for change in found))
-            self._is_settled[list(hopeless)] = True
-        return found
+            swaps = self._swaps(slots[: len(sources) * per_gpu], slots)
+            trials = np.hstack([swaps, self._replacements(slots)])
+            if trials.size and (found := self._evaluated(trials, price)):
+                return found
+            self._is_settled[sources] = True
+        return []
 
     def _replicas(self, slots: IntArray) -> Forecast:
         return self.forecast.of_replicas(self._expert[slots], self._bound.shares.ravel()[slots])
@@ -133,33 +141,23 @@ class Layer:
         np.putmask(growth, is_barred, np.inf)
         return growth, moves
 
-    def _swaps(self, sources: IntArray, partners: IntArray) -> list[tuple[int, int, int]]:
-        """Return good swaps as (slot, new expert, slot that this comes from)."""
-        expert, per_gpu = self._expert, self.slots.shape[1]
+    def _swaps(self, sources: IntArray, partners: IntArray) -> IntArray:
+        """Return good swaps [3, n]: a slot, its new expert, and the slot that this comes from."""
+        expert, gpu = self._expert, self._gpu
         growth, moves = self._exchanged(sources, expert[partners], self._replicas(partners))
         back, moves_back = self._exchanged(partners, expert[sources], self._replicas(sources))
         score = _score(growth + back.T, moves + moves_back.T)
-        blocks = score.reshape(-1, per_gpu, len(partners) // per_gpu, per_gpu)
-        by_pair = blocks.max(axis=1).max(axis=2)
-        np.fill_diagonal(by_pair, 0.0)  # The partners begin with the sources.
-        swaps = []
-        for turn in range(max(len(by_pair), SHORTLIST)):
-            source = turn % len(by_pair)
-            partner = by_pair[source].argmax()
-            if by_pair[source, partner] > 0:
-                by_pair[:, partner] = 0.0  # Two swaps with one GPU cannot both be made.
-                out, into = divmod(blocks[source, :, partner].argmax(), per_gpu)
-                origin = partners[partner * per_gpu + into]
-                swaps.append((sources[source * per_gpu + out], expert[origin], origin))
-        return swaps
+        score[gpu[sources, None] == gpu[partners]] = 0
+        source, partner = _matching(score, gpu[sources], gpu[partners])
+        return np.array([sources[source], expert[partners[partner]], partners[partner]])
 
-    def _replacements(self, slots: IntArray) -> list[tuple[int, int, int]]:
-        """Return good uses of redundant slots as (slot, new expert, the same slot)."""
+    def _replacements(self, slots: IntArray) -> IntArray:
+        """Return good uses of redundant slots [3, n]: a slot, its new expert, the slot again."""
         expert, replicas = self._expert, np.bincount(self._expert)
         spare = slots[replicas[expert[slots]] > 1]
         if not len(spare):
-            return []
-        new = np.unique(expert[slots])
+            return np.zeros((3, 0), dtype=np.int64)
+        new = expert[slots]
         replica = self.forecast.of_replicas(new, 1 / (replicas[new] + 1))
         growth, moves = self._exchanged(spare, new, replica)
         # The other replicas of the new expert are relieved, and those of the old one burdened.
@@ -168,23 +166,24 @@ class Layer:
         growth += np.bincount(expert, relief)[new]
         growth += (np.bincount(expert, burden)[expert[spare]] - burden[spare])[:, None]
         growth[expert[spare, None] == new] = np.inf
-        score = _score(growth, moves)
-        best, slot = score.max(axis=0), spare[score.argmax(axis=0)]
-        chosen = np.argsort(-best, kind="stable")[:SHORTLIST]
-        return [(slot[at], new[at], slot[at]) for at in chosen if best[at] > 0]
+        row, column = _matching(_score(growth, moves), expert[spare], self._gpu[slots])
+        return np.array([spare[row], new[column], spare[row]])
 
     def _evaluated(self, trials: IntArray, price: float) -> list[Change]:
-        """Return those of the `trials` [n, 3] that are worth their moves."""
-        rules, bound, at = self.rules, self._bound, np.arange(len(trials))
-        slot, new, origin = trials.T
-        rows = np.tile(self._expert, (len(trials), 1))
+        """Return the best `trials` [3, n] that are worth their moves and change different GPUs."""
+        rules, bound = self.rules, self._bound
+        slot, new, origin = trials
+        rows, at = np.tile(self._expert, (len(slot), 1)), np.arange(len(slot))
         rows[at, origin] = self._expert[slot]
         rows[at, slot] = new
         placed = rows.reshape(-1, *self.slots.shape)
+        # A change concerns two experts; these are the GPUs' shares [n, 2, G] of them.
         experts = np.column_stack([self._expert[slot], new])
-        pairs = experts[:, :, None, None]
-        before = np.einsum("gc,npgc->npg", bound.shares, self.slots == pairs)
-        after = np.einsum("ngc,npgc->npg", rules.shares(placed), placed[:, None] == pairs)
+        is_before, is_after = (
+            each == experts[..., None, None] for each in (self.slots, placed[:, None])
+        )
+        before = np.einsum("gc,npgc->npg", bound.shares, is_before)
+        after = np.einsum("ngc,npgc->npg", rules.shares(placed), is_after)
         growth = bound.changed(experts, before, after).sum(axis=1)
         moves = rules.is_move[self._gpu, rows].sum(axis=1) - self._moved.sum()
         is_good = -growth > np.maximum(price * moves * bound.beta, LEAST_GAIN / len(self.slots))
@@ -192,18 +191,14 @@ class Layer:
             added = ((after - before) * self.forecast.mean[experts, None]).sum(axis=1)
             is_good &= (added <= self._free_load()).all(axis=1)
         is_changed = (np.abs(after - before) > 1e-9).any(axis=1)
+        is_changed[at, self._gpu[slot]] = is_changed[at, self._gpu[origin]] = True
+        # Two changes of one expert's replicas would alter each other's shares.
+        share_an_expert = (experts[:, None, :, None] == experts[:, None]).any(axis=(2, 3))
+        clashes = (is_changed @ is_changed.T | share_an_expert).tolist()
         score = _score(growth, moves)
-        return [
-            Change(
-                gain_per_move=float(np.float32(score[at] / bound.beta)),
-                moves=int(moves[at]),
-                difference=placed[at] - self.slots,
-                gpus={
-                    *np.flatnonzero(is_changed[at]).tolist(),
-                    *self._gpu[trials[at, ::2]].tolist(),
-                },
-                experts=set(experts[at].tolist()),
-            )
-            for at in np.argsort(-score, kind="stable")
-            if is_good[at]
-        ]
+        chosen: list[int] = []
+        for trial in np.argsort(-score, kind="stable").tolist():
+            if is_good[trial] and not any(clashes[trial][other] for other in chosen):
+                chosen.append(trial)
+        gains = (score / np.float32(bound.beta)).tolist()
+        return [Change(gains[at], int(moves[at]), placed[at] - self.slots) for at in chosen]

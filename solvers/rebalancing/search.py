@@ -37,16 +37,11 @@ def descend(
         if not changes:
             continue
         least = 0.0 if max_moves is None else BATCH * changes[0].gain_per_move
-        gpus: set[int] = set()
-        experts: set[int] = set()
         for change in changes:
             is_wanted = change.moves <= 0 or change.gain_per_move >= least
-            is_apart = gpus.isdisjoint(change.gpus) and experts.isdisjoint(change.experts)
-            if is_wanted and is_apart and change.moves <= moves_left:
-                gpus |= change.gpus
-                experts |= change.experts
+            if is_wanted and change.moves <= moves_left:
                 moves_left -= change.moves
                 paths[at].append(paths[at][-1] + change.difference)
-        layers[at].place(paths[at][-1], gpus)
+        layers[at].place(paths[at][-1])
         enqueue(at)
     return paths
