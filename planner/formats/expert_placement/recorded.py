@@ -11,7 +11,7 @@ from pydantic import ValidationError
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.fields import MOST, Model, Split
+from planner.models.expert_placement.fields import MOST, Goal, Model, Split
 from planner.models.expert_placement.numbers import amounts_of, ids_of
 
 OPTIONS = {
@@ -84,7 +84,7 @@ def instance_of(
         "runtime_model": "context_coherent" if kind == "transitions" else "dispatch_combine",
         "topology": {"gpus": gpus, "nodes": options.whole("nodes", 1, least=1, most=MOST)},
         "workload": {kind: _stored(array)},
-        "objective": "affinity" if kind == "transitions" else "load",
+        "objective": _objective(kind, array),
     }
     if spare or "redundant_experts" in options:
         data["limits"] = {"redundant_experts": spare}
@@ -98,6 +98,13 @@ def instance_of(
         data["migration"] = {"placement": _stored(current)}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
+
+
+def _objective(kind: str, array: NDArray[Any]) -> Goal:
+    if kind == "transitions":
+        return "affinity"
+    has_steps = kind == "trace" or (array.ndim == 3 and array.any(axis=(1, 2)).sum() > 1)
+    return "step_load" if has_steps else "load"
 
 
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
