@@ -104,12 +104,14 @@ def test_faulty_tables_name_the_line(old, new, line, tmp_path):
         (
             [],
             {"phase": "decode"},
-            "--enable-dbo --dbo-decode-token-threshold 256 --all2all-backend deepep_low_latency",
+            "--enable-dbo --dbo-decode-token-threshold 256 "
+            "--dbo-prefill-token-threshold 1000000000 --all2all-backend deepep_low_latency",
         ),
         (
             [],
-            {"phase": "decode", "backend": "none"},
-            "--enable-dbo --dbo-decode-token-threshold 256",
+            {"phase": "prefill", "backend": "none"},
+            "--enable-dbo --dbo-decode-token-threshold 1000000000 "
+            "--dbo-prefill-token-threshold 256",
         ),
         (128, {}, ""),
         ([], {"server": "sglang"}, ""),

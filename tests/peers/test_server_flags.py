@@ -39,11 +39,14 @@ def test_vllm_overlaps_from_the_threshold(lines, started):
     experts = " --enable-expert-parallel --data-parallel-size 2"
     (bare,) = lines(result, "overlap-flags", backend="none")
     given = [bare + experts, bare + " --tensor-parallel-size 2"]
-    for options in ({}, {"phase": "decode"}, {"backend": "nixl_ep"}, {"backend": "mooncake_ep"}):
+    for options in ({}, {"backend": "nixl_ep"}, {"backend": "mooncake_ep"}):
         given += [line + experts for line in lines(result, "overlap-flags", **options)]
+    for phase in ("decode", "prefill"):
+        given += [line + experts for line in lines(result, "overlap-flags", phase=phase)]
     refused, *accepted = started("vllm", given)
     assert "all2all backends" in refused["error"]
-    assert accepted == [{"splits_from": 256}] * 5
+    decode_and_prefill = [[256, 256]] * 4 + [[256, None], [None, 256]]
+    assert [each["splits_from"] for each in accepted] == decode_and_prefill
 
 
 @pytest.mark.skipif(not find_spec("vllm"), reason="needs vllm")

@@ -34,7 +34,8 @@ FORMAT = Format(
     options={
         "server": "`vllm` (default) or `sglang`",
         "phase": (
-            "the measured phase, for vLLM's thresholds: `decode`, `prefill` or `both` (default)"
+            "the measured phase, for vLLM's thresholds: `decode`, `prefill` or `both` (default); "
+            "the other phase stays unsplit"
         ),
         "backend": (
             "the measured all-to-all backend (default: DeepEP); `none` omits the flag, for vLLM "
@@ -57,8 +58,8 @@ _VLLM_BACKENDS = (
     "allgather_reducescatter",  # On ROCm only.
     "none",
 )
-_VLLM_THRESHOLDS = {"decode": 32, "prefill": 512}
-"""vLLM's defaults, in tokens."""
+_NEVER = 1_000_000_000
+"""A threshold that no batch reaches: `--enable-dbo` has no switch for one phase alone."""
 
 log = logging.getLogger(__name__)
 
@@ -97,11 +98,9 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
 
 def _vllm(threshold: int, phase: str, options: Options) -> list[str]:
     flags = ["--enable-dbo"]
-    for each, default in _VLLM_THRESHOLDS.items():
-        if phase in (each, "both"):
-            flags.append(f"--dbo-{each}-token-threshold {threshold}")
-        else:
-            log.warning("vLLM will also split %s batches, from %s tokens on.", each, default)
+    for each in ("decode", "prefill"):
+        tokens = threshold if phase in (each, "both") else _NEVER
+        flags.append(f"--dbo-{each}-token-threshold {tokens}")
     usual = "deepep_low_latency" if phase == "decode" else "deepep_high_throughput"
     backend = options.choice("backend", _VLLM_BACKENDS, usual)
     if backend == "none":

@@ -57,7 +57,10 @@ def vllm_checker(requests):
         # The CPU platform would switch overlap off before the checks that a GPU has to pass.
         with patch.object(CpuPlatform, "check_and_update_config"):
             config.VllmConfig(parallel_config=parallel)
-        return min(size for size in range(1024) if check_ubatch_thresholds(parallel, size, True))
+        return [
+            next((n for n in range(2**17) if check_ubatch_thresholds(parallel, n, decode)), None)
+            for decode in (True, False)
+        ]
 
     def check(words):
         args = parser.parse_args(words)
