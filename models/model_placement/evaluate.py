@@ -64,8 +64,8 @@ METRICS = {
         meaning="Mean cold-start latency in the replay.", label="replayed latency"
     ),
     "lru_waiting": _time(
-        meaning="Mean cold-start latency in the replay with LRU eviction.",
-        label="replayed with LRU",
+        meaning="Mean cold-start latency in the replay of this placement with LRU eviction.",
+        label="LRU on this placement",
     ),
     "belady_waiting": Measure(
         meaning="Mean cold-start latency in the replay with Belady's rule.",

@@ -8,7 +8,7 @@ import pytest
 
 import planner as pl
 from benchmarks.model_placement import fleet
-from planner.models.model_placement import check_certificate, evaluate
+from planner.models.model_placement import METRICS, check_certificate, evaluate
 from planner.models.model_placement.certificate import PricesCertificate, optimum, relaxation
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.samples import draw
@@ -251,3 +251,9 @@ def test_fill_reports_its_proof_first_and_keeps_time_to_route():
     first = next(filter(None, answers))
     assert (first.plan, first.certificate.kind) == (None, "prices")
     assert run.reserve > 0
+
+
+def test_the_two_figures_of_lru_have_two_names():
+    result = pl.solve(three())
+    assert "LRU without a plan" in result.headline
+    assert METRICS["lru_waiting"].label == "LRU on this placement"
