@@ -191,9 +191,10 @@ class Workload(Record):
     """Whether transitions in a trace count primary experts only, or all k x k pairs."""
     batch_tokens: Count = 256
     """Consecutive tokens of a trace that form one step."""
-    risk: Annotated[float, Field(ge=0, le=100), NUMBER] = 0.0
-    """For `load`: plan for each expert's mean load plus this many standard deviations over steps.
-    """
+    risk: Annotated[float, Field(ge=0, le=100, json_schema_extra={"deprecated": True}), NUMBER] = (
+        0.0
+    )
+    """Superseded by `step_load`. For `load`: standard deviations to add to each expert's mean."""
 
 
 class Migration(Record):

@@ -49,6 +49,8 @@ class Format:
     """Whether an unsolved instance can be exported too; the exporter's `result` may be `None`."""
     target: Target | None = None
     """The program that loads the export; `None` for a table, plot or report for general use."""
+    is_deprecated: bool = False
+    """Whether the format is kept only for compatibility; the manual leaves it out."""
 
     @property
     def reads(self) -> bool:

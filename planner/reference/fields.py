@@ -96,6 +96,8 @@ def _section(
         return f"[{name}](#{anchor(place)})"
 
     for name, info in record.model_fields.items():
+        if info.json_schema_extra == {"deprecated": True}:
+            continue
         kind, unit = words(info, link)
         meaning = info.description or HEAD.get(name, "")
         cells = (f"`{info.alias or name}`", kind, unit, _default(info), _in_a_cell(meaning))

@@ -35,7 +35,7 @@ PROVES = {
 
 def pages(root: Path) -> Iterator[tuple[Path, str]]:
     """Yield each page of the checkout `root`: where it stands, and its text."""
-    codes, kinds = list(declared(root)), formats()
+    codes, kinds = list(declared(root)), [kind for kind in formats() if not kind.is_deprecated]
     own = [problem for problem in problems() if (root / "models" / problem.name).is_dir()]
     for problem in own:
         lines = _problem(problem, kinds, [code for code in codes if _is_of(code, problem)])

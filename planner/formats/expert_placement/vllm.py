@@ -13,11 +13,12 @@ from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
     name="vllm",
-    summary="The expert map proposed for vLLM; no release up to 0.35.0 reads it.",
+    summary="A proposed expert map that vLLM 0.35.0 does not read; use the plug-in instead.",
     problems=maps.PROBLEMS,
     suffixes=(".json",),
     write=f"{__name__}:write",
     target=Target(program="vLLM", note="No release up to 0.35.0 reads this format."),
+    is_deprecated=True,
 )
 
 log = logging.getLogger(__name__)
@@ -29,6 +30,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     rows = maps.placement_of(result, view).reshape(view.layers, -1).tolist()
     maps.need_whole_model(view)
     log.warning("No release of vLLM up to 0.35.0 reads a placement; pull request 49572 would.")
+    log.warning("Use the plug-in: install this package next to vLLM and set `PLANNER_REBALANCE=1`.")
     written = maps.save(result, view, path, json_text(rows) + "\n", maps.from_json)
     state_balance(view, result.plan, "In vLLM", "even")
     return written
