@@ -103,6 +103,8 @@ def from_archive(
     for name in (names,) if isinstance(names, str) else names:
         if name not in arrays:
             fix = f"Name one with `array`: {', '.join(arrays)}."
+            if path.endswith("loads") and [each.ndim for each in arrays.values()].count(2) > 1:
+                fix += " Several names, with commas and oldest first, are read as time windows."
             raise UnfitError("sidecar-array", path, f"the file has no array `{name}`", fix)
     if isinstance(names, str):
         return arrays[names]

@@ -7,6 +7,7 @@ import pytest
 
 import planner as pl
 from planner.formats import import_file
+from planner.formats.recognition import recognise
 
 LOADS = [[61, 8, 35], [5, 70, 9]]
 
@@ -139,3 +140,84 @@ def test_phases_of_sglang(tmp_path, caplog):
     assert "left out: 2 mixed" in caplog.text
     with pytest.raises(pl.InputError, match="left out: 2 mixed"):
         import_file("sglang-recorder", path, {"phase": "prefill"})
+
+
+@pytest.mark.parametrize(
+    ("kind", "array", "objective"),
+    [
+        ("loads", LOADS, "load"),
+        ("loads", [LOADS], "load"),
+        ("loads", [LOADS, np.zeros((2, 3))], "load"),
+        ("loads", [LOADS, LOADS], "step_load"),
+        ("trace", [[0, 1], [2, 1]], "step_load"),
+        ("transitions", [[1, 2], [3, 4]], "affinity"),
+    ],
+)
+def test_several_steps_are_planned_per_step(tmp_path, kind, array, objective):
+    np.savez(tmp_path / "a.npz", **{kind: array})
+    assert import_file("expert-routing", tmp_path / "a.npz")["objective"] == objective
+
+
+def write_dumps(folder, **dumps):
+    for name, (rank, counts) in dumps.items():
+        (folder / f"{name}.json").write_text(json.dumps({"rank": rank, "logical_count": counts}))
+
+
+def test_a_folder_of_dumps_is_windows_in_time_order(tmp_path, caplog):
+    write_dumps(tmp_path, dump10=(0, [[[5, 6]], [[0, 0]], [[7, 8]]]), dump9=(0, [[1, 2]]))
+    assert [kind.name for kind in recognise(tmp_path)] == ["sglang-recorder"]
+    (tmp_path / "config.json").write_text('{"hidden_size": 8}')
+    (tmp_path / "server.log").touch()
+    data = import_file("sglang-recorder", tmp_path)
+    assert data["workload"]["loads"] == [[[1, 2]], [[5, 6]], [[7, 8]]]
+    assert data["objective"] == "step_load"
+    assert "not used: `config.json`" in caplog.text
+    assert "not used: `server.log`" in caplog.text
+
+
+def test_ranks_are_not_windows(tmp_path, caplog):
+    write_dumps(tmp_path, t1_0=(0, LOADS), t1_1=(1, LOADS))
+    data = import_file("sglang-recorder", tmp_path)
+    assert (data["workload"]["loads"], data["objective"]) == ([LOADS], "load")
+    assert "count once" in caplog.text
+    write_dumps(tmp_path, t1_1=(1, LOADS[::-1]))
+    with pytest.raises(pl.InputError, match="ranks' `logical_count` differ"):
+        import_file("sglang-recorder", tmp_path)
+
+
+def test_a_folder_of_arrays_is_windows_in_time_order(tmp_path):
+    np.save(tmp_path / "hour10.npy", [[[5, 6]], [[7, 8]]])
+    (tmp_path / "hour2.CSV").write_text("e0,e1\n1,2\n")
+    data = import_file("expert-routing", tmp_path, {"kind": "loads"})
+    assert data["workload"]["loads"] == [[[1, 2]], [[5, 6]], [[7, 8]]]
+    assert "`hour2.CSV`, `hour10.npy`" in " ".join(data.header)
+
+
+@pytest.mark.parametrize(
+    ("files", "words"),
+    [
+        ({"a": {"loads": LOADS}, "b": {"loads": LOADS[:1]}}, r"shape: \[1, 3\] and \[2, 3\]"),
+        ({"a": {"loads": LOADS}, "b": {"trace": LOADS}}, "all loads or all traces"),
+        ({"rank0": {"loads": LOADS}, "rank1": {"loads": LOADS}}, "named after ranks"),
+    ],
+)
+def test_files_that_are_not_windows(tmp_path, files, words):
+    for name, arrays in files.items():
+        np.savez(tmp_path / name, **arrays)
+    with pytest.raises(pl.InputError, match=words):
+        import_file("expert-routing", tmp_path)
+
+
+def test_arrays_of_an_archive_as_windows(tmp_path):
+    path = tmp_path / "a.npz"
+    np.savez(path, night=LOADS, day=LOADS[::-1])
+    with pytest.raises(pl.InputError, match="read as time windows"):
+        import_file("expert-routing", path, {"kind": "loads"})
+    data = import_file("expert-routing", path, {"kind": "loads", "array": "day,night"})
+    assert data["workload"]["loads"] == [LOADS[::-1], LOADS]
+
+
+def test_a_count_that_is_no_number_is_located(tmp_path):
+    (tmp_path / "a.csv").write_text("e0,e1\n1,2\nNaN,4\n")
+    with pytest.raises(pl.InputError, match=r"\[1, 0\] is nan"):
+        import_file("expert-routing", tmp_path / "a.csv", {"kind": "loads"})

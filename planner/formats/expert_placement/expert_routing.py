@@ -3,6 +3,8 @@
 Tables are read like the data files of an instance, and may also lack a header. Numbers in the
 headers (`e0`, `e1`, ...) give the order of the columns; others, such as `total`, are ignored with a
 note. A count such as `6.100` between semicolons or tabs is refused as ambiguous.
+
+The files of a folder are successive windows, in the natural order of their names.
 """
 
 import re
@@ -12,16 +14,18 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.formats.accounting import note_unused, note_unused_keys, unknown_keys
+from planner.formats.accounting import note, note_unused, note_unused_keys, unknown_keys
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.files import (
     read_bytes,
     read_values,
     reading,
+    sources,
 )
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     instance_of,
+    joined,
     named_model,
 )
 from planner.formats.format import Format
@@ -34,7 +38,7 @@ from planner.loading.data_files.decimal_signs import ambiguous_points, write_poi
 from planner.loading.data_files.npz import read_npy, read_npz
 from planner.loading.data_files.tables import Row, TableError, find_separator, read_rows, trimmed
 from planner.loading.limits import CELL
-from planner.loading.words import fold
+from planner.loading.words import choices, fold
 from planner.models.base.sidecar import SidecarContent
 from planner.models.expert_placement import labels
 from planner.models.expert_placement.fields import MOST
@@ -42,7 +46,7 @@ from planner.models.expert_placement.numbers import from_archive, from_table
 
 FORMAT = Format(
     name="expert-routing",
-    summary="An MoE routing trace, expert loads or transition counts, as an array or a table.",
+    summary="An MoE routing trace, expert loads or transition counts, as arrays or tables.",
     problems=maps.PROBLEMS,
     suffixes=(".npy", ".npz", ".csv", ".json", ".pt"),
     read=f"{__name__}:read",
@@ -59,6 +63,7 @@ FORMAT = Format(
 )
 
 _KINDS = ("trace", "loads", "transitions")
+_EXPECTED = "a trace, loads or transitions as an array of numbers"
 _EXPERT_COLUMNS = ("expert_id", "e0", "expert0", "token", "token_id")
 """A table of routing data has one of these columns next to the layer."""
 _NUMBER = re.compile(r"[-+.\d][-+.,\deE\s'\u2019]*")
@@ -91,19 +96,35 @@ def _is_count_table(sample: Sample) -> bool:
 
 
 def read(source: Path, options: Options) -> InstanceData:
-    """Return the instance of an array; raises `InputError`."""
-    kind = options.choice("kind", _KINDS, "") if "kind" in options else None
-    with reading(source, "a trace, loads or transitions as an array of numbers"):
-        if _is_table(Sample(source)):
-            kind, array = _table(source, kind, options)
-        else:
-            arrays = _arrays(source)
-            names = tuple(re.findall(r"[^\s,\[\]']+", options.text("array", "")))
-            kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
-            array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
-            read = names or ([kind] if kind in arrays else arrays)
-            note_unused_keys(unknown_keys(arrays, read), is_warning=False)
+    """Return the instance of an array, or of a folder of them; raises `InputError`."""
+    paths = sources(source, *(f"*{suffix}" for suffix in FORMAT.suffixes))
+    kinds, arrays = zip(*(_read_file(path, options) for path in paths), strict=True)
+    kind, array = kinds[0], arrays[0]
+    if len(paths) > 1:
+        names = [path.name for path in paths]
+        with reading(source, "one file per time window, each with all ranks and layers"):
+            if len(set(re.findall(r"(?i)(?:rank|gpu|layer)[-_ ]?\d+", "/".join(names)))) > 1:
+                raise ValueError(f"{choices(names)} are named after ranks or layers")
+            if set(kinds) not in ({"loads"}, {"trace"}):
+                raise ValueError("several files must be all loads or all traces")
+            array = joined(list(arrays), kind)
+        note(f"Read as time windows, in this order: {choices(names, most=30)}.")
+    with reading(source, _EXPECTED):
         return instance_of(source, options, kind, array)
+
+
+def _read_file(path: Path, options: Options) -> tuple[str, NDArray[Any]]:
+    kind = options.choice("kind", _KINDS, "") if "kind" in options else None
+    with reading(path, _EXPECTED):
+        if _is_table(Sample(path)):
+            return _table(path, kind, options)
+        arrays = _arrays(path)
+        names = tuple(re.findall(r"[^\s,\[\]']+", options.text("array", "")))
+        kind = kind or _kind([each for each in _KINDS if each in (names or arrays)], options)
+        array = from_archive(arrays, names[0] if len(names) == 1 else names, kind)
+        read = names or ([kind] if kind in arrays else arrays)
+        note_unused_keys(unknown_keys(arrays, read), is_warning=False)
+        return kind, array
 
 
 def _is_table(sample: Sample) -> bool:

@@ -11,6 +11,7 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.formats.accounting import note_unused_keys
 from planner.formats.pasted import pasted_text
 from planner.loading.data_files.tables import TableError
 from planner.loading.documents.json_reader import unique_keys
@@ -60,13 +61,14 @@ def reading(path: Path, expected: str, line: int | None = None) -> Iterator[None
 
 
 def sources(path: Path, *patterns: str) -> list[Path]:
-    """Return a file, or those of a folder that match a pattern, numbers in their names rising."""
+    """Return a file, or those of a folder that match a pattern `*.ext`, in natural order."""
     if not path.is_dir():
         return [path]
-    found = [each for pattern in patterns for each in path.glob(pattern)]
+    found = [each for each in path.glob("[!.]*") if f"*{each.suffix.lower()}" in patterns]
     if not found:
         message = f"the folder holds no {' or '.join(patterns)}"
         raise fault_in(path, "import-missing", message, "Check the name of the source.")
+    note_unused_keys(sorted(each.name for each in set(path.iterdir()) - set(found)), "Files")
     return sorted(found, key=lambda each: re.sub(r"\d+", lambda n: n[0].zfill(20), each.name))
 
 

@@ -63,6 +63,8 @@ def instance_of(
     """
     if array.dtype.kind not in "iuf" or not 1 + (kind != "loads") <= array.ndim <= 3:
         raise ValueError(f"{array.dtype} of the shape {list(array.shape)} cannot be the {kind}")
+    if kind != "trace":
+        amounts_of(array, kind)
     if not (array > 0).any():
         raise ValueError("no token was recorded")
     if "placement" in options:
@@ -70,8 +72,6 @@ def instance_of(
     model, experts, guessed = _model(options, kind, array, current)
     if kind == "trace":
         array = array if array.dtype.itemsize == 1 else ids_of(array, kind, experts)
-    else:
-        amounts_of(array, kind)
     in_force = 0 if current is None else max(current.shape[1] - experts, 0)
     spare = options.whole("redundant_experts", in_force, least=0, most=MOST)
     gpus = options.whole("gpus", math.gcd(experts + spare, 8), least=1, most=MOST)
@@ -98,6 +98,14 @@ def instance_of(
         data["migration"] = {"placement": _stored(current)}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
+
+
+def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:
+    """Return the steps or tokens of successive windows as one array."""
+    parts = [np.array(each, ndmin=3, copy=None) if kind == "loads" else each for each in windows]
+    if len(shapes := sorted({part.shape[1:] for part in parts})) > 1:
+        raise ValueError(f"the windows differ in shape: {list(shapes[0])} and {list(shapes[1])}")
+    return np.concatenate(parts)
 
 
 def _objective(kind: str, array: NDArray[Any]) -> Goal:

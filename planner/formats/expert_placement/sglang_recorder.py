@@ -1,7 +1,8 @@
 """Dumps of SGLang's expert distribution recorder.
 
 `stat` has logical counts of all ranks. `per_pass` and `per_token` have a file for each rank, whose
-ids are slots; they are mapped back to experts through the dump's final placement.
+ids are slots; they are mapped back to experts through the dump's final placement. The `stat` dumps
+of a folder are successive windows, in the natural order of their names; equal ones count once.
 
 `phase=decode` includes the verification passes of speculative decoding. Passes that mix both phases
 (chunked prefill) count only for `all`; a note says how many were left out.
@@ -24,6 +25,7 @@ from planner.formats.expert_placement.files import (
 from planner.formats.expert_placement.recorded import (
     OPTIONS,
     instance_of,
+    joined,
     of_whole_decoder,
 )
 from planner.formats.format import Format
@@ -36,7 +38,7 @@ from planner.models.expert_placement.numbers import ids_of
 
 FORMAT = Format(
     name="sglang-recorder",
-    summary="A dump of SGLang's expert distribution recorder, or a folder with one dump per rank.",
+    summary="A dump of SGLang's expert distribution recorder, or a folder of dumps.",
     problems=maps.PROBLEMS,
     suffixes=(".pt", ".json"),
     read=f"{__name__}:read",
@@ -52,12 +54,12 @@ _MODES = {"prefill": (1,), "decode": (2, 5)}
 """SGLang's `ForwardMode.EXTEND`; `DECODE` and `TARGET_VERIFY`. Those above 5 vary by release."""
 _MIXED = 3
 _KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
-_RECORD_KEYS = ("records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
+_RECORD_KEYS = ("rank", "records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
 
 
 def signature(sample: Sample) -> Match:
     """Match the recorder's keys, in JSON or in the raw bytes of a PyTorch file."""
-    dump = sample.inside("*.pt")
+    dump = sample.inside("*.pt", "*.json")
     in_archive = dump.members and any(key.encode() in dump.head for key in _KEYS)
     return Match.of(in_archive or dump.has_keys("|".join(_KEYS)))
 
@@ -65,10 +67,16 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance of a dump; raises `InputError`."""
     recording = _Recording(_MODES.get(options.choice("phase", ("all", *_MODES), "all")))
-    for path in sources(source, "*.pt"):
+    for path in sources(source, "*.pt", "*.json"):
         with reading(path, _EXPECTED):
-            recording.add(dump := read_values(path))
-            note_unused_keys(unknown_keys(dump, _KEYS + _RECORD_KEYS), is_warning=False)
+            dump = read_values(path)
+            if isinstance(dump, dict) and {"logical_count", "records"} & set(dump):
+                recording.add(dump)
+                note_unused_keys(unknown_keys(dump, _KEYS + _RECORD_KEYS), is_warning=False)
+            elif source.is_dir():
+                note_unused_keys([path.name], "Files")
+            else:
+                raise ValueError("the file has neither `logical_count` nor `records`")
     with reading(source, _EXPECTED):
         left_out = recording.left_out()
         if recording.modes and not (recording.tokens or recording.passes):
@@ -91,17 +99,21 @@ class _Recording:
         self.without_phase: dict[int, set[int]] = defaultdict(set)
         """Numbers of the passes with tokens that belong to neither phase, by their mode."""
         self.current: NDArray[Any] | None = None
-        self.steps: list[NDArray[Any]] = []
+        self.windows: dict[int, NDArray[Any]] = {}
+        """The steps of each `stat` dump, by the hash of its counts."""
+        self.windows_of_rank: dict[str, set[int]] = defaultdict(set)
         self.passes: dict[int, NDArray[Any]] = {}
         self.tokens: dict[int, list[NDArray[Any]]] = defaultdict(list)
 
     def add(self, dump: Any) -> None:
-        if not isinstance(dump, dict) or not {"logical_count", "records"} & set(dump):
-            raise ValueError("the file has neither `logical_count` nor `records`")
         if self.modes and not all("forward_mode" in each for each in dump.get("records", [{}])):
             raise ValueError("only a `per_token` dump distinguishes prefill from decode")
         if "logical_count" in dump:
-            self.steps.append(np.array(np.asarray(dump["logical_count"]), ndmin=3))
+            steps = np.array(np.asarray(dump["logical_count"]), ndmin=3)
+            if (key := hash(steps.astype(float).tobytes())) in self.windows:
+                note("Dumps with equal counts, as of the ranks of one server, count once.")
+            self.windows[key] = steps
+            self.windows_of_rank[str(dump.get("rank", 0))].add(key)
             return
         self.current = logical = ids_of(
             np.asarray(dump["last_physical_to_logical_map"]), "map", MOST, least=0
@@ -143,7 +155,7 @@ class _Recording:
 
     def whole(self) -> tuple[str, NDArray[Any]]:
         """Return the field of the workload and its array."""
-        modes = sum(map(bool, (self.steps, self.passes, self.tokens)))
+        modes = sum(map(bool, (self.windows, self.passes, self.tokens)))
         if modes != 1:
             raise ValueError(
                 "the dumps come from different recorder modes" if modes else "no token was recorded"
@@ -151,5 +163,7 @@ class _Recording:
         if self.tokens:
             trace = np.concatenate([part for at in sorted(self.tokens) for part in self.tokens[at]])
             return "trace", trace[:, :, (trace >= 0).any(axis=(0, 1))]
-        steps = np.concatenate(self.steps or [self.passes[at][None] for at in sorted(self.passes)])
+        if any(len(keys) < len(self.windows) for keys in self.windows_of_rank.values()):
+            raise ValueError("the ranks' `logical_count` differ, but each must be the sum of all")
+        steps = joined([*self.windows.values()] or [self.passes[at] for at in sorted(self.passes)])
         return "loads", steps[steps.any(axis=(1, 2))]
