@@ -25,6 +25,7 @@ nav:
       - docs/tutorial_cluster.md
       - docs/tutorial_mixed.md
       - docs/tutorial_frontier.md
+      - docs/tutorial_experts.md
       - docs/results.md
       - docs/clusters.md
       - docs/fabrics.md

@@ -36,7 +36,7 @@ def slow(*values):
         ("batch_overlap/template", "whole"),
         ("checkpoint_resharding/two_to_four", "in_place"),
         slow("entanglement_scheduling/edf_fails", "rcpsp_np_edf"),
-        ("expert_placement/template", "eplb"),
+        ("expert_placement/loads_6_slots", "eplb"),
         ("expert_placement/tiny_chain", "contiguous"),
         slow("flow_splitting/sndlib_abilene", "ecmp"),
         ("gossip_rates/four_sites", "uniform"),
