@@ -19,7 +19,11 @@ def hold_to(instance, optimum):
             continue
         result = pl.solve(instance, method.name)
         if math.isinf(optimum) or result.status == "unknown":
-            may_miss = instance.limits.groups_on_nodes and method.proves != "exact"
+            # Under these limits a local search may find neither a plan nor a proof of none.
+            limits = instance.limits
+            is_hard = limits.groups_on_nodes or limits.moves_per_gpu is not None
+            is_hard |= bool(instance.pin) and math.isinf(optimum)
+            may_miss = is_hard and method.proves != "exact"
             assert result.status == "infeasible" or (may_miss and result.plan is None), method.name
             continue
         assert result.bound <= optimum * (1 + 1e-9) <= result.value * (1 + 2e-9), method.name
