@@ -13,7 +13,7 @@ import numpy as np
 from planner.solvers.rebalancing import FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast
 
-SHARPNESS = 3.0
+SHARPNESS = 2.0
 """b times the standard deviation of the GPUs' mean times, if loads do not vary. If variation
 dominates, b is one over its standard deviation; a larger b overrates it, as GPUs are correlated."""
 

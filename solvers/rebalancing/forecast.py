@@ -14,6 +14,8 @@ DRIFT = 0.05
 """Further standard deviation of each expert relative to its mean, for changes not yet seen."""
 SKEW_DRIFT = 0.15
 """Standard deviation of a shift of all loads towards, or away from, equal loads."""
+GROUP_DRIFT = 0.1
+"""The same for the load of a routing group, whose experts gain and lose tokens together."""
 
 
 class Forecast(NamedTuple):
@@ -32,7 +34,7 @@ class Forecast(NamedTuple):
         return cls(loads, np.zeros((len(loads), 0)), np.zeros(len(loads)))
 
     @classmethod
-    def fitted(cls, steps: FloatArray) -> "Forecast":
+    def fitted(cls, steps: FloatArray, groups: int = 1) -> "Forecast":
         """Return the forecast from `steps` [T, E], each weighted by its tokens."""
         mean, tokens = steps.sum(axis=0), steps.sum(axis=1)
         if not mean.any():
@@ -44,7 +46,11 @@ class Forecast(NamedTuple):
         factors = _leading_factors(deviations).T
         remainder = np.maximum(variance - (factors**2).sum(axis=1), 0.0)
         own = remainder + OWN_VARIANCE * variance + (DRIFT * mean) ** 2
-        return cls(mean, np.column_stack([factors, SKEW_DRIFT * (mean - mean.mean())]), own)
+        unseen = [SKEW_DRIFT * (mean - mean.mean())]
+        if groups > 1:
+            group = np.arange(len(mean)) * groups // len(mean)
+            unseen += [GROUP_DRIFT * mean * (group == each) for each in range(groups)]
+        return cls(mean, np.column_stack([factors, *unseen]), own)
 
     @property
     def variance(self) -> FloatArray:

@@ -22,7 +22,7 @@ SHORTLIST = 12
 """Most swaps, and most replacements, that a round evaluates exactly."""
 LEAST_GAIN = 3e-3
 """Of a change, relative to the term of an average GPU."""
-FREE_MOVE = 0.5
+FREE_MOVE = 0.02
 """What a change without further moves counts as when changes are ranked by gain per move."""
 
 
@@ -64,19 +64,6 @@ class Change(NamedTuple):
 def _score(growth: FloatArray, moves: IntArray) -> NDArray[np.float32]:
     # The last digits of a double differ between processors, and must not break ties.
     return growth.astype(np.float32) / -np.maximum(moves, np.float32(FREE_MOVE))
-
-
-def _matching(score: NDArray[np.float32], row_keys: IntArray, column_keys: IntArray) -> IntArray:
-    """Return rows and columns [2, n] of the best positive scores that share no key."""
-    cells = []
-    for _ in range(SHORTLIST):
-        row, column = divmod(int(score.argmax()), len(column_keys))
-        if score[row, column] <= 0:
-            break
-        cells.append((row, column))
-        score[row_keys == row_keys[row]] = 0
-        score[:, column_keys == column_keys[column]] = 0
-    return np.array(cells, dtype=np.int64).reshape(-1, 2).T
 
 
 class Layer:
@@ -141,6 +128,22 @@ class Layer:
         np.putmask(growth, is_barred, np.inf)
         return growth, moves
 
+    def _shortlist(self, score: NDArray[np.float32], rows: IntArray, columns: IntArray) -> IntArray:
+        """Return cells [2, n] with high scores: a greedy matching of `rows` with `columns`."""
+        cells = []
+        if self.rules.shares is not even_shares:
+            # Under another rule the scores are only estimates, so runners-up are tried as well.
+            best = np.argsort(-score.max(axis=1), kind="stable")[: 2 * SHORTLIST]
+            cells = [(row, score[row].argmax()) for row in best if score[row].max() > 0]
+        for _ in range(SHORTLIST):
+            row, column = divmod(int(score.argmax()), len(columns))
+            if score[row, column] <= 0:
+                break
+            cells.append((row, column))
+            score[rows == rows[row]] = 0
+            score[:, columns == columns[column]] = 0
+        return np.array(cells, dtype=np.int64).reshape(-1, 2).T
+
     def _swaps(self, sources: IntArray, partners: IntArray) -> IntArray:
         """Return good swaps [3, n]: a slot, its new expert, and the slot that this comes from."""
         expert, gpu = self._expert, self._gpu
@@ -148,7 +151,7 @@ class Layer:
         back, moves_back = self._exchanged(partners, expert[sources], self._replicas(sources))
         score = _score(growth + back.T, moves + moves_back.T)
         score[gpu[sources, None] == gpu[partners]] = 0
-        source, partner = _matching(score, gpu[sources], gpu[partners])
+        source, partner = self._shortlist(score, gpu[sources], gpu[partners])
         return np.array([sources[source], expert[partners[partner]], partners[partner]])
 
     def _replacements(self, slots: IntArray) -> IntArray:
@@ -166,7 +169,7 @@ class Layer:
         growth += np.bincount(expert, relief)[new]
         growth += (np.bincount(expert, burden)[expert[spare]] - burden[spare])[:, None]
         growth[expert[spare, None] == new] = np.inf
-        row, column = _matching(_score(growth, moves), expert[spare], self._gpu[slots])
+        row, column = self._shortlist(_score(growth, moves), expert[spare], self._gpu[slots])
         return np.array([spare[row], new[column], spare[row]])
 
     def _evaluated(self, trials: IntArray, price: float) -> list[Change]:

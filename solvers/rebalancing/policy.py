@@ -1,5 +1,7 @@
 """`rebalance`: the next expert map of a running engine, from recent loads and the current map."""
 
+import itertools
+
 import numpy as np
 from numpy.typing import ArrayLike
 
@@ -13,6 +15,11 @@ LEAST_GAIN = 0.01
 """Share of the summed peak loads below which the current map is kept."""
 MOVE_PRICE = 3e-5
 """Least gain of a move, relative to the mean load of a GPU in a layer."""
+REGROUPING = 0.75
+"""Share of `max_moves` that may go to moving groups between nodes."""
+ROUNDS = 5000
+"""Of the search in all layers. It bounds the time at any size, where a clock would let ranks
+disagree; DeepSeek-V3 on 32 GPUs needs fewer than half."""
 
 
 def rebalance(
@@ -40,7 +47,8 @@ def rebalance(
     gpus, nodes
         Size of the expert-parallel group.
     groups
-        Expert groups of the model. If the nodes divide them, each stays on one node, as in EPLB.
+        Expert groups of the model. If the nodes divide them, each stays on one node, as in EPLB;
+        a limit on moves may leave spread groups to later calls. `nodes=1` lets them spread.
     max_moves
         Replicas that GPUs may have to fetch, in all layers together.
     max_moves_per_gpu
@@ -60,7 +68,7 @@ def rebalance(
     if not len(busy):
         return result
     old = result[busy].reshape(len(busy), gpus, -1)
-    forecasts = [Forecast.fitted(steps[:, layer].astype(np.float64)) for layer in busy]
+    forecasts = [Forecast.fitted(steps[:, layer].astype(np.float64), groups) for layer in busy]
     starts, moves_left = old.copy(), max_moves
     if nodes > 1 and groups % nodes == 0:
         starts = _affordable_regrouping(forecasts, old, nodes, groups, max_moves, max_moves_per_gpu)
@@ -78,20 +86,20 @@ def rebalance(
     if max_moves is not None:
         moves_left = max_moves - int(_moves(old, starts).sum())
     mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
-    descend(layers, moves_left, MOVE_PRICE * float(mean_load))
+    rounds = itertools.count()
+    descend(layers, moves_left, MOVE_PRICE * float(mean_load), lambda: next(rounds) > ROUNDS)
+    new = in_old_slots(np.array([layer.slots for layer in layers]), old)
 
-    new = np.array([layer.slots for layer in layers])
+    before, after = (_peak_sums(steps, busy, each) for each in (old, new))
+    is_taken = after < before * (1 - 1e-9)
     # With a tight limit each call gains little, but the gains of many calls add up.
     is_limited = max_moves is not None and _moves(old, new).sum() >= max_moves - 1
-    before, after = (
-        np.array(
-            [_peak_sum(steps[:, layer], slots) for layer, slots in zip(busy, each, strict=True)]
-        )
-        for each in (old, new)
-    )
-    is_better = after < before * (1 - 1e-9)
-    if is_limited or (before - after)[is_better].sum() >= LEAST_GAIN * before.sum():
-        result[busy[is_better]] = in_old_slots(new, old).reshape(len(busy), -1)[is_better]
+    is_taken &= is_limited or (before - after)[is_taken].sum() >= LEAST_GAIN * before.sum()
+    # Bringing spread groups together saves traffic, so it may cost balance.
+    for at, (slots, start) in enumerate(zip(old, starts, strict=True)):
+        is_spread = np.count_nonzero(group_counts(slots, nodes, groups)) > groups
+        is_taken[at] |= is_spread and (start != slots).any()
+    result[busy[is_taken]] = new[is_taken].reshape(-1, rows.shape[1])
     return result
 
 
@@ -142,22 +150,25 @@ def _affordable_regrouping(
     max_moves: int | None,
     max_moves_per_gpu: int | None,
 ) -> IntArray:
-    """Return `old` [L, G, c] with the layers regrouped that half of the moves pay for."""
-    most_groups = None if max_moves is None else max_moves // 2 * groups // old[0].size
+    """Return `old` [L, G, c] with the layers regrouped that the limits allow."""
+    budget = None if max_moves is None else int(REGROUPING * max_moves)
+    most_groups = None if budget is None else budget * groups // old[0].size
     new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
     moves = _moves(old, new)
     is_taken = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_taken = moves.max(axis=1) <= max_moves_per_gpu
-    if max_moves is not None:
-        is_taken &= (moves.sum(axis=1) * is_taken).cumsum() <= max_moves // 2
+    if budget is not None:
+        is_taken &= (moves.sum(axis=1) * is_taken).cumsum() <= budget
     return np.where(is_taken[:, None, None], new, old)
 
 
-def _peak_sum(steps: FloatArray, slots: IntArray) -> float:
-    """Return the load of the busiest GPU of a layer [G, c], summed over `steps` [T, E]."""
-    load = np.einsum("tgc,gc->tg", steps[:, slots], even_shares(slots[None])[0])
-    return float(load.max(axis=1).sum())
+def _peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArray:
+    """Return [n]: the load of the busiest GPU in some layers [n, G, c], summed over the steps."""
+    sums = []
+    for layer, slots, shares in zip(layers, placed, even_shares(placed), strict=True):
+        sums.append(np.einsum("tgc,gc->tg", steps[:, layer][:, slots], shares).max(axis=1).sum())
+    return np.array(sums)
 
 
 def in_old_slots(placed: IntArray, current: IntArray) -> IntArray:

@@ -8,7 +8,7 @@ from planner.solvers.rebalancing.layer import Change, Layer
 
 ROUNDS_PER_GPU = 2
 """Limit on the rounds of a layer; nearly all end earlier, in a local optimum."""
-BATCH = 0.3
+BATCH = 0.5
 """Under a limit on moves, a round makes the changes with this share of the best gain per move."""
 
 

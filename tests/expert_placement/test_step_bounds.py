@@ -127,3 +127,14 @@ def test_relabelling_keeps_the_limit_per_gpu(make):
     view = make(3, {"loads": [[1] * 4]}, **fields).view
     placed = np.array([[[1, 2], [2, 3], [0, 1]]])
     assert (moves(view, relabelled(view, placed)) <= 1).all()
+
+
+def test_lost_experts_are_spread_within_the_limit_per_gpu(make):
+    """GPU 0 fails with experts 0 and 1; the idle GPU 1 would be the best home for both."""
+    instance = make(
+        {"gpus": 4, "failed_gpus": [0]},
+        {"loads": [[5, 5, 1, 1, 9, 9]]},
+        migration={"placement": [[0, 1, 2, 2, 3, 3, 2, 3, 4, 4, 5, 3]]},
+        limits={"slots_per_gpu": 3, "distinct_gpus": False, "moves_per_gpu": 1},
+    )
+    assert pl.solve(instance, "quick").plan is not None

@@ -196,7 +196,9 @@ def searched_placement(view: View, turns: int, run: Run) -> IntArray:
     start = _searched_on_totals(view, turns // 5, run.part(0.3))
     if view.counts_moves and not view.groups:
         return start  # `finished` descends from the placement in force.
-    return step_searched(view, [quick_placement(view, run), start], run)
+    # Small layers have poor local optima, and cheap restarts.
+    restarts = min(turns // 10, 20 * turns // (view.layers * view.width))
+    return step_searched(view, [quick_placement(view, run), start], run, restarts=restarts)
 
 
 def _searched_on_totals(view: View, turns: int, run: Run) -> IntArray:

@@ -118,6 +118,10 @@ def _repair(view: View, layer: int, fresh: IntArray) -> IntArray:
     load = held @ (weights / np.maximum(held.sum(axis=0), 1)) / view.speed
     strain = np.outer(load.repeat(view.slots), weights) * ~is_held
     costs += 0.1 / view.width * strain / max(strain.max(), 1e-300)
+    if (most := view.fields.limits.moves_per_gpu) is not None:
+        # Only a GPU's last slots, the open ones among them, should receive experts.
+        is_closed = np.tile(np.arange(view.slots) < view.slots - most, view.gpus)
+        costs[is_closed[:, None] & ~is_held] += view.width
     costs[~allowed.repeat(view.slots, axis=0)] = np.inf
     slots = np.full((view.gpus, view.slots), -1)
     slots.ravel()[cheapest(costs.T)] = np.arange(view.experts)

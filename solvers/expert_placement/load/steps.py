@@ -16,11 +16,14 @@ from planner.solvers.rebalancing.search import descend
 
 SLACK = 0.005
 """Share by which the option `steady` may raise a layer's `load`."""
+KICK = 0.7
+"""Standard deviation of the logarithm of the factors that perturb loads for a restart."""
 
 
 def step_forecasts(view: View) -> list[Forecast]:
     """Return each layer's forecast from the steps of the profile."""
-    return [Forecast.fitted(view.profile.by_step(layer)) for layer in range(view.layers)]
+    layers = map(view.profile.by_step, range(view.layers))
+    return [Forecast.fitted(steps, view.model.groups or 1) for steps in layers]
 
 
 def search_layers(
@@ -53,18 +56,36 @@ def search_layers(
 
 
 def step_searched(
-    view: View, starts: Sequence[IntArray], run: Run, caps: FloatArray | None = None
+    view: View,
+    starts: Sequence[IntArray],
+    run: Run,
+    *,
+    restarts: int = 0,
+    caps: FloatArray | None = None,
 ) -> IntArray:
-    """Return [L, G, c] with each layer's least `step_load` among the starts and their descents."""
+    """Return [L, G, c] with each layer's least `step_load` among the starts and their descents.
+
+    A restart first descends on randomly perturbed loads, to leave the local optimum.
+    """
     forecasts, candidates = step_forecasts(view), list(starts)
     if view.groups > view.nodes > 1 and view.allowed is None and caps is None:
         speed = view.speed.reshape(view.nodes, -1).sum(axis=1)
         candidates[-1] = regrouped(forecasts, starts[-1], speed, view.groups, None)
-    for start in list(candidates):
+
+    def descended(forecasts: list[Forecast], start: IntArray) -> IntArray:
+        layers = search_layers(view, forecasts, start, caps=caps)
+        descend(layers, should_stop=run.stopping)
+        return np.array([layer.slots for layer in layers])
+
+    candidates += [descended(forecasts, start) for start in candidates if not run.stopping()]
+    rng = run.rng("steps")
+    for _ in range(restarts):
         if not run.stopping():
-            layers = search_layers(view, forecasts, start, caps=caps)
-            descend(layers, should_stop=run.stopping)
-            candidates.append(np.array([layer.slots for layer in layers]))
+            noisy = [
+                Forecast.exact(f.mean * rng.lognormal(0, KICK, len(f.mean))) for f in forecasts
+            ]
+            candidates.append(descended(noisy, candidates[-1]))
+            candidates.append(descended(forecasts, candidates[-1]))
     values = [step_loads(view, view.profile, each, shares_of(view, each)) for each in candidates]
     return np.asarray(np.array(candidates)[np.argmin(values, axis=0), np.arange(view.layers)])
 
@@ -78,4 +99,4 @@ def steadied(view: View, best: IntArray, greedy: IntArray, run: Run) -> IntArray
     caps = np.clip(theirs, least, least * (1 + SLACK))
     # Greedy replication splits the busiest experts, which also vary most.
     start = np.where((split_peaks(view, weights, greedy) <= caps)[:, None, None], greedy, best)
-    return step_searched(view, [best, start], run, caps)
+    return step_searched(view, [best, start], run, caps=caps)
