@@ -61,7 +61,9 @@ def _few_slots(instance: ExpertPlacement) -> str | None:
     together = view.layers if view.counts_moves or instance.split == "uneven" else 1
     is_small = view.width <= 16 and together * view.width <= 48
     if view.sums_steps:  # Counting seldom closes the gap, so every layer needs the solver.
-        is_small = view.gpus <= 4 and view.width <= 8 and view.layers * view.profile.step_count <= 8
+        is_small = (
+            view.gpus <= 4 and view.width <= 10 and view.layers * view.profile.step_count <= 12
+        )
     return "a layer has few enough slots for an exact search" if is_small else None
 
 
@@ -126,22 +128,23 @@ METHODS = (
         is_quick=_is_small,
         opening=_OPENING,
         refuses=_takes(LOADS),
-        fits=lambda instance: "the objective is load balance and there are many slots",
+        fits=lambda instance: "the objective is load balance, and an exact search would take long",
         wins_on="deepseek_like",
         options={
             "effort": _EFFORT,
-            "steady": "Whether to separate experts with correlated load, raising the peak by "
-            "up to 0.5 "
-            "%; on by default if tokens are held out.",
+            "steady": "For `load`: whether to lower `step_load` as well, raising `load` by up to "
+            "0.5 %; on by default if tokens are held out.",
         },
     ),
     Method(
         name="quick",
         proves="bounded",
-        summary="EPLB's greedy steps and a few rounds of swaps, on all layers at once.",
+        summary="EPLB's greedy steps and a few rounds of local search.",
         entry=f"{_HERE}.load.balance:quick",
         opening=_OPENING,
-        is_quick=lambda instance: _is_small(instance) or not instance.view.counts_moves,
+        is_quick=lambda instance: (
+            _is_small(instance) or not (instance.view.counts_moves or instance.view.sums_steps)
+        ),
         refuses=_takes(LOADS),
     ),
     Method(

@@ -6,7 +6,7 @@ import numpy as np
 
 from planner.solvers.rebalancing import FloatArray, IntArray
 
-RANK = 32
+RANK = 16
 """Most factors of the covariance."""
 OWN_VARIANCE = 0.1
 """Variance added to each expert, relative to its recorded one: few steps overstate correlation."""

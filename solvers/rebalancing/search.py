@@ -6,8 +6,6 @@ from collections.abc import Callable, Sequence
 from planner.solvers.rebalancing import IntArray
 from planner.solvers.rebalancing.layer import Change, Layer
 
-ROUNDS_PER_GPU = 2
-"""Limit on the rounds of a layer; nearly all end earlier, in a local optimum."""
 BATCH = 0.5
 """Under a limit on moves, a round makes the changes with this share of the best gain per move."""
 
@@ -17,10 +15,14 @@ def descend(
     max_moves: int | None = None,
     price: float = 0.0,
     should_stop: Callable[[], object] = lambda: None,
+    rounds_per_gpu: float = 2.0,
 ) -> list[list[IntArray]]:
-    """Improve the layers with `max_moves` further moves; return each one's placements in turn."""
+    """Improve the layers with `max_moves` further moves; return each one's placements in turn.
+
+    With the default `rounds_per_gpu` nearly all layers end in a local optimum.
+    """
     paths = [[layer.slots] for layer in layers]
-    rounds = [ROUNDS_PER_GPU * max(len(layer.slots), 16) for layer in layers]
+    rounds = [rounds_per_gpu * max(len(layer.slots), 32) for layer in layers]
     moves_left = float("inf") if max_moves is None else max_moves
     queue: list[tuple[float, int, list[Change]]] = []
 

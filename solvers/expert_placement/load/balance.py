@@ -30,6 +30,8 @@ from planner.solvers.expert_placement.pins import dealt_within_pins, layer_withi
 from planner.solvers.rebalancing.policy import in_old_slots
 
 TURNS = 120
+QUICK_ROUNDS = 0.35
+"""Of the step search in `quick`, per GPU; five times as many gain about 0.4 %."""
 RULE_GAP = 1e-4
 """Gap at which a large layer rests under a replica rule (slower turns), unless `effort` > 1."""
 DEALS = 8
@@ -38,10 +40,10 @@ DEALS = 8
 
 @method
 def quick(view: View, run: Run) -> Answer:
-    """Return EPLB's placement after a few swaps, or with several steps after one descent."""
+    """Return EPLB's placement after a few swaps, or with several steps after a short descent."""
     placed = quick_placement(view, run)
     if view.sums_steps and not view.counts_moves:
-        placed = step_searched(view, [placed], run)
+        placed = step_searched(view, [placed], run, rounds_per_gpu=QUICK_ROUNDS)
     return finished(view, placed, counted_proof(view), run)
 
 

@@ -61,6 +61,7 @@ def step_searched(
     run: Run,
     *,
     restarts: int = 0,
+    rounds_per_gpu: float = 2.0,
     caps: FloatArray | None = None,
 ) -> IntArray:
     """Return [L, G, c] with each layer's least `step_load` among the starts and their descents.
@@ -74,7 +75,7 @@ def step_searched(
 
     def descended(forecasts: list[Forecast], start: IntArray) -> IntArray:
         layers = search_layers(view, forecasts, start, caps=caps)
-        descend(layers, should_stop=run.stopping)
+        descend(layers, should_stop=run.stopping, rounds_per_gpu=rounds_per_gpu)
         return np.array([layer.slots for layer in layers])
 
     candidates += [descended(forecasts, start) for start in candidates if not run.stopping()]
