@@ -11,6 +11,7 @@ from planner.models.base.readable import counted, readable
 from planner.models.expert_placement import costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.instance import ExpertPlacement
+from planner.models.expert_placement.metrics import step_balance
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.routing import pair_counts
 from planner.models.expert_placement.view import View
@@ -85,7 +86,13 @@ def _per_step(parts: Headline, view: View, plan: Placement, outcome: Outcome) ->
     if earlier.evaluation is None:
         return replace(parts, remark=f"It has {figure}, {gains}. {_UNTESTED}")
     subject = "a trial plan" if view.trial else "it"
-    return replace(parts, remark=f"On held-out steps {subject} has {figure}, {gains}.")
+    remark = f"On {counted(routing.step_count, 'held-out step')} {subject} has {figure}, {gains}."
+    if view.trial and routing.step_count == 1:
+        # The trial lacks what may be a whole kind of traffic, and the plan does not.
+        _, theirs, shares = _engine_eplb(view)
+        versus = _versus(outcome.metrics["step_balance"], step_balance(view, theirs, shares))
+        remark += f" One step is a noisy test; on all steps the plan is {versus} EPLB."
+    return replace(parts, remark=remark)
 
 
 def _engine_eplb(view: View) -> tuple[str, IntArray, FloatArray | None]:

@@ -61,8 +61,8 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial=[[0, 1, 2, 3]])
     assert result.headline == (
         "Place 4 experts per layer on 2 GPUs: peak GPU load 240 tokens summed over 2 steps "
-        "(max/mean 1.20). On held-out steps a trial plan has max/mean 1.80 per step, 38 % higher "
-        "than EPLB (1.30)."
+        "(max/mean 1.20). On 1 held-out step a trial plan has max/mean 1.80 per step, 38 % higher "
+        "than EPLB (1.30). One step is a noisy test; on all steps the plan is 33 % lower than EPLB."
     )
     assert result.metrics["evaluation_objective"] == 180
     assert result.metrics["evaluation_step_peak_to_average"] == pytest.approx(1.8)

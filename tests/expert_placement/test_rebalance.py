@@ -1,0 +1,224 @@
+"""`planner.rebalance` and its search, scored by plain loops that share no code with them."""
+
+import subprocess
+import sys
+from collections import Counter
+
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.solvers.expert_placement.load.greedy import eplb
+from planner.solvers.rebalancing.chernoff import Bound
+from planner.solvers.rebalancing.forecast import Forecast
+from planner.solvers.rebalancing.layer import even_shares
+
+
+def balance(steps, rows, gpus):
+    peak = 0.0
+    for layer, row in enumerate(rows.tolist()):
+        replicas = Counter(row)
+        slots = np.array([steps[:, layer, expert] / replicas[expert] for expert in row])
+        peak += slots.reshape(gpus, -1, len(steps)).sum(axis=1).max(axis=0).sum()
+    return peak * gpus / steps.sum()
+
+
+def received(old, new, gpus):
+    """The experts that each GPU of each layer has to fetch."""
+    before, after = (rows.reshape(len(rows) * gpus, -1).tolist() for rows in (old, new))
+    return [len(set(now) - set(then)) for then, now in zip(before, after, strict=True)]
+
+
+def mixtures(count, layers=2, experts=64, seed=0):
+    """Steps that mix four kinds of request in changing proportions."""
+    rng = np.random.default_rng(seed)
+    kinds = rng.dirichlet([3] * experts, (4, layers))
+    return rng.poisson(50_000 * np.tensordot(rng.dirichlet([0.5] * 4, count), kinds, 1))
+
+
+def initial(layers, slots, experts):
+    return np.tile(np.arange(slots) % experts, (layers, 1))
+
+
+def test_experts_that_are_busy_together_are_parted():
+    steps = np.array([[[100, 80, 10, 10]], [[10, 10, 120, 60]]])
+    rows = pl.rebalance(steps, [[0, 1, 2, 3]], 2)
+    assert balance(steps, rows, 2) == (110 + 130) / 200
+
+
+@pytest.mark.parametrize("max_moves", [None, 40])
+def test_it_beats_eplb_on_steps_that_it_has_not_seen(max_moves):
+    past, future = np.split(mixtures(60), 2)
+    theirs = eplb(past.sum(axis=0), 8, 9).reshape(2, -1)
+    ours = pl.rebalance(past, theirs, 8, max_moves=max_moves)
+    assert balance(future, ours, 8) - 1 < 0.6 * (balance(future, theirs, 8) - 1)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_random_maps_keep_every_rule(seed):
+    rng = np.random.default_rng(seed)
+    gpus, nodes, groups = [(4, 1, 1), (4, 2, 2), (4, 2, 4), (8, 4, 8), (6, 3, 4)][seed % 5]
+    experts, slots = 16, -(-16 // gpus) + int(rng.integers(3))
+    steps = rng.poisson(rng.lognormal(2, 1.5, (int(rng.integers(1, 30)), 3, experts)))
+    spare = rng.integers(experts, size=(3, gpus * slots - experts))
+    old = rng.permuted(np.hstack([initial(3, experts, experts), spare]), axis=1)
+    most, per_gpu = rng.choice([None, 0, 5, 30]), rng.choice([None, None, 1, 2])
+    new = pl.rebalance(steps, old, gpus, nodes, groups, most, per_gpu)
+
+    assert [set(row) for row in new.tolist()] == [set(range(experts))] * 3
+    moves = received(old, new, gpus)
+    assert most is None or sum(moves) <= most
+    assert per_gpu is None or max(moves) <= per_gpu
+    for then, now in zip(old.reshape(-1, slots), new.reshape(-1, slots), strict=True):
+        assert all(expert in now[then == expert] for expert in set(then) & set(now))
+    if nodes == 1 or groups % nodes:
+        assert balance(steps, new, gpus) <= balance(steps, old, gpus)
+    elif most is None and per_gpu is None:
+        on_node = new.reshape(3 * nodes, -1) // (experts // groups)
+        assert {len(set(row)) for row in on_node.tolist()} == {groups // nodes}
+
+
+def test_hot_groups_are_moved_to_different_nodes():
+    loads = np.array([[9, 9, 9, 9, 1, 1, 1, 1]])
+    rows = pl.rebalance(loads, [range(8)], gpus=4, nodes=2, groups=4)
+    assert balance(loads[None], rows, 4) == 1
+    assert [len(set(node)) for node in (rows.reshape(2, 4) // 2).tolist()] == [2, 2]
+
+
+def test_repeated_calls_gather_groups_despite_a_limit():
+    rows, steps = initial(2, 72, 64), mixtures(8)
+    for _ in range(3):
+        rows = pl.rebalance(steps, rows, 8, 4, 8, max_moves=40)
+    assert {len(set(node)) for node in (rows.reshape(8, -1) // 8).tolist()} == {2}
+
+
+def test_the_map_is_kept_without_tokens_or_for_a_small_gain():
+    old = [[0, 1, 2, 3]]
+    assert pl.rebalance(np.zeros((3, 1, 4)), old, 2).tolist() == old
+    assert pl.rebalance(np.zeros((0, 1, 4)), old, 2).tolist() == old
+    assert pl.rebalance([[1009, 1009, 991, 991]], old, 2).tolist() == old  # 0.9 %
+    assert pl.rebalance([[1020, 1020, 980, 980]], old, 2).tolist() != old  # 2 %
+
+
+def test_a_second_call_changes_nothing_and_idle_layers_stay():
+    steps = mixtures(10, layers=3)
+    steps[:, 1] = 0
+    first = pl.rebalance(steps, initial(3, 72, 64), 8)
+    assert (first[1] == initial(1, 72, 64)).all()
+    assert (pl.rebalance(steps, first, 8) == first).all()
+
+
+def test_narrow_integers_do_not_overflow():
+    steps = np.minimum(mixtures(20) // 10, 255)
+    maps = [pl.rebalance(steps.astype(kind), initial(2, 72, 64), 8) for kind in (np.uint8, float)]
+    assert (maps[0] == maps[1]).all()
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"loads": [1, 2, 3, 4]}, "steps, layers, experts"),
+        ({"loads": [[1, 2, np.nan, 4]]}, "finite"),
+        ({"loads": [[1, 2, -3, 4]]}, "below zero"),
+        ({"current": [[0, 1, 2, -1]]}, "layer 0 of `current`"),
+        ({"current": [[0, 1, 2, 2]]}, "each of the experts 0 to 3"),
+        ({"gpus": 3}, "divide the 4 slots"),
+        ({"max_moves": -1}, "zero or more"),
+    ],
+)
+def test_arguments_that_do_not_fit_are_refused(change, message):
+    with pytest.raises(ValueError, match=message):
+        pl.rebalance(**{"loads": [[1, 2, 3, 4]], "current": [[0, 1, 2, 3]], "gpus": 2} | change)
+
+
+def test_it_imports_only_numpy():
+    code = (
+        "import sys, numpy.random; known = set(sys.modules); from planner import rebalance;"
+        "rebalance([[9, 9, 1, 1]], [[0, 1, 2, 3]], 2);"
+        "print(*{m.split('.')[0] for m in set(sys.modules) - known} - sys.stdlib_module_names)"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert set(done.stdout.split()) <= {"planner", "numpy"}
+
+
+def test_the_forecast_has_the_recorded_covariance_of_many_steps():
+    steps = mixtures(200, layers=1)[:, 0].astype(float)
+    steps *= 50_000 / steps.sum(axis=1, keepdims=True)
+    forecast = Forecast.fitted(steps)
+    recorded = np.cov(200 * steps.T, bias=True)
+    common = forecast.factors[:, :-1]  # The last factor is the drift of the skew.
+    mutual = ~np.eye(64, dtype=bool)
+    assert np.abs(common @ common.T - recorded)[mutual].max() < 0.01 * recorded.max()
+    assert (forecast.variance > recorded.diagonal()).all()
+
+
+def test_scores_of_changes_equal_the_bound_from_a_full_covariance():
+    rng = np.random.default_rng(0)
+    forecast = Forecast(rng.uniform(5, 9, 5), rng.normal(size=(5, 2)), rng.uniform(size=5))
+    covariance = forecast.factors @ forecast.factors.T + np.diag(forecast.own)
+    slots, speed = np.array([[0, 1], [2, 3], [4, 0]]), np.array([1.0, 0.9, 1.2])
+    bound = Bound(forecast, slots, even_shares(slots[None])[0], speed)
+
+    def terms(shares):
+        scaled = bound.beta * shares / speed[:, None]
+        return np.exp(scaled @ forecast.mean + np.diag(scaled @ covariance @ scaled.T) / 2)
+
+    def growth(shares):
+        return pytest.approx((terms(shares) - terms(before)) / terms(before).sum(), rel=0.05)
+
+    before = np.array([[0.5, 1, 0, 0, 0], [0, 0, 1, 1, 0], [0.5, 0, 0, 0, 1]])
+    # GPU 2 replaces its replica of expert 0 by one of expert 2.
+    after = np.array([[1, 1, 0, 0, 0], [0, 0, 0.5, 1, 0], [0, 0, 0.5, 0, 1]])
+    pair = np.array([[0, 2]])
+    assert bound.changed(pair, before.T[pair], after.T[pair])[0] == growth(after)
+    resized = bound.resized(np.array([[1, 1], [0.5, 1], [1, 0.5]]))
+    old, new = (forecast.of_replicas(np.array([expert]), np.array([0.5])) for expert in (0, 2))
+    exchanged = bound.exchanged(np.array([2]), old, new)
+    assert [resized[0, 0], resized[1, 0], exchanged[0, 0]] == growth(after)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        {"split": "nearest"},
+        {"split": "by_rank"},
+        {"limits": {"groups_on_nodes": True}},
+        {"topology": {"speeds": [1] * 6 + [0.7] * 2}},
+        {"pin": {"expert_1*": "node_0", "expert_3": "gpu_7"}},
+    ],
+    ids=str,
+)
+@pytest.mark.parametrize("moves", [None, 40])
+def test_step_load_beats_load_on_later_steps_under_every_rule(make, fields, moves):
+    past, future = np.split(mixtures(40, layers=1), 2)
+
+    def instance(steps, objective, **further):
+        limits = {"redundant_experts": 8} | fields.get("limits", {}) | further.pop("limits", {})
+        topology = {"gpus": 8, "nodes": 2} | fields.get("topology", {})
+        others = {key: fields[key] for key in fields.keys() - {"limits", "topology"}} | further
+        workload = {"loads": steps.tolist(), "held_back": 0}
+        return make(topology, workload, objective, model={"groups": 4}, limits=limits, **others)
+
+    total = pl.solve(instance(past, "load"), "quick").plan
+    migration = {"migration": {"placement": total.experts.tolist()}, "limits": {"moves": moves}}
+    ours = pl.solve(instance(past, "step_load", **migration), "quick")
+    assert not ours.violations
+    later = instance(future, "step_load")
+    assert pl.evaluate(later, ours.plan).value < 0.99 * pl.evaluate(later, total).value
+
+
+def test_the_trial_plan_has_not_seen_the_held_out_steps_but_the_plan_has(make):
+    def solved(steps):
+        return pl.solve(make(8, {"loads": steps.tolist()}, "step_load"), "quick")
+
+    steps = mixtures(10)
+    first = solved(steps)
+    held_out = balance(steps[8:], first.plan.trial.experts, 8)
+    assert first.metrics["evaluation_objective"] == pytest.approx(held_out * steps[8:].sum() / 8)
+    steps[8:] = mixtures(2, seed=1)
+    second = solved(steps)
+    assert (second.plan.trial.experts == first.plan.trial.experts).all()
+    assert (second.plan.experts != first.plan.experts).any()
+    other = make(8, {"loads": mixtures(10, seed=2).tolist()}, "step_load")
+    assert "evaluation_objective" not in pl.evaluate(other, first.plan).metrics
