@@ -19,6 +19,11 @@ For `flow_splitting`, TCP crosses 4 leaves with 16 hosts in Linux network namesp
 This confirms paths and link loads, not RoCE's congestion control. A plan's time is the fastest of
 three runs. ECMP's is the mean of six, with one connection per flow and with as many as NCCL opens
 under `nccl-env`. Source ports are chosen from the answers of `ip route get`; HCCL was not run.
+
+For `expert_placement`, each engine loads the plug-in and rebalances after each of eight recordings
+of DeepSeek's routing from `PLANNER_DATA` (29 layers, 256 + 32 experts, 4 nodes). Values are means
+over the seven rebalances, each scored on the following recording: predicted from the map with even
+splitting, and measured from the engine's dispatch tables. No server ran.
 """
 
 import contextlib
@@ -112,6 +117,18 @@ def packet_times(figures: Figures) -> Iterator[Row]:
         yield Row(value, f"{run['predicted']:.2f}", f"{run['measured']:.2f}", practice)
 
 
+def expert_balance(figures: Figures) -> Iterator[Row]:
+    # The first dispatch rule is the one that the plug-in plans for.
+    for run in (each for each in figures if each["dispatch"] == figures[0]["dispatch"]):
+        groups = "groups on nodes" if run["groups"] > 1 else "no groups"
+        yield Row(
+            f"max/mean load in the next window, DeepSeek on 32 GPUs, {groups}",
+            f"{run['predicted']:.3f}",
+            f"{run['measured']:.3f} with {run['moves']:,.0f} moves",
+            f"{run['eplb']:.3f} with {run['eplb_moves']:,.0f} moves by its EPLB",
+        )
+
+
 def _listed(figures: Figures, plans: tuple[str, ...], key: str, unit: float = 1) -> str:
     by_plan = {each["plan"]: each for each in figures}
     return " / ".join(f"{by_plan[plan][key] / unit:.0f}" for plan in plans)
@@ -136,7 +153,10 @@ CHECKS: dict[str, list[Check]] = {
         Check("FRR and Linux", "", "frr", packet_times),
         Check("Linux, probed source ports", "", "source_ports", packet_times),
     ],
-    "expert_placement": [],
+    "expert_placement": [
+        Check("vLLM", "vllm", "vllm_replay", expert_balance),
+        Check("SGLang", "sglang", "sglang_replay", expert_balance),
+    ],
     "gossip_rates": [],
     "entanglement_scheduling": [],
 }

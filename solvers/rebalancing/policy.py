@@ -76,16 +76,16 @@ def rebalance(
         )
         layers.append(Layer(forecast, rules, start))
     if max_moves is not None:
-        moves_left = max_moves - int(_moves(old, starts).sum())
+        moves_left = max_moves - int(move_counts(old, starts).sum())
     mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
     descend(layers, moves_left, MOVE_PRICE * float(mean_load))
 
     new = np.array([layer.slots for layer in layers])
     # With a tight limit each call gains little, but the gains of many calls add up.
-    is_limited = max_moves is not None and _moves(old, new).sum() >= max_moves - 1
+    is_limited = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
     before, after = (
         np.array(
-            [_peak_sum(steps[:, layer], slots) for layer, slots in zip(busy, each, strict=True)]
+            [peak_sum(steps[:, layer], slots) for layer, slots in zip(busy, each, strict=True)]
         )
         for each in (old, new)
     )
@@ -129,7 +129,7 @@ def _check(
         raise ValueError("a limit on moves must be zero or more, or None")
 
 
-def _moves(old: IntArray, new: IntArray) -> IntArray:
+def move_counts(old: IntArray, new: IntArray) -> IntArray:
     """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
     return np.asarray((new[..., None] != old[..., None, :]).all(axis=3).sum(axis=2))
 
@@ -145,7 +145,7 @@ def _affordable_regrouping(
     """Return `old` [L, G, c] with the layers regrouped that half of the moves pay for."""
     most_groups = None if max_moves is None else max_moves // 2 * groups // old[0].size
     new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
-    moves = _moves(old, new)
+    moves = move_counts(old, new)
     is_taken = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_taken = moves.max(axis=1) <= max_moves_per_gpu
@@ -154,7 +154,7 @@ def _affordable_regrouping(
     return np.where(is_taken[:, None, None], new, old)
 
 
-def _peak_sum(steps: FloatArray, slots: IntArray) -> float:
+def peak_sum(steps: FloatArray, slots: IntArray) -> float:
     """Return the load of the busiest GPU of a layer [G, c], summed over `steps` [T, E]."""
     load = np.einsum("tgc,gc->tg", steps[:, slots], even_shares(slots[None])[0])
     return float(load.max(axis=1).sum())

@@ -8,6 +8,7 @@ import tarfile
 import zipfile
 from pathlib import Path
 
+import numpy as np
 import pytest
 from pages import BLOCK, planner_commands
 
@@ -96,3 +97,26 @@ def test_the_readme_starts_from_the_wheel(wheel: Path, tmp_path: Path) -> None:
         command = [sys.executable, "-m", "planner", *arguments]
         subprocess.run(command, env=environment, cwd=tmp_path, check=True, capture_output=True)
     assert "--tensor-model-parallel-size" in (tmp_path / "launch.sh").read_text(encoding="utf-8")
+
+
+def test_the_plug_ins_need_numpy_alone(wheel: Path, tmp_path: Path) -> None:
+    """After `pip install --no-deps` they are found, are off, and can plan."""
+    zipfile.ZipFile(wheel).extractall(tmp_path)
+    for folder in Path(np.__file__).parents[1].glob("numpy*"):
+        (tmp_path / folder.name).symlink_to(folder)
+    code = """if True:
+        import importlib.metadata, logging, sys
+        for group in ("vllm.general_plugins", "sglang.srt.plugins"):
+            (entry,) = importlib.metadata.entry_points(group=group)
+            entry.load()()
+        assert "numpy" not in sys.modules
+        import numpy as np
+        from planner.plugins.balancer import Balancer
+        loads, current = np.array([[[9, 8, 2, 1]]]), np.array([[0, 1, 2, 3]])
+        placement = Balancer(logging.getLogger()).place(loads, current, 2, 1, 1)
+        assert loads.ravel()[placement].reshape(2, 2).sum(axis=1).tolist() == [10, 10]
+    """
+    command = [sys.executable, "-S", "-c", code]  # Without site-packages.
+    environment = {"PYTHONPATH": str(tmp_path)}
+    done = subprocess.run(command, env=environment, cwd=tmp_path, capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")

@@ -1,0 +1,145 @@
+"""The plug-ins' settings, history and error handling. tests/peers runs them in the engines."""
+
+import logging
+import os
+import pickle
+import subprocess
+import sys
+from unittest import mock
+
+import numpy as np
+import pytest
+
+from planner import plugins
+from planner.plugins import balancer
+from planner.plugins.balancer import Balancer
+
+LOG = logging.getLogger("engine")
+CONTIGUOUS = np.array([[0, 1, 2, 3]])
+TWO_GPUS = 2, 1, 1
+
+
+def window(*loads):
+    return np.array([[loads]])
+
+
+@pytest.fixture
+def searched(monkeypatch):
+    """Replace the search by one that keeps the map and records its arguments."""
+    search = mock.Mock(side_effect=lambda loads, current, *sizes: current)
+    monkeypatch.setattr(balancer, "rebalance", search)
+    return search
+
+
+@pytest.fixture
+def register(monkeypatch):
+    """Return a function that sets variables and gives the settings that reach the engine."""
+
+    def run(**variables):
+        engine = mock.Mock()
+        monkeypatch.setitem(sys.modules, "planner.plugins.vllm", engine)
+        given = {f"PLANNER_{name}": value for name, value in variables.items()}
+        with mock.patch.dict(os.environ, given, clear=True):
+            plugins.register_vllm()
+        return engine.install.call_args and engine.install.call_args.kwargs
+
+    return run
+
+
+@pytest.mark.parametrize("variables", [{}, {"REBALANCE": "0"}, {"REBALANCE": "", "MAX_MOVES": "x"}])
+def test_off_by_default(register, variables, caplog):
+    assert register(**variables) is None
+    assert not caplog.text
+
+
+def test_variables_become_settings(register):
+    settings = register(REBALANCE="1", MAX_MOVES=" 0 ", MAX_MOVES_PER_GPU="2", SPREAD_GROUPS="1")
+    assert Balancer(LOG, **settings) == Balancer(LOG, 0, 2, True)
+
+
+@pytest.mark.parametrize("text", ["-1", "1.5", "ten", "1e3", "²", "10%"])
+def test_a_bad_value_is_logged_and_ignored(register, text, caplog):
+    settings = register(REBALANCE="1", MAX_MOVES=text, MAX_MOVES_PER_GPU="2")
+    assert (settings["max_moves"], settings["max_moves_per_gpu"]) == (None, 2)
+    (message,) = caplog.messages
+    assert f"PLANNER_MAX_MOVES={text!r} is ignored. Use an integer" in message
+
+
+def test_an_engine_without_the_interface_starts(monkeypatch, caplog):
+    monkeypatch.setenv("PLANNER_REBALANCE", "1")
+    monkeypatch.setitem(sys.modules, "planner.plugins.sglang", None)
+    plugins.register_sglang()
+    assert "cannot attach to this version of sglang" in caplog.text
+
+
+def test_the_log_has_balance_and_moves(caplog):
+    caplog.set_level(logging.INFO, LOG.name)
+    state = Balancer(LOG)
+    state.place(window(90, 80, 20, 10), CONTIGUOUS, *TWO_GPUS)
+    # One swap turns 170 + 30 into 100 + 100.
+    assert "1.700 -> 1.000 on 1 window(s), 2 moves" in caplog.text
+
+
+def test_earlier_windows_count():
+    state = Balancer(LOG)
+    placement = state.place(window(90, 90, 10, 10), CONTIGUOUS, *TWO_GPUS)
+    state = pickle.loads(pickle.dumps(state))
+    # For this window alone, {0, 1} and {2, 3} would be as good.
+    placement = state.place(window(90, 10, 90, 10), CONTIGUOUS, *TWO_GPUS)
+    assert sorted(np.sort(placement.reshape(2, 2)).tolist()) == [[0, 3], [1, 2]]
+
+
+def test_each_model_keeps_its_last_16_windows(searched):
+    state = Balancer(LOG)
+    for tokens in range(1, 21):
+        state.place(np.ones((1, 2, 4)), CONTIGUOUS.repeat(2, axis=0), *TWO_GPUS)
+        state.place(window(0, 0, 0, 0), CONTIGUOUS, *TWO_GPUS)
+        state.place(window(tokens, 0, 0, 0), CONTIGUOUS, *TWO_GPUS)
+    assert searched.call_count == 40
+    expected = [(20 - age) * 0.7**age for age in range(16)]
+    assert searched.call_args.args[0][:, 0, 0] == pytest.approx(expected)
+
+
+def test_many_steps_are_sampled_by_their_tokens(searched):
+    # Two kinds of step in turn, in a buffer that is partly empty.
+    steps = np.zeros((1100, 1, 4), dtype=np.int32)
+    steps[0:1024:2, 0, 0], steps[1:1024:2, 0, 1] = 30, 10
+    Balancer(LOG).place(steps, CONTIGUOUS, *TWO_GPUS)
+    sample = searched.call_args.args[0]
+    assert np.count_nonzero(sample, axis=2).tolist() == [[1]] * 32
+    assert sample.sum() == pytest.approx(steps.sum())
+    assert sample[..., 0].sum() / sample.sum() == pytest.approx(0.75, abs=0.1)
+
+
+def test_an_error_keeps_the_map_and_the_window_is_forgotten(caplog):
+    state = Balancer(LOG)
+    overflowed = window(-(2**31), 80, 20, 10)
+    assert state.place(overflowed, CONTIGUOUS, *TWO_GPUS) is CONTIGUOUS
+    assert "rebalancing failed" in caplog.text
+    assert (state.place(window(90, 80, 20, 10), CONTIGUOUS, *TWO_GPUS) != CONTIGUOUS).any()
+
+
+RANK = """
+import logging, numpy as np
+from planner.plugins.balancer import Balancer
+rng = np.random.default_rng(0)
+usual = rng.integers(1, 30, (1, 256)) ** 2
+for groups in (1, 8):
+    state, placement = Balancer(logging.getLogger()), np.arange(288)[None] % 256
+    for steps in (1, 100, 100):
+        loads = usual * rng.integers(1, 4, (steps, 1, 256))
+        placement = state.place(loads, placement, 32, 4, groups)
+        print(placement.tolist())
+"""
+
+
+def test_ranks_with_other_processors_and_threads_return_equal_maps():
+    simd = np.show_config("dicts")["SIMD Extensions"].get("found", [])
+    old_processor = {"OPENBLAS_CORETYPE": "Nehalem", "NPY_DISABLE_CPU_FEATURES": " ".join(simd)}
+    ranks = [{"OPENBLAS_NUM_THREADS": "2"}, {"OPENBLAS_NUM_THREADS": "1"} | old_processor]
+    first, second = (
+        subprocess.check_output([sys.executable, "-c", RANK], env=os.environ | variables)
+        for variables in ranks
+    )
+    assert first == second
+    assert len(set(first.splitlines())) > 2
