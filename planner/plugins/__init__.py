@@ -19,7 +19,7 @@ def _register(engine: str) -> None:
         if _read("rebalance", log):
             plugin = importlib.import_module(f"planner.plugins.{engine}")
             settings = ("max_moves", "max_moves_per_gpu", "spread_groups")
-            plugin.install(log, **{setting: _read(setting, log) for setting in settings})
+            plugin.install(log=log, **{setting: _read(setting, log) for setting in settings})
     except Exception:
         log.exception(f"topoplan: cannot attach to this version of {engine}, which keeps its EPLB")
 

@@ -1,7 +1,6 @@
 """The balancer as a hook around SGLang's `rebalance_experts`."""
 
 from functools import partial
-from logging import Logger
 from typing import Any
 
 import torch
@@ -34,7 +33,7 @@ def _tables(placement: Any) -> tuple[Any, Any, Any]:
     return placement, slots, counts
 
 
-def install(log: Logger, **settings: Any) -> None:
+def install(**settings: Any) -> None:
     """Register the hook."""
     target = "sglang.srt.eplb.eplb_algorithms.rebalance_experts"
-    HookRegistry.register(target, partial(_hook, Balancer(log, **settings)), HookType.AROUND)
+    HookRegistry.register(target, partial(_hook, Balancer(**settings)), HookType.AROUND)

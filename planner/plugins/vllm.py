@@ -34,6 +34,6 @@ class Policy(DefaultEplbPolicy):  # type: ignore[misc]
         return torch.tensor(self.balancer.place(loads, old.numpy(), *sizes))
 
 
-def install(log: logging.Logger, **settings: Any) -> None:
+def install(**settings: Any) -> None:
     """Replace the policy `default`: vLLM's configuration accepts no other name."""
-    EPLB_POLICIES["default"] = lambda: Policy(Balancer(log, **settings))
+    EPLB_POLICIES["default"] = lambda: Policy(Balancer(**settings))

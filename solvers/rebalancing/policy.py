@@ -13,6 +13,7 @@ LEAST_GAIN = 0.01
 """Share of the summed peak loads below which the current map is kept."""
 MOVE_PRICE = 3e-5
 """Least gain of a move, relative to the mean load of a GPU in a layer."""
+MOST_ROUNDS = 3000  # Of all layers: vLLM fails after 60 s, and a clock would differ between ranks.
 
 
 def rebalance(
@@ -78,7 +79,8 @@ def rebalance(
     if max_moves is not None:
         moves_left = max_moves - int(move_counts(old, starts).sum())
     mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
-    descend(layers, moves_left, MOVE_PRICE * float(mean_load))
+    rounds = iter(range(MOST_ROUNDS))
+    descend(layers, moves_left, MOVE_PRICE * float(mean_load), lambda: next(rounds, None) is None)
 
     new = np.array([layer.slots for layer in layers])
     # With a tight limit each call gains little, but the gains of many calls add up.

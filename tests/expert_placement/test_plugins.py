@@ -54,7 +54,7 @@ def test_off_by_default(register, variables, caplog):
 
 def test_variables_become_settings(register):
     settings = register(REBALANCE="1", MAX_MOVES=" 0 ", MAX_MOVES_PER_GPU="2", SPREAD_GROUPS="1")
-    assert Balancer(LOG, **settings) == Balancer(LOG, 0, 2, True)
+    assert Balancer(**settings) == Balancer(logging.getLogger("vllm.topoplan"), 0, 2, True)
 
 
 @pytest.mark.parametrize("text", ["-1", "1.5", "ten", "1e3", "²", "10%"])
@@ -117,6 +117,12 @@ def test_an_error_keeps_the_map_and_the_window_is_forgotten(caplog):
     assert state.place(overflowed, CONTIGUOUS, *TWO_GPUS) is CONTIGUOUS
     assert "rebalancing failed" in caplog.text
     assert (state.place(window(90, 80, 20, 10), CONTIGUOUS, *TWO_GPUS) != CONTIGUOUS).any()
+
+
+def test_the_search_is_limited_in_rounds(monkeypatch):
+    monkeypatch.setattr("planner.solvers.rebalancing.policy.MOST_ROUNDS", 2)
+    loads, current = window(90, 80, 20, 10).repeat(3, axis=1), CONTIGUOUS.repeat(3, axis=0)
+    assert (Balancer(LOG).place(loads, current, *TWO_GPUS) != current).any(axis=1).sum() == 2
 
 
 RANK = """
