@@ -177,3 +177,12 @@ def test_carried_out_sets_sharded_traffic_beside_plain_fsdp():
         ["30 / 20 / 10", "31 / 21 / 11", ""],
         ["60 / 40 / 20", "90 / 60 / 30", "90 with plain FSDP"],
     ]
+
+
+def test_carried_out_sets_the_plug_in_beside_the_engines_eplb():
+    run = {"predicted": 1.1, "measured": 1.2, "eplb": 1.3, "moves": 1000.4, "eplb_moves": 7000}
+    figures = [run | {"dispatch": rule, "groups": 8} for rule in ("dynamic", "static")]
+    rows = rows_of(carried_out.tabulate({"sglang_replay": figures}).split("###")[0])
+    (row,) = (row for row in rows if row[1] == "SGLang 1.0.1")
+    assert row[2].endswith("groups on nodes")
+    assert row[3:] == ["1.100", "1.200 with 1,000 moves", "1.300 with 7,000 moves by its EPLB"]
