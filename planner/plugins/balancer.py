@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from planner.solvers.rebalancing import FloatArray, IntArray
-from planner.solvers.rebalancing.policy import move_counts, peak_sum, rebalance
+from planner.solvers.rebalancing.policy import move_counts, peak_sums, rebalance
 
 STEPS_PER_WINDOW = 32
 GOLDEN_RATIO = 1.618033988749895  # Unlike equal strides, its multiples avoid periodic patterns.
@@ -40,7 +40,7 @@ class Balancer:
             new = rebalance(steps, old, gpus, nodes, groups, self.max_moves, self.max_moves_per_gpu)
             self.history[loads.shape[1:]] = windows
             maps = np.reshape([old, new], (2, len(old), gpus, -1))
-            before, after = (sum(map(peak_sum, steps.swapaxes(0, 1), each)) for each in maps)
+            before, after = (peak_sums(steps, np.arange(len(old)), each).sum() for each in maps)
             mean, moves = steps.sum() / gpus, move_counts(*maps).sum()
             self.log.info(
                 f"topoplan: max/mean {before / mean:.3f} -> {after / mean:.3f} on {len(windows)} "

@@ -120,7 +120,7 @@ def test_an_error_keeps_the_map_and_the_window_is_forgotten(caplog):
 
 
 def test_the_search_is_limited_in_rounds(monkeypatch):
-    monkeypatch.setattr("planner.solvers.rebalancing.policy.MOST_ROUNDS", 2)
+    monkeypatch.setattr("planner.solvers.rebalancing.policy.ROUNDS", 1)
     loads, current = window(90, 80, 20, 10).repeat(3, axis=1), CONTIGUOUS.repeat(3, axis=0)
     assert (Balancer(LOG).place(loads, current, *TWO_GPUS) != current).any(axis=1).sum() == 2
 
