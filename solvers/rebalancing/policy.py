@@ -17,9 +17,9 @@ MOVE_PRICE = 3e-5
 """Least gain of a move, relative to the mean load of a GPU in a layer."""
 REGROUPING = 0.75
 """Share of `max_moves` that may go to moving groups between nodes."""
-ROUNDS = 5000
+ROUNDS = 3000
 """Of the search in all layers. It bounds the time at any size, where a clock would let ranks
-disagree; DeepSeek-V3 on 32 GPUs needs fewer than half."""
+disagree; DeepSeek-V3 on 32 GPUs needs fewer."""
 
 
 def rebalance(
@@ -84,16 +84,16 @@ def rebalance(
         )
         layers.append(Layer(forecast, rules, start))
     if max_moves is not None:
-        moves_left = max_moves - int(_moves(old, starts).sum())
+        moves_left = max_moves - int(move_counts(old, starts).sum())
     mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
     rounds = itertools.count()
     descend(layers, moves_left, MOVE_PRICE * float(mean_load), lambda: next(rounds) > ROUNDS)
     new = in_old_slots(np.array([layer.slots for layer in layers]), old)
 
-    before, after = (_peak_sums(steps, busy, each) for each in (old, new))
+    before, after = (peak_sums(steps, busy, each) for each in (old, new))
     is_taken = after < before * (1 - 1e-9)
     # With a tight limit each call gains little, but the gains of many calls add up.
-    is_limited = max_moves is not None and _moves(old, new).sum() >= max_moves - 1
+    is_limited = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
     is_taken &= is_limited or (before - after)[is_taken].sum() >= LEAST_GAIN * before.sum()
     # Bringing spread groups together saves traffic, so it may cost balance.
     for at, (slots, start) in enumerate(zip(old, starts, strict=True)):
@@ -137,7 +137,7 @@ def _check(
         raise ValueError("a limit on moves must be zero or more, or None")
 
 
-def _moves(old: IntArray, new: IntArray) -> IntArray:
+def move_counts(old: IntArray, new: IntArray) -> IntArray:
     """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
     return np.asarray((new[..., None] != old[..., None, :]).all(axis=3).sum(axis=2))
 
@@ -154,7 +154,7 @@ def _affordable_regrouping(
     budget = None if max_moves is None else int(REGROUPING * max_moves)
     most_groups = None if budget is None else budget * groups // old[0].size
     new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
-    moves = _moves(old, new)
+    moves = move_counts(old, new)
     is_taken = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_taken = moves.max(axis=1) <= max_moves_per_gpu
@@ -163,7 +163,7 @@ def _affordable_regrouping(
     return np.where(is_taken[:, None, None], new, old)
 
 
-def _peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArray:
+def peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArray:
     """Return [n]: the load of the busiest GPU in some layers [n, G, c], summed over the steps."""
     sums = []
     for layer, slots, shares in zip(layers, placed, even_shares(placed), strict=True):
