@@ -15,7 +15,11 @@ from benchmarks.driver import REPEATS, ROOT, report
 from planner.solvers.warm import cores
 
 RESULTS = "benchmarks/results.md"
-MARKS = {"external_tools": "<!-- benchmarks -->", "carried_out": "<!-- carried_out -->"}
+MARKS = {
+    "external_tools": "<!-- benchmarks -->",
+    "carried_out": "<!-- carried_out -->",
+    "expert_replay": "<!-- expert_replay -->",
+}
 """The subjects whose first table the README shows, with what stands before and after it."""
 FITTED = "training_accuracy"
 """The subject whose constants `--refit` writes."""

@@ -1,14 +1,12 @@
 """The instances and settings with which `external_tools` runs each tool and topoplan."""
 
-import runpy
 import statistics
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from importlib.metadata import distribution, version
+from importlib.metadata import version
 from typing import Any
 
-import numpy as np
 import yaml
 
 import planner as pl
@@ -55,80 +53,8 @@ class Comparison:
     """The largest instance comes last."""
 
 
-def expert_balance(limit: float) -> Comparison:
-    """Compare with SGLang's load balancer; `limit`, here and below, is in seconds."""
-    # This file needs only torch, while importing its package needs the whole engine.
-    source = distribution("sglang").locate_file("sglang/srt/eplb/eplb_algorithms/deepseek.py")
-    rebalance = runpy.run_path(str(source))["rebalance_experts"]
-    with np.load(DATA / "expert_placement/real_routing_counts.npz") as counts:
-        loads = counts["olmoe_github_load_topk_L0_L7_L15"]
-    pairs = [
-        Pair(
-            f"OLMoE expert loads, {gpus} GPUs",
-            partial(_our_balance, loads, gpus, nodes, limit),
-            partial(_eplb_balance, rebalance, loads, gpus, nodes),
-        )
-        for gpus, nodes in [(16, 2), (32, 4)]
-    ]
-    settings = (
-        "Top-8 routing counts of OLMoE-1B-7B on GitHub text (layers 0, 7 and 15, from "
-        "github.com/allenai/OLMoE), 8 GPUs per node, one redundant slot per GPU. Each map is "
-        "scored as SGLang dispatches it with `dynamic` dispatch and an all-to-all backend: its "
-        "own evenly over the replicas, ours with `split: nearest`. Values are means over the "
-        "layers, computed on the loads planned for; no held-out traffic and no GPU is involved. "
-        "EPLB is a single greedy pass, meant to run while the engine serves."
-    )
-    return Comparison(f"SGLang {version('sglang')} EPLB", "peak / mean GPU load", settings, pairs)
-
-
-def _our_balance(loads: np.ndarray, gpus: int, nodes: int, limit: float) -> Figure:
-    data = {
-        "problem": "expert_placement",
-        "schema_version": 1,
-        "name": "OLMoE",
-        "split": "nearest",
-        "topology": {"gpus": gpus, "nodes": nodes},
-        "workload": {"loads": loads.tolist()},
-        "limits": {"redundant_experts": gpus},
-    }
-    result: Any = pl.solve(data, time_limit=limit)
-    # The bound is on the objective, which is in tokens, not on this ratio.
-    note = f"sum of the peak loads, {Figure.of(result).proof}"
-    return Figure(result.metrics["peak_to_average"], note=note)
-
-
-def _eplb_balance(rebalance: Any, loads: np.ndarray, gpus: int, nodes: int) -> Figure:
-    """Run the algorithm that SGLang chooses for a model without expert groups."""
-    import torch
-
-    # On tensors this small, more threads only wait for each other and inflate its time.
-    torch.set_num_threads(1)
-    placement, _, _ = rebalance(
-        weight=torch.from_numpy(loads),
-        num_replicas=loads.shape[1] + gpus,
-        num_groups=None,
-        num_nodes=nodes,
-        num_gpus=gpus,
-        enable_hierarchical=False,
-    )
-    return Figure(even_balance(loads, placement.numpy(), gpus))
-
-
-def even_balance(loads: np.ndarray, placement: np.ndarray, gpus: int) -> float:
-    """Return peak / mean GPU load, averaged over the layers, if replicas share tokens evenly.
-
-    `loads` holds tokens (layers x experts), `placement` the expert of each slot (layers x slots).
-    """
-    ratios = []
-    for tokens, experts in zip(loads, placement, strict=True):
-        per_replica = tokens / np.bincount(experts)
-        per_gpu = per_replica[experts].reshape(gpus, -1).sum(axis=1)
-        ratios.append(per_gpu.max() / per_gpu.mean())
-    return statistics.fmean(ratios)
-
-
 def training_time(limit: float) -> Comparison:
-    """Compare predictions with Calculon's; nothing is searched, so the limit does not apply."""
+    """Compare predictions with Calculon's; `limit`, in seconds, applies only to searches."""
     from calculon import __version__
 
     system = calculon_file("systems/a100_80g")
@@ -290,7 +216,6 @@ def _solve(data: dict[str, Any], limit: float) -> Figure:
 
 
 COMPARISONS = (
-    expert_balance,
     training_time,
     profiled_training_time,
     traffic_engineering,

@@ -1,21 +1,18 @@
 """Expert placement: peak GPU load, or token hops, summed over the layers, on synthetic routing.
 
-Values are measured on the tokens planned for, with replicas sharing tokens evenly. A lead over EPLB
-that is smaller than the sampling noise does not carry over: on held-out independent top-1 tokens
-the two tie. Between nodes a token costs 9 times as much as within one. The cases on text use
+Values are measured on the tokens planned for, with replicas sharing tokens evenly. They show how
+well one total is packed, and a lead here does not carry over to other traffic: for that, see
+`expert_replay`. Between nodes a token costs 9 times as much as within one. The cases on text use
 OLMoE's published transitions between layers 0, 7 and 15, if `PLANNER_DATA` has them.
 
-Only the NumPy code of vLLM's EPLB is run, from an installed `vllm` or the wheel that `VLLM_WHEEL`
-names. `eplb` is our reimplementation; like the original it may put two replicas on one GPU, which
-these instances forbid. The repair step after METIS is ours.
+vLLM's EPLB is the default policy of the installed `vllm`. `eplb` is our reimplementation; like the
+original it may put two replicas on one GPU, which these instances forbid. The repair step after
+METIS is ours.
 """
 
-import ast
+import contextlib
 import functools
-import importlib.util
-import os
 import tempfile
-import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -24,6 +21,7 @@ import numpy as np
 from scipy import sparse
 
 import planner as pl
+from benchmarks._balancers import EPLB, Layout, engine_module, eplb, initial_placement
 from benchmarks.driver import DATA, Case, Figure
 from planner.models.expert_placement.costs import total_cost
 from planner.models.expert_placement.plan import into_slots
@@ -52,10 +50,11 @@ BEST_KNOWN = {
     "github": {4: 106281, 8: 169785, 16: 237287, 32: 291407},
 }
 """The least affinity costs that our earlier searches found on OLMoE's counts, by text and GPUs."""
-POLICY = "vllm/distributed/eplb/policy/default.py"
 
 
 def cases(*, quick: bool) -> Iterator[Case]:
+    with contextlib.suppress(ModuleNotFoundError):
+        engine_module(EPLB)
     for name, (layers, experts, gpus, shape) in MODELS.items():
         if quick and name not in {"Mixtral", "DeepSeek"}:
             continue
@@ -160,28 +159,11 @@ def _quick(instance: Any) -> Figure:
     return Figure(balance.quick(instance, Run()).objective)
 
 
-@functools.cache
-def _policy() -> Any:
-    """Return vLLM's class without its base and its methods on tensors, which need the engine."""
-    if wheel := os.environ.get("VLLM_WHEEL"):
-        text = zipfile.Path(wheel, POLICY).read_text(encoding="utf-8")
-    elif (found := importlib.util.find_spec("vllm")) and found.origin:
-        text = (Path(found.origin).parents[1] / POLICY).read_text(encoding="utf-8")
-    else:
-        raise ModuleNotFoundError(name="vllm")
-    (policy,) = (node for node in ast.parse(text).body if isinstance(node, ast.ClassDef))
-    policy.bases = []
-    policy.body = [node for node in policy.body if "torch." not in ast.unparse(node)]
-    names: dict[str, Any] = {"np": np}
-    exec(ast.unparse(policy), names)
-    return names[policy.name]
-
-
 def _vllm(instance: Any) -> Figure:
     view = instance.view
-    rows = _policy().rebalance_experts_hierarchical(
-        view.profile.loads.astype(np.float32), view.width, view.groups or 1, view.nodes, view.gpus
-    )
+    loads = view.profile.loads[None]
+    layout = Layout(view.gpus, view.nodes, view.groups or 1)
+    rows = eplb(loads, initial_placement(loads, layout), layout)
     return Figure(total_cost(view, rows.reshape(view.layers, view.gpus, -1)))
 
 

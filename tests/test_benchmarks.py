@@ -3,9 +3,11 @@
 import numpy as np
 import pytest
 
-from benchmarks import carried_out
+from benchmarks import carried_out, expert_replay
 from benchmarks.__main__ import MARKS, RESULTS, main, record
-from benchmarks._comparisons import Comparison, Pair, even_balance
+from benchmarks._balancers import Layout
+from benchmarks._comparisons import Comparison, Pair
+from benchmarks._replay_cases import Replay
 from benchmarks.anytime import Measured, summary
 from benchmarks.driver import ROOT, Case, Figure, Timing, compare, report
 from benchmarks.external_tools import tabulate
@@ -73,9 +75,50 @@ def test_the_headline_is_the_median_on_the_largest_instance_even_if_it_is_a_loss
     assert len(rows_of(details)) == 4
 
 
-def test_replicas_of_an_external_map_share_tokens_evenly():
-    # The GPUs take 30 + 30 and 30 + 10 tokens, 50 on average.
-    assert even_balance(np.array([[60, 30, 10]]), np.array([[0, 1, 0, 2]]), 2) == 1.2
+def test_a_replay_scores_unseen_steps_and_carries_the_placement_forward():
+    seen = [np.array([[[1, 2, 3]]]), np.array([[[4, 5, 6]]])]
+    scored = [np.array([[[60, 30, 10]], [[20, 0, 80]]]), np.array([[[60, 30, 10]]])]
+    placements = iter([[[0, 1, 0, 2]], [[2, 2, 1, 0]]])
+    calls = []
+
+    def policy(loads, current, layout):
+        calls.append((loads[:, 0].tolist(), current.tolist()))
+        return np.array(next(placements))
+
+    case = Replay("by hand", Layout(gpus=2), seen, scored, np.array([[1, 0, 2, 0]]))
+    score = expert_replay.replay(case, expert_replay.with_history(policy))
+    assert calls == [([[1, 2, 3]], [[1, 0, 2, 0]]), ([[1, 2, 3], [4, 5, 6]], [[0, 1, 0, 2]])]
+    # The busiest GPU takes 30 + 30, 10 + 80 and 30 + 60 tokens; the mean is always 50.
+    assert score.balance == 240 / 150
+    # The first round only reorders slots. In the second, each GPU receives one expert.
+    assert (score.moves, score.busiest_gpu_moves) == (2, 1)
+
+
+def test_a_replay_stops_at_a_lost_expert_and_at_an_error_of_the_plug_in():
+    windows = [np.array([[[1, 2, 3, 4]]])]
+    case = Replay("lost", Layout(gpus=2), windows, windows, np.array([[0, 1, 2, 2]]))
+    with pytest.raises(ValueError, match="expert 3 has no replica"):
+        expert_replay.replay(case, lambda loads, current, layout: current)
+    with pytest.raises(ValueError, match="current"):
+        expert_replay.plug_in(None)(windows[0], case.start, case.layout)
+
+
+def test_the_replay_quotes_the_better_variant_of_a_peer_even_if_that_is_a_loss():
+    def score(peak, moves, seconds):
+        return expert_replay.Score(peak, 100, moves, layers=4, seconds=seconds)
+
+    scores = {
+        "topoplan": score(121, 500, 2),
+        "topoplan, move limit": score(132, 100, 3),
+        "EPLB": score(150, 2000, 0.02),
+        "EPLB, with history": score(110, 1000, 0.01),
+    }
+    summary, details = expert_replay.tabulate({"drift": scores}).split("\n\n")
+    assert rows_of(summary)[0][3:] == ["1.100; 1,000 moves; 0.01 s", "not run"]
+    assert [row[-3:] for row in rows_of(details)[:2]] == [
+        ["500", "1.100, 0.5, 200", ""],
+        ["750", "1.200, 0.1, 300", ""],
+    ]
 
 
 @pytest.mark.parametrize(("subject", "mark"), MARKS.items())

@@ -1,0 +1,72 @@
+"""Adapters for the expert load balancers of the installed vLLM and vLLM-Ascend.
+
+Loads are (steps x layers x experts); a placement holds the expert of each slot (layers x slots).
+"""
+
+import functools
+import importlib
+import os
+from typing import Any, NamedTuple
+
+import numpy as np
+
+EPLB = "vllm.distributed.eplb.policy"
+STAIR = "vllm_ascend.distributed.eplb.policy.stair"
+
+
+class Layout(NamedTuple):
+    gpus: int
+    nodes: int = 1
+    groups: int = 1
+
+
+@functools.cache
+def engine_module(name: str) -> Any:
+    """Import a module of an engine. This takes seconds, so do it before timing anything."""
+    # vLLM would otherwise load vLLM-Ascend's platform plug-in, which needs an NPU.
+    os.environ["VLLM_PLUGINS"] = ""
+    module = importlib.import_module(name)
+    # On tensors this small, more threads only wait for each other and inflate the CPU time.
+    importlib.import_module("torch").set_num_threads(1)
+    return module
+
+
+def initial_placement(loads: np.ndarray, layout: Layout) -> np.ndarray:
+    """Return the placement that vLLM starts with, for one redundant slot per GPU."""
+    _, layers, experts = loads.shape
+    return np.tile(np.arange(experts + layout.gpus) % experts, (layers, 1))
+
+
+def eplb(loads: np.ndarray, current: np.ndarray, layout: Layout) -> np.ndarray:
+    """Run vLLM's default policy, with its slot-preserving step, on the sum of the steps."""
+    policies = engine_module(EPLB)
+    import torch
+
+    stats = policies.EplbStats(
+        global_expert_load_window=torch.from_numpy(loads.sum(axis=0)),
+        num_replicas=current.shape[1],
+        num_groups=layout.groups,
+        num_nodes=layout.nodes,
+        num_gpus=layout.gpus,
+    )
+    return policies.DefaultEplbPolicy().rebalance_experts(stats, torch.from_numpy(current)).numpy()
+
+
+class Stair:
+    """STAIR with its defaults. As in its engine, hysteresis refers to each layer's last plan."""
+
+    def __init__(self, layers: int) -> None:
+        self.committed_ratios = np.full(layers, np.nan)
+
+    def __call__(self, loads: np.ndarray, current: np.ndarray, layout: Layout) -> np.ndarray:
+        stair = engine_module(STAIR)
+        plan = stair.StairEplbPolicy.plan_rebalance(
+            logical_load_values=loads,
+            current_rank_expert_ids=current.reshape(len(current), layout.gpus, -1),
+            last_committed_mean_ratios=self.committed_ratios,
+            rank_node_ids=np.arange(layout.gpus) // (layout.gpus // layout.nodes),
+            config=stair.StairConfig(),
+        )
+        replanned = np.isfinite(plan.predicted_mean_ratios)
+        self.committed_ratios[replanned] = plan.predicted_mean_ratios[replanned]
+        return plan.rank_expert_ids.reshape(current.shape)
