@@ -32,9 +32,11 @@ def engine_module(name: str) -> Any:
 
 
 def initial_placement(loads: np.ndarray, layout: Layout) -> np.ndarray:
-    """Return the placement that vLLM starts with, for one redundant slot per GPU."""
+    """Return vLLM's first placement, with one redundant slot per GPU; per node if groups matter."""
     _, layers, experts = loads.shape
-    return np.tile(np.arange(experts + layout.gpus) % experts, (layers, 1))
+    parts = layout.nodes if layout.groups % layout.nodes == 0 else 1
+    slots = np.arange((experts + layout.gpus) // parts) % (experts // parts)
+    return np.tile(np.arange(experts).reshape(parts, -1)[:, slots].ravel(), (layers, 1))
 
 
 def eplb(loads: np.ndarray, current: np.ndarray, layout: Layout) -> np.ndarray:

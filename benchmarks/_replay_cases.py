@@ -13,6 +13,8 @@ FOLDER = DATA / "expert_windows"
 DEEPSEEK = Layout(gpus=32, nodes=4)
 UNTUNED_LAYERS = [2, 11, 18, 27]
 """Rows of the DeepSeek recordings. Our search was tuned on rows 0, 5, 10, ..."""
+PLANNED, UNSEEN = [0, 3, 6, 7], [1, 2, 4, 5]
+"""The recordings of `planned.npz` and of `unseen.npz`."""
 STEADY_WINDOWS = 5
 GRANITE_WINDOWS = 9
 BATCHES_PER_WINDOW = 16
@@ -66,7 +68,7 @@ def large_case(layers: int, width: int) -> Replay:
     loads = recordings[:, rows].reshape(len(recordings), layers, -1)
     layout = Layout(DEEPSEEK.gpus * width, DEEPSEEK.nodes * width)
     name = f"{layers} x {loads.shape[2]}, {layout.gpus} GPUs"
-    return Replay(name, layout, [loads[::2]], [loads[1::2]], with_stair=False)
+    return Replay(name, layout, [loads[PLANNED]], [loads[UNSEEN]], with_stair=False)
 
 
 def _deepseek() -> np.ndarray:

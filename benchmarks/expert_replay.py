@@ -63,11 +63,17 @@ class Score:
     def balance(self) -> float:
         return self.peak_load / self.mean_load
 
-    def add(self, loads: np.ndarray, before: np.ndarray, after: np.ndarray, gpus: int) -> None:
+    def add(self, loads: np.ndarray, before: np.ndarray, after: np.ndarray, layout: Layout) -> None:
         """Add one layer's moves, and its loads (steps x experts) under the new placement."""
-        replicas = np.bincount(after, minlength=loads.shape[1])
+        gpus, nodes, groups = layout
+        experts = loads.shape[1]
+        replicas = np.bincount(after, minlength=experts)
         if not replicas.all():
             raise ValueError(f"expert {replicas.argmin()} has no replica")
+        # Spreading a group would balance better, at a cost in traffic that is not scored here.
+        groups_by_node = after.reshape(nodes, -1) // (experts // groups)
+        if groups % nodes == 0 and sum(len(set(held)) for held in groups_by_node) > groups:
+            raise ValueError("a group of experts is on several nodes")
         per_gpu = (loads / replicas)[:, after].reshape(len(loads), gpus, -1).sum(axis=2)
         self.peak_load += per_gpu.max(axis=1).sum()
         self.mean_load += per_gpu.mean(axis=1).sum()
@@ -100,7 +106,7 @@ def replay(case: Replay, policy: Policy) -> Score:
         placement = policy(seen, current.copy(), case.layout)
         score.seconds += time.process_time() - begun
         for layer, (before, after) in enumerate(zip(current, placement, strict=True)):
-            score.add(scored[:, layer], before, after, case.layout.gpus)
+            score.add(scored[:, layer], before, after, case.layout)
         current = placement
     return score
 

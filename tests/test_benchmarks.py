@@ -94,11 +94,15 @@ def test_a_replay_scores_unseen_steps_and_carries_the_placement_forward():
     assert (score.moves, score.busiest_gpu_moves) == (2, 1)
 
 
-def test_a_replay_stops_at_a_lost_expert_and_at_an_error_of_the_plug_in():
+def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in():
     windows = [np.array([[[1, 2, 3, 4]]])]
     case = Replay("lost", Layout(gpus=2), windows, windows, np.array([[0, 1, 2, 2]]))
     with pytest.raises(ValueError, match="expert 3 has no replica"):
         expert_replay.replay(case, lambda loads, current, layout: current)
+    grouped = Replay("spread", Layout(gpus=2, nodes=2, groups=2), windows, windows)
+    assert expert_replay.replay(grouped, lambda loads, current, layout: current).balance == 7 / 5
+    with pytest.raises(ValueError, match="several nodes"):
+        expert_replay.replay(grouped, lambda loads, current, layout: np.array([[0, 1, 2, 2, 3, 3]]))
     with pytest.raises(ValueError, match="current"):
         expert_replay.plug_in(None)(windows[0], case.start, case.layout)
 
