@@ -7,8 +7,9 @@ is better, so a ratio above 1 is a loss. No GPU is involved, and each case runs 
 
 topoplan runs as in its plug-ins, without and with a limit of 13 % of the replicas per round. vLLM's
 EPLB and vLLM-Ascend's STAIR run their own code with its defaults. Their engines give them the last
-window; they are also tried on the history that ours keeps. The first table, which the README shows,
-and the ratios take whichever balances better.
+window; they are also tried on all the windows that ours keeps, equally weighted. The first table,
+which the README shows, and the ratios take whichever balances better. The first case starts from a
+placement planned for other traffic, the rest from a contiguous one, as in vLLM.
 
 - **DeepSeek-V3/R1**: 256 experts on 32 GPUs. Each of eight recordings that SGLang published
   (sgl-project/sglang#6353) is the total of a run, and counts as one step. Our search was tuned on
@@ -18,8 +19,9 @@ and the ratios take whichever balances better.
 - **Granite 3.1 1B**: 12 layers of 32 experts on 8 GPUs. A window has 16 batches of 4 requests,
   drawn from a drifting mixture of code, licences and Chinese. No request that is planned on is
   scored. A policy sees the batches, as in SGLang and vLLM-Ascend, or their total, as in vLLM.
-- **Sizes**: DeepSeek's layers, repeated, in one round from four recordings to the other four. STAIR
-  is too slow to run here; compare its time per layer above. Its engine spreads layers over ranks.
+- **Sizes**: the windows of the first case, with all recorded layers repeated or set side by side.
+  STAIR is left out for its time; its time per layer is above, and its engine spreads the layers
+  over the ranks.
 """
 
 import logging
@@ -39,7 +41,7 @@ from planner.plugins.balancer import Balancer
 
 MOVE_LIMIT = 231 / 1728
 """Share of the replicas that may move in a round: a seventh of what EPLB moves."""
-SIZES = (58, 1), (580, 1), (58, 10)
+SIZES = (58, 1), (580, 1), (12, 10)
 """Layers, and the multiple of DeepSeek's experts and GPUs."""
 OURS = "topoplan", "topoplan, move limit"
 PEERS = "EPLB", "STAIR"
@@ -56,7 +58,7 @@ class Score:
     mean_load: float = 0.0
     moves: int = 0
     busiest_gpu_moves: int = 0
-    layers: int = 0
+    planned_layers: int = 0
     seconds: float = 0.0
 
     @property
@@ -81,7 +83,7 @@ class Score:
         received = [len(set(new) - set(old)) for old, new in slots]
         self.moves += sum(received)
         self.busiest_gpu_moves += max(received)
-        self.layers += 1
+        self.planned_layers += 1
 
 
 def report(*, quick: bool, repeats: int) -> str:
@@ -183,7 +185,7 @@ def _brief(score: Score | None) -> str:
 
 def _details(score: Score) -> tuple[str, ...]:
     moves = f"{score.moves:,}", f"{score.busiest_gpu_moves:,}"
-    times = _rounded(score.seconds), _rounded(1000 * score.seconds / score.layers)
+    times = _rounded(score.seconds), _rounded(1000 * score.seconds / score.planned_layers)
     return f"{score.balance:.4f}", *moves, *times
 
 

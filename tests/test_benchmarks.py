@@ -109,7 +109,7 @@ def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in()
 
 def test_the_replay_quotes_the_better_variant_of_a_peer_even_if_that_is_a_loss():
     def score(peak, moves, seconds):
-        return expert_replay.Score(peak, 100, moves, layers=4, seconds=seconds)
+        return expert_replay.Score(peak, 100, moves, planned_layers=4, seconds=seconds)
 
     scores = {
         "topoplan": score(121, 500, 2),
