@@ -5,7 +5,7 @@ import itertools
 import numpy as np
 from numpy.typing import ArrayLike
 
-from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.groups import group_counts, holds, hosts, regrouped
 from planner.solvers.rebalancing.layer import Layer, Rules, even_shares
@@ -96,9 +96,7 @@ def rebalance(
     is_limited = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
     is_taken &= is_limited or (before - after)[is_taken].sum() >= LEAST_GAIN * before.sum()
     # Bringing spread groups together saves traffic, so it may cost balance.
-    for at, (slots, start) in enumerate(zip(old, starts, strict=True)):
-        is_spread = np.count_nonzero(group_counts(slots, nodes, groups)) > groups
-        is_taken[at] |= is_spread and (start != slots).any()
+    is_taken |= _are_spread(old, nodes, groups) & (starts != old).any(axis=(1, 2))
     result[busy[is_taken]] = new[is_taken].reshape(-1, rows.shape[1])
     return result
 
@@ -117,10 +115,8 @@ def _check(
             "[layers, slots]"
         )
     experts, width = steps.shape[2], rows.shape[1]
-    if (
-        steps.dtype.kind not in "iuf"
-        or not 0 <= steps.min(initial=0) <= steps.max(initial=0) < np.inf
-    ):
+    is_numeric = steps.dtype.kind in "iuf"
+    if not (is_numeric and 0 <= steps.min(initial=0) <= steps.max(initial=0) < np.inf):
         raise ValueError("`loads` must hold finite numbers, none below zero")
     if min(gpus, nodes, groups) < 1 or width % gpus or gpus % nodes or experts % groups:
         raise ValueError(
@@ -142,6 +138,11 @@ def move_counts(old: IntArray, new: IntArray) -> IntArray:
     return np.asarray((new[..., None] != old[..., None, :]).all(axis=3).sum(axis=2))
 
 
+def _are_spread(placed: IntArray, nodes: int, groups: int) -> BoolArray:
+    """Return [L]: whether some group is on several nodes."""
+    return np.array([np.count_nonzero(group_counts(at, nodes, groups)) > groups for at in placed])
+
+
 def _affordable_regrouping(
     forecasts: list[Forecast],
     old: IntArray,
@@ -153,6 +154,8 @@ def _affordable_regrouping(
     """Return `old` [L, G, c] with the layers regrouped that the limits allow."""
     budget = None if max_moves is None else int(REGROUPING * max_moves)
     most_groups = None if budget is None else budget * groups // old[0].size
+    if budget is not None and _are_spread(old, nodes, groups).any():
+        most_groups = 0  # Gathering them takes the moves first.
     new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
     moves = move_counts(old, new)
     is_taken = np.ones(len(old), dtype=bool)
