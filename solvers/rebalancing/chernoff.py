@@ -10,7 +10,7 @@ different GPUs add up. The *growth* of a term is its increase relative to the pr
 
 import numpy as np
 
-from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing import FloatArray, IntArray, Singles
 from planner.solvers.rebalancing.forecast import Forecast
 
 SHARPNESS = 2.0
@@ -18,11 +18,16 @@ SHARPNESS = 2.0
 dominates, b is one over its standard deviation; a larger b overrates it, as GPUs are correlated."""
 
 
-def _fast_exp(exponents: FloatArray) -> FloatArray:
-    """Return (1 + x / 256)^256, which ranks changes as exp(x) does, in a quarter of the time."""
-    powers = np.maximum(exponents * (1 / 256) + 1, 0.5)
-    np.minimum(powers, 1.1, out=powers)  # Terms beyond these limits decide nothing.
-    for _ in range(8):
+def _fast_exp(exponents: FloatArray) -> Singles:
+    """Return (1 + x / 128)^128, which ranks changes as exp(x) does, but is faster.
+
+    Single precision also drops the digits that differ between processors and would break ties.
+    """
+    powers = exponents.astype(np.float32)
+    powers *= 1 / 128
+    powers += 1
+    powers.clip(0.75, 1.2, out=powers)  # Terms beyond these limits decide nothing.
+    for _ in range(7):
         powers *= powers
     return powers
 
@@ -47,7 +52,7 @@ class Bound:
         """[G] logarithm of each GPU's part of the sum."""
         self._terms = _fast_exp(self.log_terms)
 
-    def exchanged(self, gpu: IntArray, old: Forecast, new: Forecast) -> FloatArray:
+    def exchanged(self, gpu: IntArray, old: Forecast, new: Forecast) -> Singles:
         """Return the growth [n, m] if a GPU [n] gives up its replica `old` [n] for a `new` [m]."""
         per_token, per_variance = self._per_token[gpu], self._per_variance[gpu]
         others = self.gpus.factors[gpu] - old.factors
@@ -59,7 +64,7 @@ class Bound:
         right = np.column_stack([np.ones_like(new.mean), new.mean, new.variance, new.factors])
         return self._growth(gpu[:, None], left @ right.T)
 
-    def resized(self, shares: FloatArray) -> FloatArray:
+    def resized(self, shares: FloatArray) -> Singles:
         """Return the growth [G, c] if a slot alone gets the share that `shares` [G, c] has."""
         added = self.forecast.of_replicas(self.slots, shares - self.shares)
         covariance = np.einsum("gcr,gr->gc", added.factors, self.gpus.factors)
@@ -67,7 +72,7 @@ class Bound:
         gpu = np.arange(len(shares))[:, None]
         return self._grown(gpu, added.mean, added.variance + 2 * covariance)
 
-    def changed(self, experts: IntArray, before: FloatArray, after: FloatArray) -> FloatArray:
+    def changed(self, experts: IntArray, before: FloatArray, after: FloatArray) -> Singles:
         """Return the growth [n, G] if the GPUs' shares [n, 2, G] of two `experts` [n, 2] change."""
         mean, factors, own = (part[experts] for part in self.forecast)
         added = after - before
@@ -76,11 +81,11 @@ class Bound:
         load = (added * mean[:, :, None]).sum(axis=1)
         return self._grown(np.arange(len(self.slots)), load, variance.sum(axis=1))
 
-    def _grown(self, gpu: IntArray, load: FloatArray, variance: FloatArray) -> FloatArray:
+    def _grown(self, gpu: IntArray, load: FloatArray, variance: FloatArray) -> Singles:
         added = self._per_token[gpu] * load + self._per_variance[gpu] * variance
         return self._growth(gpu, self.log_terms[gpu] + added)
 
-    def _growth(self, gpu: IntArray, log_terms: FloatArray) -> FloatArray:
+    def _growth(self, gpu: IntArray, log_terms: FloatArray) -> Singles:
         terms = _fast_exp(log_terms)
         terms -= self._terms[gpu]
         return terms

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
-from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
+from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray, Singles
 from planner.solvers.rebalancing.chernoff import Bound
 from planner.solvers.rebalancing.forecast import Forecast
 
@@ -23,7 +22,8 @@ SHORTLIST = 12
 LEAST_GAIN = 3e-3
 """Of a change, relative to the term of an average GPU."""
 FREE_MOVE = 0.02
-"""What a change without further moves counts as when changes are ranked by gain per move."""
+"""If loads are exact, what a change counts as that needs no further move, so that it is made first.
+Otherwise it counts as one move: that halves the rounds, and future steps are as balanced."""
 
 
 def even_shares(placed: IntArray) -> FloatArray:
@@ -61,11 +61,6 @@ class Change(NamedTuple):
     """[G, c] to be added to the placement."""
 
 
-def _score(growth: FloatArray, moves: IntArray) -> NDArray[np.float32]:
-    # The last digits of a double differ between processors, and must not break ties.
-    return growth.astype(np.float32) / -np.maximum(moves, np.float32(FREE_MOVE))
-
-
 class Layer:
     """A placement [G, c] under search. Slots are numbered through all GPUs."""
 
@@ -75,6 +70,7 @@ class Layer:
         self._is_settled = np.zeros(len(slots), dtype=bool)
         """Don't-look bits: GPUs that had no good change, and have not changed since."""
         self._rng = np.random.default_rng(0)
+        self._free_move = 1.0 if forecast.own.any() else FREE_MOVE
         self.slots = slots
         self.place(slots)
 
@@ -114,12 +110,12 @@ class Layer:
 
     def _exchanged(
         self, slots: IntArray, experts: IntArray, new: Forecast
-    ) -> tuple[FloatArray, IntArray]:
+    ) -> tuple[Singles, IntArray]:
         """Return growth and moves [n, m] if a slot [n] gets a `new` replica of `experts` [m]."""
         rules, gpu, old = self.rules, self._gpu[slots], self._replicas(slots)
         growth = self._bound.exchanged(gpu, old, new)
-        is_barred = self._is_barred[:, experts][gpu]
-        moves = rules.is_move[:, experts][gpu] - self._moved[slots, None]
+        is_barred = self._is_barred.take(experts, axis=1).take(gpu, axis=0)
+        moves = rules.is_move.take(experts, axis=1).take(gpu, axis=0) - self._moved[slots, None]
         if rules.moves_per_gpu is not None:
             left = rules.moves_per_gpu - self._moved.reshape(self.slots.shape).sum(axis=1)
             is_barred |= moves > np.maximum(left[gpu, None], 0)
@@ -128,7 +124,11 @@ class Layer:
         np.putmask(growth, is_barred, np.inf)
         return growth, moves
 
-    def _shortlist(self, score: NDArray[np.float32], rows: IntArray, columns: IntArray) -> IntArray:
+    def _score(self, growth: Singles, moves: IntArray) -> Singles:
+        """Return the gain per move."""
+        return np.asarray(-growth / moves.astype(np.float32).clip(self._free_move))
+
+    def _shortlist(self, score: Singles, rows: IntArray, columns: IntArray) -> IntArray:
         """Return cells [2, n] with high scores: a greedy matching of `rows` with `columns`."""
         cells = []
         if self.rules.shares is not even_shares:
@@ -149,8 +149,9 @@ class Layer:
         expert, gpu = self._expert, self._gpu
         growth, moves = self._exchanged(sources, expert[partners], self._replicas(partners))
         back, moves_back = self._exchanged(partners, expert[sources], self._replicas(sources))
-        score = _score(growth + back.T, moves + moves_back.T)
-        score[gpu[sources, None] == gpu[partners]] = 0
+        score = self._score(growth + back.T, moves + moves_back.T)
+        if not self.rules.distinct:
+            score[gpu[sources, None] == gpu[partners]] = 0
         source, partner = self._shortlist(score, gpu[sources], gpu[partners])
         return np.array([sources[source], expert[partners[partner]], partners[partner]])
 
@@ -169,7 +170,7 @@ class Layer:
         growth += np.bincount(expert, relief)[new]
         growth += (np.bincount(expert, burden)[expert[spare]] - burden[spare])[:, None]
         growth[expert[spare, None] == new] = np.inf
-        row, column = self._shortlist(_score(growth, moves), expert[spare], self._gpu[slots])
+        row, column = self._shortlist(self._score(growth, moves), expert[spare], self._gpu[slots])
         return np.array([spare[row], new[column], spare[row]])
 
     def _evaluated(self, trials: IntArray, price: float) -> list[Change]:
@@ -198,7 +199,7 @@ class Layer:
         # Two changes of one expert's replicas would alter each other's shares.
         share_an_expert = (experts[:, None, :, None] == experts[:, None]).any(axis=(2, 3))
         clashes = (is_changed @ is_changed.T | share_an_expert).tolist()
-        score = _score(growth, moves)
+        score = self._score(growth, moves)
         chosen: list[int] = []
         for trial in np.argsort(-score, kind="stable").tolist():
             if is_good[trial] and not any(clashes[trial][other] for other in chosen):

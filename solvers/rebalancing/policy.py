@@ -17,9 +17,10 @@ MOVE_PRICE = 3e-5
 """Least gain of a move, relative to the mean load of a GPU in a layer."""
 REGROUPING = 0.75
 """Share of `max_moves` that may go to moving groups between nodes."""
+ROUNDS_PER_GPU = 0.75
+"""Of the search in a layer. An engine waits for it, and the next call goes on where it ends."""
 ROUNDS = 3000
-"""Of the search in all layers. It bounds the time at any size, where a clock would let ranks
-disagree; DeepSeek-V3 on 32 GPUs needs fewer."""
+"""In all layers. This bounds the time at any size, where a clock would let ranks disagree."""
 
 
 def rebalance(
@@ -87,7 +88,8 @@ def rebalance(
         moves_left = max_moves - int(move_counts(old, starts).sum())
     mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
     rounds = itertools.count()
-    descend(layers, moves_left, MOVE_PRICE * float(mean_load), lambda: next(rounds) > ROUNDS)
+    price = MOVE_PRICE * float(mean_load)
+    descend(layers, moves_left, price, lambda: next(rounds) > ROUNDS, ROUNDS_PER_GPU)
     new = in_old_slots(np.array([layer.slots for layer in layers]), old)
 
     before, after = (peak_sums(steps, busy, each) for each in (old, new))

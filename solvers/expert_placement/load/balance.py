@@ -32,6 +32,8 @@ from planner.solvers.rebalancing.policy import in_old_slots
 TURNS = 120
 QUICK_ROUNDS = 0.35
 """Of the step search in `quick`, per GPU; five times as many gain about 0.4 %."""
+QUICK_MOVE_ROUNDS = 36
+"""The same where moves count, for all layers together."""
 RULE_GAP = 1e-4
 """Gap at which a large layer rests under a replica rule (slower turns), unless `effort` > 1."""
 DEALS = 8
@@ -44,7 +46,9 @@ def quick(view: View, run: Run) -> Answer:
     placed = quick_placement(view, run)
     if view.sums_steps and not view.counts_moves:
         placed = step_searched(view, [placed], run, rounds_per_gpu=QUICK_ROUNDS)
-    return finished(view, placed, counted_proof(view), run)
+    return finished(
+        view, placed, counted_proof(view), run, max(QUICK_MOVE_ROUNDS / view.layers, QUICK_ROUNDS)
+    )
 
 
 @method
@@ -88,11 +92,13 @@ def counted_proof(view: View) -> PeakCertificate:
     return PeakCertificate(bound=load_bound(view, least_costs(view)))
 
 
-def finished(view: View, placed: IntArray, proof: PeakCertificate, run: Run) -> Answer:
+def finished(
+    view: View, placed: IntArray, proof: PeakCertificate, run: Run, rounds_per_gpu: float = 2.0
+) -> Answer:
     """Return the answer for a placement that was made without a look at the one in force."""
     placed = relabelled(view, placed)
     if view.counts_moves:
-        found = within_moves(view, placed, run)
+        found = within_moves(view, placed, run, rounds_per_gpu=rounds_per_gpu)
         if found is None:
             kept = "the groups on their nodes" if view.groups else "every expert"
             kept = kept if view.allowed is None else "`pin`"

@@ -14,13 +14,17 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.layer import even_shares
 from planner.solvers.rebalancing.search import descend
 
-OVERSHOOT = 1.5
-"""The descent on `load` may make this many times `limits.moves`: what it minimises is smoother
-than the peak, so the knapsack gains from a choice."""
+SPARE_MOVES = 3
+"""Per layer, by which the descent on exact loads may exceed `limits.moves`. What it minimises is
+smoother than the peak, so the knapsack gains from a choice."""
 
 
 def within_moves(
-    view: View, fresh: IntArray, run: Run, starts: IntArray | None = None
+    view: View,
+    fresh: IntArray,
+    run: Run,
+    starts: IntArray | None = None,
+    rounds_per_gpu: float = 2.0,
 ) -> IntArray | None:
     """Return [L, G, c] with low peaks plus prices; `None` if none is found within the limits.
 
@@ -32,10 +36,10 @@ def within_moves(
     forecasts = step_forecasts(view) if view.sums_steps else list(map(Forecast.exact, weights))
     budget = limits.moves
     if budget is not None:
-        budget = budget if view.sums_steps else int(OVERSHOOT * budget) + 2
+        budget += 0 if view.sums_steps else SPARE_MOVES * view.layers
         budget -= int(moves(view, starts).sum())
     layers = search_layers(view, forecasts, starts, held=view.held)
-    paths = descend(layers, budget, view.price, run.stopping)
+    paths = descend(layers, budget, view.price, run.stopping, rounds_per_gpu)
     options, counts, costs = [], [], []
     for layer, path in enumerate(paths):
         # Evaluating every placement of a path on every step would take longer than the descent.
