@@ -36,7 +36,7 @@ class Balancer:
             windows = [_sample(loads), *(self.decay * window for window in earlier)]
             steps = np.concatenate(windows)
             if self.spread_groups or groups % nodes:
-                nodes = groups = 1
+                nodes = 1
             new = rebalance(steps, old, gpus, nodes, groups, self.max_moves, self.max_moves_per_gpu)
             self.history[loads.shape[1:]] = windows
             maps = np.reshape([old, new], (2, len(old), gpus, -1))

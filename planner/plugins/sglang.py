@@ -15,8 +15,8 @@ def _hook(balancer: Balancer, eplb: Any, *args: Any, **call: Any) -> Any:
         running, algorithm = get_resources().expert_location_metadata, call["algorithm"].name
         # There is no map at start-up. Under elastic EP, ranks fail, join and leave.
         if running is not None and not algorithm.startswith("elasticity_aware"):
-            groups = call["num_groups"] if algorithm.endswith("hierarchical") else 1
-            sizes = running.ep_size, call["num_nodes"], groups or 1
+            nodes = call["num_nodes"] if algorithm.endswith("hierarchical") else 1
+            sizes = running.ep_size, nodes, call["num_groups"] or 1
             loads, old = call["tokens_per_expert"].cpu(), running.physical_to_logical_map_cpu
             return _tables(torch.tensor(balancer.place(loads.numpy(), old.numpy(), *sizes)))
         balancer.log.info("topoplan: start-up and elastic EP are left to SGLang's EPLB")

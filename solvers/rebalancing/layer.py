@@ -21,9 +21,9 @@ SHORTLIST = 12
 """Most swaps, and most replacements, that a round evaluates exactly."""
 LEAST_GAIN = 3e-3
 """Of a change, relative to the term of an average GPU."""
-FREE_MOVE = 0.02
-"""If loads are exact, what a change counts as that needs no further move, so that it is made first.
-Otherwise it counts as one move: that halves the rounds, and future steps are as balanced."""
+FREE_MOVE = 0.3
+"""If loads are exact, the moves that a change without any counts as, so that it is made early.
+Otherwise it counts as one: that takes fewer rounds, and future steps are as balanced."""
 
 
 def even_shares(placed: IntArray) -> FloatArray:

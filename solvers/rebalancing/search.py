@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from planner.solvers.rebalancing import IntArray
 from planner.solvers.rebalancing.layer import Change, Layer
 
-BATCH = 0.5
+BATCH = 0.4
 """Under a limit on moves, a round makes the changes with this share of the best gain per move."""
 
 
