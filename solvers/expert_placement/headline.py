@@ -23,6 +23,7 @@ MOST_CELLS = 5_000_000
 
 _CONTIGUOUS, _CURRENT = "contiguous placement", "the current placement"
 _UNTESTED = "This holds for these loads only; record more windows to test it."
+_NO_TRIAL = "This holds for these loads only; no trial plan was scored on held-out steps."
 _OUTCOMES = {
     **dict.fromkeys(("load", "step_load"), "peak GPU load {}"),
     "activated_experts": "peak GPU activation {}",
@@ -52,7 +53,8 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         summed = joined([counted(count, noun) for noun, count in counts.items() if count > 1])
         balance = metrics["step_balance" if view.sums_steps else "peak_to_average"]
         words += (f" summed over {summed}" if summed else "") + f" (max/mean {balance:.2f})"
-    words += " with the price of moves" if view.price else ""
+    if view.price:
+        words += f", of which {view.price * metrics['moves']:,.6g} are the price of moves"
     parts = Headline(decision=decision, outcome=words, comparative=LOWER)
     if instance.balances and outcome.method != "eplb":
         return _per_step(parts, view, plan, outcome)
@@ -84,7 +86,8 @@ def _per_step(parts: Headline, view: View, plan: Placement, outcome: Outcome) ->
     gains = joined([f"{_versus(own, at)} {name} ({at / mean:.2f})" for name, at in values.items()])
     figure = f"max/mean {own / mean:.2f} per step" if is_load else f"{own:.2f}"
     if earlier.evaluation is None:
-        return replace(parts, remark=f"It has {figure}, {gains}. {_UNTESTED}")
+        caveat = _NO_TRIAL if view.trial else _UNTESTED
+        return replace(parts, remark=f"It has {figure}, {gains}. {caveat}")
     subject = "a trial plan" if view.trial else "it"
     remark = f"On {counted(routing.step_count, 'held-out step')} {subject} has {figure}, {gains}."
     if view.trial and routing.step_count == 1:

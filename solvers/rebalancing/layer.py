@@ -71,6 +71,8 @@ class Layer:
         """Don't-look bits: GPUs that had no good change, and have not changed since."""
         self._rng = np.random.default_rng(0)
         self._free_move = 1.0 if forecast.own.any() else FREE_MOVE
+        self.most_moves = 2
+        """Of one change."""
         self.slots = slots
         self.place(slots)
 
@@ -126,6 +128,8 @@ class Layer:
 
     def _score(self, growth: Singles, moves: IntArray) -> Singles:
         """Return the gain per move."""
+        if self.most_moves < 2:
+            growth = np.where(moves > self.most_moves, np.inf, growth)
         return np.asarray(-growth / moves.astype(np.float32).clip(self._free_move))
 
     def _shortlist(self, score: Singles, rows: IntArray, columns: IntArray) -> IntArray:

@@ -159,7 +159,7 @@ def _affordable_regrouping(
     if budget is not None and _are_spread(old, nodes, groups).any():
         most_groups = 0  # Gathering them takes the moves first.
     new = regrouped(forecasts, old, np.ones(nodes), groups, most_groups)
-    moves = move_counts(old, new)
+    moves = (new != old).sum(axis=2)
     is_taken = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_taken = moves.max(axis=1) <= max_moves_per_gpu

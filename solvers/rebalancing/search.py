@@ -31,7 +31,9 @@ def descend(
         if rounds[at] >= 0 and not should_stop() and (changes := layers[at].changes(price)):
             heapq.heappush(queue, (-changes[0].gain_per_move, at, changes))
 
-    for at in range(len(layers)):
+    for at, layer in enumerate(layers):
+        # If forced moves have used up the limit, only their targets can still be improved.
+        layer.most_moves = int(min(moves_left, 2))
         enqueue(at)
     while queue:
         _, at, changes = heapq.heappop(queue)

@@ -73,7 +73,8 @@ def test_trial_plan_is_compared_with_eplb_planned_on_the_same_steps(make):
 def test_missing_or_malformed_trial_leaves_no_held_out_figure(make, trial):
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial)
     assert not any(name.startswith("evaluation_") for name in result.metrics)
-    assert result.headline.endswith(f"1.20 per step, 33 % lower than EPLB (1.80). {UNTESTED}")
+    assert "1.20 per step, 33 % lower than EPLB (1.80). This holds" in result.headline
+    assert result.headline.endswith("no trial plan was scored on held-out steps.")
 
 
 def test_one_window_gives_the_sum_over_layers_with_its_half(make):

@@ -222,3 +222,28 @@ def test_the_trial_plan_has_not_seen_the_held_out_steps_but_the_plan_has(make):
     assert (second.plan.experts != first.plan.experts).any()
     other = make(8, {"loads": mixtures(10, seed=2).tolist()}, "step_load")
     assert "evaluation_objective" not in pl.evaluate(other, first.plan).metrics
+
+
+def test_no_slot_changes_under_a_limit_of_zero():
+    assert pl.rebalance([[3, 1]], [[0, 1, 0, 1]], 2, 2, 2, 0).tolist() == [[0, 1, 0, 1]]
+
+
+def test_the_headline_names_the_price_of_moves(make):
+    migration = {"placement": [[0, 1, 2, 3]], "price": 5}
+    instance = make(2, {"loads": [[90, 90, 10, 10]]}, migration=migration)
+    assert "110 tokens (max/mean 1.00), of which 10 are the price" in pl.solve(instance).headline
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_forced_moves_go_to_the_best_gpus(make, seed):
+    """GPU 0 fails with experts 0 and 1, and GPUs 1 and 2 each have one empty slot."""
+    steps = np.random.default_rng(seed).integers(1, 100, (6, 1, 4))
+    instance = make(
+        {"gpus": 3, "failed_gpus": [0]},
+        {"loads": steps.tolist()},
+        "step_load",
+        migration={"placement": [[0, 1, 2, -1, 3, -1]]},
+        limits={"moves": 2},
+    )
+    best = min(balance(steps, np.array([rows]), 2) for rows in ([2, 0, 3, 1], [2, 1, 3, 0]))
+    assert pl.solve(instance, "quick").value == pytest.approx(best * steps.sum() / 2)
