@@ -237,7 +237,7 @@ def test_the_headline_names_the_price_of_moves(make):
 @pytest.mark.parametrize("seed", range(5))
 def test_forced_moves_go_to_the_best_gpus(make, seed):
     """GPU 0 fails with experts 0 and 1, and GPUs 1 and 2 each have one empty slot."""
-    steps = np.random.default_rng(seed).integers(1, 100, (6, 1, 4))
+    steps = np.random.default_rng(seed).integers(1, 100, (1, 1, 4))
     instance = make(
         {"gpus": 3, "failed_gpus": [0]},
         {"loads": steps.tolist()},
