@@ -132,6 +132,7 @@ def test_sglang(run_in, tmp_path):
         served=case(ON, serve=True, windows=with_dense_layer),
         grouped=case(ON, groups=4),
         spread=case(SPREAD, groups=4),
+        one_node=case(ON, groups=4, nodes=1),
         elastic=case(ON, settings={"eplb_algorithm": "elasticity_aware"}),
         from_counts=case(ON, settings={"init_expert_location": str(counts)}),
     )
@@ -139,7 +140,7 @@ def test_sglang(run_in, tmp_path):
     assert_served(found["served"], 4)
     assert found["served"][0]["maps"][-1][0] == found["served"][0]["maps"][0][0]
     assert is_on_nodes(found["grouped"][0]["maps"][-1])
-    assert found["spread"][0]["maps"] == found["on"][0]["maps"]
+    assert found["spread"][0]["maps"] == found["one_node"][0]["maps"]
     assert found["elastic"][0]["maps"] == found["off"][0]["maps"]
     assert found["from_counts"][0]["maps"][0] != found["on"][0]["maps"][0]
     assert log.count("Traceback") == 3
@@ -152,6 +153,7 @@ def test_vllm(run_in):
         served=case(ON, serve=True, settings=IN_WORKER),
         grouped=case(ON, groups=4, settings=IN_WORKER),
         spread=case(SPREAD, groups=4, settings=IN_WORKER),
+        one_node=case(ON, groups=4, nodes=1, settings=IN_WORKER),
         grown=case(ON, settings=IN_WORKER | {"scale_to": 6}),
         shrunk=case(ON, gpus=6, slots=30, settings=IN_WORKER | {"scale_to": 4}),
     )
@@ -159,7 +161,7 @@ def test_vllm(run_in):
     assert_served(found["served"], 4)
     assert found["served"][0]["maps"][:4] == found["on"][0]["maps"]
     assert is_on_nodes(found["grouped"][0]["maps"][-1])
-    assert found["spread"][0]["maps"] == found["on"][0]["maps"]
+    assert found["spread"][0]["maps"] == found["one_node"][0]["maps"]
     for name, slots in {"grown": 30, "shrunk": 20}.items():
         for layer in found[name][0]["maps"][1]:
             assert (len(layer), set(layer)) == (slots, set(range(16)))
