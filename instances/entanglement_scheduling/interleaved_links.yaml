@@ -2,7 +2,7 @@ problem: entanglement_scheduling
 schema_version: 1
 name: interleaved_links
 description: >
-  One pair in every 4 slots leaves gaps of 2 slots at the repeater. The links of the other demand
+  One attempt in every 4 slots leaves gaps of 2 slots at the repeater. The links of the other demand
   fit into two of them, one after the other, but no protocol that makes them without a break does.
 source: Worked example.
 
@@ -20,7 +20,7 @@ protocols: {fidelity: decohered}
 workload:
   kind: demands
   demands:
-    - {name: near, from: '0', to: '1', min_fidelity: 0.9, rate: 25 Hz}
-    - {name: far, from: '0', to: '2', min_fidelity: 0.8, rate: 6.25 Hz}
+    - {name: near, from: '0', to: '1', min_fidelity: 0.9, rate: 24.8 Hz}
+    - {name: far, from: '0', to: '2', min_fidelity: 0.8, rate: 6.2 Hz}
 
 limits: {jitter: zero}

@@ -1,9 +1,7 @@
 problem: entanglement_scheduling
 schema_version: 1
 name: three_regions
-description: >
-  Three regions of four nodes whose periods have little in common: the schedule repeats after
-  336 s, with more repetitions than fit in one exact model.
+description: Three separate regions of four nodes, with five demands each.
 source: Drawn at random.
 
 topology:

@@ -1,8 +1,7 @@
 problem: entanglement_scheduling
 schema_version: 1
 name: three_regions_zero_jitter
-description: >
-  Three regions of four nodes whose periods have little in common, all strictly periodic.
+description: Three separate regions of four nodes, all strictly periodic.
 source: Drawn at random.
 
 topology:

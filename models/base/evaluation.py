@@ -18,7 +18,7 @@ VIOLATIONS = {
 
 Sense = Literal["min", "max"]
 BoundSource = Literal["certificate", "enumeration", "solver"]
-Metric = int | float | str | bool | None | list[float] | list[int] | list[str]
+Metric = int | float | str | bool | None | list[float] | list[int] | list[str] | list[float | None]
 
 
 class Objective(Record):

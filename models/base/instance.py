@@ -4,7 +4,7 @@ import functools
 import hashlib
 import json
 import pkgutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin
 
 import numpy as np
@@ -95,6 +95,13 @@ class Instance(Record):
         field whose default, `None`, keeps the released behaviour, so that `data` also keeps a
         user's `false`. Problems override this method to switch it on where it is `None`. The loader
         calls it before `cross_check`, and never for the instance inside a stored result.
+        """
+        return self
+
+    def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
+        """Return the instance with the fields that take a search and that a result must store.
+
+        The search ends early when `is_over` returns true; by default it never does.
         """
         return self
 

@@ -2,21 +2,29 @@
 
 import math
 from dataclasses import dataclass
-from fractions import Fraction
 
 import numpy as np
 
+from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Demand, Random, Task, Tasks
+from planner.models.entanglement_scheduling.lane_periods import (
+    Reference,
+    choose_periods,
+    reference_of,
+)
+from planner.models.entanglement_scheduling.lanes import Request
 from planner.models.entanglement_scheduling.link_settings import period_slots
-from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.network import Network, compile_network
 from planner.models.entanglement_scheduling.periods import (
     RATE_SLACK,
     fit_periods,
     longest_period,
     rate_of,
+    slots_within,
 )
-from planner.models.entanglement_scheduling.protocols.offers import published_length
+from planner.models.entanglement_scheduling.protocols.offers import all_offers, published_length
+from planner.models.entanglement_scheduling.protocols.routes import search_order
 
 RATES = 10
 """Rates are 1 / (slot 2^i) for i below this."""
@@ -34,11 +42,10 @@ class Want:
     """Node of the network; `None` where a task does not say."""
     target: int | None
     min_fidelity: float | None
-    requested_rate: float
-    """Pairs per second."""
+    request: Request
     rate: float
-    """Pairs per second that admitting it is worth: one per period. In results stored without
-    `limits.rates` it is the requested rate, which their certificates were computed with."""
+    """Pairs per second that admitting it is worth: one per period under `limits.rates: scheduled`,
+    else the requested rate."""
     period: int
     """Slots."""
     longest_period: int
@@ -47,6 +54,19 @@ class Want:
     weight: float
     jitter: int | None
     """Slots that two starts may be off a period; `None`: only the windows count."""
+
+    @property
+    def requested_rate(self) -> float:
+        """Pairs per second."""
+        return self.request.rate
+
+    @property
+    def ends_and_fidelity(self) -> tuple[int, int, float]:
+        """Source, target and minimum fidelity, which only rigid tasks may omit."""
+        assert self.source is not None
+        assert self.target is not None
+        assert self.min_fidelity is not None
+        return self.source, self.target, self.min_fidelity
 
     @property
     def is_faster_than_requested(self) -> bool:
@@ -59,7 +79,7 @@ def wants_of(instance: Fields, network: Network) -> tuple[Want, ...]:
     kind, entries = _entries(instance, network)
     node = {name: place for place, name in enumerate(network.names)}
     field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
-    periods = _periods(instance, entries)
+    periods = _periods(instance, network, entries)
     return tuple(
         _want(instance, each, periods[place], f"{kind}{place}", f"{field}[{place}]", node)
         for place, each in enumerate(entries)
@@ -81,10 +101,45 @@ def has_fractional_periods(instance: Fields) -> bool:
     )
 
 
-def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
+def delivered_periods(instance: Fields, network: Network) -> tuple[list[int], bool]:
+    """Return periods for delivered rates, and whether there was time to search for all demands.
+
+    The search for protocols ends as `protocols.time_limit` says, so quick demands come first.
+    """
+    demands = [each for each in _entries(instance, network)[1] if isinstance(each, Demand)]
+    node = {name: place for place, name in enumerate(network.names)}
+    ends = [(node[each.source], node[each.target]) for each in demands]
+    mandatory = [each.mandatory or instance.objective == "latency" for each in demands]
+    references: list[Reference | None] = [None] * len(demands)
+    is_complete = True
+    try:
+        for place in search_order(network, ends, mandatory):
+            demand, rules = demands[place], instance.protocols
+            offers = all_offers(network, *ends[place], demand.min_fidelity, rules)
+            request = _request(demand, instance.hardware.slot)
+            references[place] = reference_of(
+                request, offers, network.capacity, mandatory=mandatory[place]
+            )
+    except StoppedError:
+        is_complete = False
+    return choose_periods(references, instance.limits.hyperperiod), is_complete
+
+
+def count_demands(instance: Fields) -> int:
+    """Return the number of demands or tasks, without a search for their periods."""
+    return len(_entries(instance, compile_network(instance))[1])
+
+
+def _request(demand: Demand, slot: float) -> Request:
+    return Request(demand.rate, slot, demand.window, demand.confidence)
+
+
+def _periods(instance: Fields, network: Network, entries: tuple[Demand | Task, ...]) -> list[int]:
     """Return the period of each entry of the workload, in slots."""
     if isinstance(instance.workload, Tasks):
         return [task.period for task in instance.workload.tasks]
+    if instance.limits.rates == "delivered":
+        return list(instance.limits.periods or delivered_periods(instance, network)[0])
     rounded = longest_period if instance.limits.rates == "scheduled" else period_slots
     rates = [each.rate for each in entries if isinstance(each, Demand)]
     periods = [rounded(rate, instance.hardware.slot) for rate in rates]
@@ -112,11 +167,12 @@ def _want(
     slot = instance.hardware.slot
     if isinstance(entry, Task):
         longest = period
-        requested = 1 / (period * slot) if entry.rate is None else entry.rate
+        request = Request(1 / (period * slot) if entry.rate is None else entry.rate, slot)
     else:
         longest = longest_period(entry.rate, slot)
-        requested = entry.rate
-    is_counted = instance.limits.rates == "scheduled" or period < longest
+        request = _request(entry, slot)
+    rates = instance.limits.rates
+    is_counted = rates == "scheduled" or (rates is None and period < longest)
     bounds = [each for each in (_limit(instance), entry.max_jitter) if each is not None]
     return Want(
         name=entry.name or name,
@@ -124,8 +180,8 @@ def _want(
         source=None if entry.source is None else node[entry.source],
         target=None if entry.target is None else node[entry.target],
         min_fidelity=entry.min_fidelity,
-        requested_rate=requested,
-        rate=rate_of(1, period, slot) if is_counted else requested,
+        request=request,
+        rate=rate_of(1, period, slot) if is_counted else request.rate,
         period=period,
         longest_period=longest,
         mandatory=entry.mandatory or instance.objective == "latency",
@@ -136,7 +192,7 @@ def _want(
 
 def _jitter(bounds: list[float], period: int, slot: float) -> int | None:
     """Return the slots of the tightest bound; starts in adjacent windows are always within one."""
-    slots = _down(min(bounds), slot) if bounds else period
+    slots = slots_within(min(bounds), slot) if bounds else period
     return slots if slots < period else None
 
 
@@ -146,11 +202,6 @@ def _limit(instance: Fields) -> float | None:
     if isinstance(jitter, str):
         return 0.0 if jitter == "zero" else None
     return jitter
-
-
-def _down(seconds: float, slot: float) -> int:
-    """Return the whole slots within a time, of decimal figures."""
-    return int(Fraction(repr(seconds)) / Fraction(repr(slot)))
 
 
 class UnreachableLoad(ValueError):

@@ -1,13 +1,22 @@
 """The instance of entanglement scheduling: its fields, with what is computed from them."""
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Self
 
+from pydantic import PrivateAttr
+
 from planner.models.base.errors import Issue
-from planner.models.entanglement_scheduling.demands import has_fractional_periods
+from planner.models.entanglement_scheduling.demands import (
+    count_demands,
+    delivered_periods,
+    has_fractional_periods,
+)
 from planner.models.entanglement_scheduling.faults import find_faults
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.workload import Tasks
+from planner.models.entanglement_scheduling.network import compile_network
+from planner.models.entanglement_scheduling.protocols.time_limit import patient_until
 from planner.models.entanglement_scheduling.view import View, compile_view
 
 
@@ -17,6 +26,9 @@ class EntanglementScheduling(Fields):
     Repetition k of a demand with period p and protocol length c starts in [k p, (k + 1) p - c]; no
     node ever uses more qubits than it has.
     """
+
+    _has_partial_periods: bool = PrivateAttr(default=False)
+    # Whether a time limit ended the search for the protocols that the periods are chosen for.
 
     @functools.cached_property
     def view(self) -> View:
@@ -32,18 +44,45 @@ class EntanglementScheduling(Fields):
         """Return one line that counts nodes, links and demands."""
         graph = self.topology.graph()
         what = {"demands": "demands", "tasks": "tasks", "random": "random demands"}
-        wanted = f"{len(self.view.demands)} {what[self.workload.kind]}"
+        wanted = f"{count_demands(self)} {what[self.workload.kind]}"
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {wanted}"
 
     def corrected(self) -> Self:
-        """Return the instance with periods rounded down, where that changes anything.
+        """Return the instance with the herald wait, and with the meaning of its rates.
 
-        There is no opting out: a period that is rounded up misses its rate.
+        Under `decohered` rates count delivered pairs. Otherwise periods are rounded down, with no
+        opting out: a period that is rounded up misses its rate.
         """
-        if self.limits.rates is not None or not has_fractional_periods(self):
+        has_protocols = not isinstance(self.workload, Tasks)
+        update: dict[str, Any] = {}
+        if has_protocols and self.hardware.herald_wait is None:
+            update["hardware"] = self.hardware.model_copy(update={"herald_wait": True})
+        rates = self.limits.rates
+        if rates is None and has_protocols and self.protocols.fidelity == "decohered":
+            rates = "delivered"
+        elif rates is None and has_fractional_periods(self):
+            rates = "scheduled"
+        if rates != self.limits.rates:
+            update["limits"] = self.limits.model_copy(update={"rates": rates})
+        if has_protocols and rates == "delivered" and self.objective == "goodput":
+            update["objective"] = "throughput"
+        return self.model_copy(update=update) if update else self
+
+    def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
+        if given.get("objective") == "goodput" and self.objective == "throughput":
+            yield "Rates count delivered pairs, so `objective: goodput` is `throughput`."
+
+    def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
+        """Return the instance with `limits.periods`, so that no later search can change them."""
+        if self.limits.rates != "delivered" or self.limits.periods is not None:
             return self
-        limits = self.limits.model_copy(update={"rates": "scheduled"})
-        return self.model_copy(update={"limits": limits})
+        with patient_until(is_over):
+            periods, is_complete = delivered_periods(self, compile_network(self))
+        limits = self.limits.model_copy(update={"periods": tuple(periods)})
+        prepared = self.model_copy(update={"limits": limits})
+        prepared._written = self._written or self.data()
+        prepared._has_partial_periods = not is_complete
+        return prepared
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults that concern several entities; see `faults`."""

@@ -9,7 +9,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Metric
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
-from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity
+from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity, confidences
 from planner.models.entanglement_scheduling.evaluation.rates import credited_rates, scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
@@ -26,7 +26,10 @@ def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
 
 METRICS = {
     "throughput": Measure(
-        meaning="Attempts per second in the schedule.", sense="max", unit="ebit/s"
+        meaning="Requested pairs per second of the admitted demands; attempts in the schedule "
+        "unless `limits.rates` is `delivered`.",
+        sense="max",
+        unit="ebit/s",
     ),
     "goodput": Measure(
         meaning="Expected pairs delivered per second, after failed attempts.",
@@ -46,9 +49,15 @@ METRICS = {
     "scheduled_rate": Measure(
         meaning="Attempts per second of each admitted demand.", sense="max", unit="ebit/s"
     ),
-    "fidelity": Measure(meaning="End-to-end fidelity without memory decoherence.", sense="max"),
+    "lanes": Measure(meaning="Parallel attempts in each repetition of a demand."),
+    "confidence": Measure(
+        meaning="Least probability that a demand's `window` brings its pairs.", sense="max"
+    ),
+    "fidelity": Measure(
+        meaning="End-to-end fidelity without decoherence and gate noise.", sense="max"
+    ),
     "fidelity_decohered": Measure(
-        meaning="End-to-end fidelity at delivery, with memory decoherence.", sense="max"
+        meaning="End-to-end fidelity at delivery, with decoherence and gate noise.", sense="max"
     ),
     "success": Measure(meaning="Probability that an attempt delivers a pair.", sense="max"),
     "delivered_rate": Measure(
@@ -112,7 +121,7 @@ def measure(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> dict[str,
         "offered_throughput": math.fsum(want.requested_rate for want in view.demands),
         "requested_throughput": math.fsum(requested),
         "scheduled_rate": scheduled_rates(view, rows).tolist(),
-        **_of_quality(rates, qualities),
+        **_of_quality(scheduled_rates(view, rows) if view.counts_pairs else rates, qualities),
         **_of_promises(view, rows, qualities),
         "jitter_variance": _largest(found.variance * slot**2),
         "jitter": _largest(deliveries),
@@ -147,7 +156,12 @@ def _of_quality(rates: FloatArray, qualities: tuple[Quality, ...]) -> dict[str, 
 def _of_promises(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> dict[str, Metric]:
     if len(qualities) != len(rows.demand):
         return {}
-    return {"below_fidelity": below_fidelity(view, rows, qualities)}
+    found: dict[str, Metric] = {"below_fidelity": below_fidelity(view, rows, qualities)}
+    if view.counts_pairs:
+        found["lanes"] = rows.lanes.tolist()
+    if any(want.request.window is not None for want in view.demands):
+        found["confidence"] = confidences(view, rows, qualities)
+    return found
 
 
 def _utilisation(view: View, rows: Rows) -> dict[str, Metric]:

@@ -1,5 +1,6 @@
 """A quantum network as arrays: nodes with pools of qubits, links with what each can do."""
 
+import math
 from dataclasses import dataclass
 
 import numpy as np
@@ -24,6 +25,12 @@ class Physics:
     """Depolarising time of a half in a storage qubit, in seconds."""
     communication_time: float
     """Depolarising time of a half that waits in a communication qubit, in seconds."""
+    herald_wait: bool = False
+    """Whether a pair decoheres from its herald on, rather than from the end of its generation."""
+    swap_noise: float = 0.0
+    """Depolarisation of a swap's output, as a waiting time in units of the depolarising time."""
+    distil_noise: float = 0.0
+    """The same for each input pair of a distillation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +51,11 @@ class Network:
     settings: tuple[Settings, ...]
     """Per link, in the order of the instance."""
     physics: Physics
+
+    @property
+    def capacity(self) -> IntArray:
+        """(2n,): qubits of each pool."""
+        return np.stack([self.communication, self.storage], axis=1).ravel()
 
 
 def compile_network(instance: Fields) -> Network:
@@ -80,4 +92,7 @@ def _physics(hardware: Hardware) -> Physics:
         swap_success=hardware.swap_success,
         storage_time=hardware.storage_time,
         communication_time=hardware.communication_time,
+        herald_wait=bool(hardware.herald_wait),
+        swap_noise=-math.log1p(-hardware.swap_error),
+        distil_noise=-math.log1p(-hardware.distillation_error),
     )

@@ -19,6 +19,11 @@ def longest_period(rate: float, slot: float) -> int:
     return math.floor((1 + RATE_SLACK) / (Fraction(repr(rate)) * Fraction(repr(slot))))
 
 
+def slots_within(seconds: float, slot: float) -> int:
+    """Return the whole slots within a time, of decimal figures."""
+    return int(Fraction(repr(seconds)) / Fraction(repr(slot)))
+
+
 def rate_of(repetitions: int, slots: int, slot: float) -> float:
     """Return the pairs per second of `repetitions` within `slots` slots of `slot` s."""
     return float(repetitions / (slots * Fraction(repr(slot))))

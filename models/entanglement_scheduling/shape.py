@@ -24,6 +24,13 @@ class Shape:
     """(segments,)."""
     begin: IntArray
     end: IntArray
+    lanes: int = 1
+    """Parallel copies of the protocol; the segments of one lane follow those of the lane before."""
+
+    def with_lanes(self, lanes: int) -> "Shape":
+        """Return what that many copies occupy if they start together."""
+        pool, begin, end = (np.tile(each, lanes) for each in (self.pool, self.begin, self.end))
+        return Shape(self.length, pool, begin, end, self.lanes * lanes)
 
     def busy(self, pools: int) -> IntArray:
         """Return the qubit-slots that one repetition takes of each pool, (pools,)."""
@@ -56,3 +63,8 @@ def most_used(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.in
     peak = np.zeros(pools, dtype=np.int64)
     np.maximum.at(peak, pool[order], np.cumsum(step[order]))
     return peak
+
+
+def most_lanes(shape: Shape, capacity: IntArray) -> int:
+    """Return how many copies of a shape the pools can hold at once."""
+    return int((capacity[shape.pool] // most_used(shape, len(capacity))[shape.pool]).min())

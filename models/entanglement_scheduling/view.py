@@ -9,6 +9,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.demands import Want, wants_of
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import Tasks
 from planner.models.entanglement_scheduling.network import Network, compile_network
 from planner.models.entanglement_scheduling.protocols.offers import Offer, find_offers
@@ -46,8 +47,13 @@ class View:
 
     @functools.cached_property
     def has_shortened_periods(self) -> bool:
-        """Whether periods were shortened to keep the hyperperiod within its limit."""
-        return any(want.period < want.longest_period for want in self.demands)
+        """Whether the planner chose the periods, so that others may admit more."""
+        return self.counts_pairs or any(want.period < want.longest_period for want in self.demands)
+
+    @property
+    def counts_pairs(self) -> bool:
+        """Whether rates count delivered pairs, in lanes, rather than attempts."""
+        return self.instance.limits.rates == "delivered"
 
     @property
     def slot(self) -> float:
@@ -74,14 +80,13 @@ class View:
     def offers_to(self, place: int) -> tuple[Offer, ...]:
         """Return the protocols that may serve one demand, searched for when first asked for."""
         if place not in self.known_offers:
-            rules, want = self.instance.protocols, self.demands[place]
-            assert want.source is not None
-            assert want.target is not None
-            assert want.min_fidelity is not None
-            self.known_offers[place] = find_offers(
-                self.network, want.source, want.target, want.min_fidelity, want.period, rules
-            )
+            self.known_offers[place] = self.offers_for(self.demands[place], self.instance.protocols)
         return self.known_offers[place]
+
+    def offers_for(self, want: Want, rules: Protocols) -> tuple[Offer, ...]:
+        """Return what some rules offer to a demand, which need not be one of the instance."""
+        request = want.request if self.counts_pairs else None
+        return find_offers(self.network, *want.ends_and_fidelity, want.period, rules, request)
 
     @functools.cached_property
     def known_offers(self) -> dict[int, tuple[Offer, ...]]:
@@ -113,7 +118,7 @@ def compile_view(instance: Fields) -> View:
     else:
         pools = tuple(f"{name}-{kind}" for name in network.names for kind in "CS")
         node = np.repeat(np.arange(len(network.names)), 2)
-        capacity = np.stack([network.communication, network.storage], axis=1).ravel()
+        capacity = network.capacity
     return View(instance, network, pools, capacity, node, wants_of(instance, network))
 
 

@@ -114,7 +114,7 @@ def recertify(
         When instance and result are of different problems.
 
     """
-    changed = instance_of(instance, overrides)
+    changed = instance_of(instance, overrides)._prepared()
     old = result_of(result)
     if old.problem != changed.problem:
         raise CapabilityError(

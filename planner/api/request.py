@@ -11,7 +11,7 @@ from planner.catalog import Problem
 from planner.loading.words import suggest
 from planner.models.base.errors import BackendError, CapabilityError, InputError, refuse
 from planner.models.base.instance import Instance
-from planner.solvers.contract import Budget, Choice, Listener, Method, first_fit
+from planner.solvers.contract import Budget, Choice, Listener, Method, Run, first_fit
 from planner.solvers.engines.versions import require_usable
 
 FAULTS = {
@@ -42,6 +42,8 @@ AUTO = "auto"
 
 ROUNDING = 1e-12
 """A gap this small is closed whatever was asked for, since bounds are rounded to the safe side."""
+PREPARATION_SHARE = 0.6
+"""Share of a time limit after which `Instance._prepared` must end its search."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,6 +154,12 @@ def check_backend(method: Method, options: Mapping[str, Any]) -> None:
         require_usable(backend)
     except BackendError as error:
         raise CapabilityError(f"the back end `{backend}` is missing: {error} {elsewhere}") from None
+
+
+def prepared(instance: Instance, time_limit: float | None) -> Instance:
+    """Return the instance as it is solved and stored; any search takes a share of the limit."""
+    run = Run(Budget(time_limit=time_limit)).part(PREPARATION_SHARE)
+    return instance._prepared(lambda: run.stopping() is not None)
 
 
 def choose_method(problem: Problem, instance: Instance, name: str) -> tuple[Method, str | None]:

@@ -7,7 +7,7 @@ from typing import Any
 from planner.api.anytime import OVERTIME, Runner, Stages, followers
 from planner.api.interrupts import held
 from planner.api.previous import prefer_previous, revisit
-from planner.api.request import AUTO, Request, check_options, choose_method, request
+from planner.api.request import AUTO, Request, check_options, choose_method, prepared, request
 from planner.api.running import run_method
 from planner.api.sources import (
     InstanceSource,
@@ -122,7 +122,8 @@ def solve_loaded(
     whether `auto` runs further methods while a gap remains.
     """
     start = time.perf_counter() - (load or 0.0)
-    problem = problem_of(instance)
+    problem, limit = problem_of(instance), asked.budget.time_limit
+    instance = prepared(instance, limit)
     chosen, choice = picked or choose_method(problem, instance, method)
     check_options(problem, chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
@@ -132,7 +133,6 @@ def solve_loaded(
     stages = Stages(instance, asked, old, start=start, runner=runner, is_automatic=method == AUTO)
     best = stages.run(chosen, further)
     notes += best.notes
-    limit = asked.budget.time_limit
     last = None if limit is None else OVERTIME * limit
     rest = Run(Budget(time_limit=last), elapsed=time.perf_counter() - start)
     with held(rest.stop) as presses:

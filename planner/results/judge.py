@@ -148,6 +148,7 @@ def tolerance_of(problem: Problem) -> float:
 
 def instance_record(instance: Instance) -> InstanceRecord:
     """Return all that a result keeps of its instance."""
+    instance = instance._prepared()
     return InstanceRecord(
         name=instance.name,
         schema_version=instance.schema_version,

@@ -10,7 +10,7 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.api.limits import read_seconds
-from planner.api.request import check_options, choose_method, request
+from planner.api.request import check_options, choose_method, prepared, request
 from planner.catalog import get, names
 from planner.loading.changes.overrides import Override, parse_overrides
 from planner.loading.data_files.sidecars import check_inside, read_sidecar
@@ -220,7 +220,8 @@ def _batch(
         progress=None,
     )
     problem = get(instance.problem)
-    check_options(problem, choose_method(problem, instance, body.method)[0], body.options)
+    method, _ = choose_method(problem, prepared(instance, time_limit=0.0), body.method)
+    check_options(problem, method, body.options)
     task = Task(id=identity, changes=tuple(changes_of(body)), method=body.method, seed=body.seed)
     return Batch(instance.problem, (base,), asked.budget, asked.options, (task,))
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from planner.api.request import AUTO, Request, choose_method
+from planner.api.request import AUTO, Request, choose_method, prepared
 from planner.api.running import Finished, run_method
 from planner.api.solve import solve_loaded
 from planner.catalog import get
@@ -120,7 +120,7 @@ def _answer(
     base, begun = batch.bases[task.base], time.perf_counter()
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
-    instance = base.changed(task.changes)
+    instance = prepared(base.changed(task.changes), batch.budget.time_limit)
     load = time.perf_counter() - begun
 
     def offered(donor: Donor | None) -> Result | None:

@@ -148,6 +148,9 @@ else:
             swap: _input.Quantity = ...,
             distillation: _input.Quantity = ...,
             swap_success: float | str = ...,
+            swap_error: float | str = ...,
+            distillation_error: float | str = ...,
+            herald_wait: bool | None = ...,
             storage_time: _input.Quantity = ...,
             communication_time: _input.Quantity = ...,
             capabilities: _abc.Sequence[_Capability | _input.Fields] | _input.Array | None = ...,
@@ -223,6 +226,8 @@ else:
             target: str | int,
             min_fidelity: float | str,
             rate: _input.Quantity,
+            window: _input.Quantity | None = ...,
+            confidence: float | str | None = ...,
         ) -> None: ...
 
     class Random(_Random):
@@ -277,7 +282,8 @@ else:
             jitter: _typing.Literal["windows", "zero"] | _input.Quantity = ...,
             wrap: bool = ...,
             hyperperiod: int = ...,
-            rates: _typing.Literal["scheduled"] | None = ...,
+            rates: _typing.Literal["scheduled", "delivered"] | None = ...,
+            periods: _abc.Sequence[int] | _input.Array | None = ...,
         ) -> None: ...
 
     class SchedulePlan(_SchedulePlan):

@@ -3,6 +3,7 @@
 from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan
 from planner.solvers.entanglement_scheduling.sizes import intervals
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
@@ -25,12 +26,13 @@ _OUTCOMES = {
 def headline(
     instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
 ) -> Headline:
-    """Return the admitted demands, and say so if some miss their fidelity."""
+    """Return the admitted demands, and say so if their rates or fidelities will not arrive."""
     view = instance.view
     admitted = len(plan.demand)
     demands = counted(len(view.demands), "task" if view.is_rigid else "demand")
     cycle = counted(view.hyperperiod, "slot")
     is_latency = outcome.objective == "latency"
+    is_delivered = view.counts_pairs and outcome.objective == "throughput"
     is_small = (
         len(view.demands) <= (MOST_TASKS if view.is_rigid else MOST_DEMANDS)
         and view.hyperperiod <= MOST_SLOTS
@@ -38,17 +40,32 @@ def headline(
     )
     # Latencies are sums, and comparable only over the same demands.
     is_comparable = not is_latency or all(want.mandatory for want in view.demands)
+    # The published scheduler pins demands to qubits, which wastes a pool of several.
+    is_fair = view.is_rigid or view.network.communication.max() == 1
     baseline = Baseline(
         name="earliest deadline first", method="rcpsp_np_edf", plan=lambda: edf_plan(instance)
     )
-    below = outcome.metrics.get("below_fidelity")
-    remark = f"After decoherence, {below} of {admitted} will miss the minimum fidelity."
     decision = f"Admit {admitted:,} of {demands}"
     return Headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
-        outcome=_OUTCOMES[outcome.objective],
-        baselines=[baseline] if admitted and is_small and is_comparable else [],
+        outcome="{} delivered as requested" if is_delivered else _OUTCOMES[outcome.objective],
+        baselines=[baseline] if admitted and is_small and is_comparable and is_fair else [],
         comparative=LOWER if is_latency else HIGHER,
         failures={"mandatory-missing": "rejects a mandatory demand"},
-        remark=remark if below else "",
+        remark=_remark(view, admitted, outcome),
     )
+
+
+def _remark(view: View, admitted: int, outcome: Outcome) -> str:
+    """Return what the model of the paper leaves out: failed attempts and decoherence."""
+    attempts, pairs = outcome.metrics.get("throughput"), outcome.metrics.get("goodput")
+    sentences = []
+    if admitted and not view.counts_pairs and isinstance(pairs, float):
+        sentences.append(
+            f"Rates count attempts: {attempts:.4g} per second deliver {pairs:.3g} pairs."
+        )
+    if below := outcome.metrics.get("below_fidelity"):
+        sentences.append(
+            f"After decoherence, {below} of {admitted} will miss the minimum fidelity."
+        )
+    return " ".join(sentences)

@@ -49,7 +49,7 @@ METHODS = (
         refuses=sizes.refuses_table,
         fits=lambda instance: "too many repetitions for one model",
         follows=sizes.has_many_demands,
-        wins_on="three_regions",
+        wins_on="long_cycle",
     ),
     Method(
         name="operations",

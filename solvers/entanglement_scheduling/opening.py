@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import patient_until
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
@@ -44,10 +44,12 @@ def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
         complete = _search(view, part.part(seconds=spare))
         longer = _inserted(view if complete else view.as_searched(), part, run)
         answer = answer if part.stopping() and not complete else longer
-    if complete:
+    if complete and not instance._has_partial_periods:
         return None
     known, wanted = len(view.known_offers), len(view.demands)
     note = f"The time limit allowed a protocol search for {known} of {wanted} demands."
+    if complete:
+        note = "The time limit ended the choice of periods; a longer one may admit more demands."
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
@@ -64,19 +66,11 @@ def _inserted(view: View, part: Run, run: Run) -> Answer:
 
 def _search(view: View, run: Run) -> bool:
     """Search for the protocols of the demands in turn; return whether there was time for all."""
+    ends = [want.ends_and_fidelity[:2] for want in view.demands]
     try:
         with patient_until(lambda: bool(run.stopping())):
-            for place in sorted(range(len(view.demands)), key=lambda each: _effort(view, each)):
+            for place in search_order(view.network, ends, [w.mandatory for w in view.demands]):
                 view.offers_to(place)
     except StoppedError:
         return False
     return True
-
-
-def _effort(view: View, place: int) -> tuple[bool, int]:
-    """Return what puts mandatory demands first, then those over few links."""
-    want = view.demands[place]
-    assert want.source is not None
-    assert want.target is not None
-    paths = shortest_paths(view.network, want.source, want.target, 1)
-    return not want.mandatory, len(paths[0]) if paths else 0

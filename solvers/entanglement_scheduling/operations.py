@@ -12,6 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.link_settings import Setting
 from planner.models.entanglement_scheduling.plan import (
     Link,
     Operation,
@@ -20,7 +21,7 @@ from planner.models.entanglement_scheduling.plan import (
     Swap,
 )
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
-from planner.models.entanglement_scheduling.protocols.physics import reaches
+from planner.models.entanglement_scheduling.protocols.physics import herald_loss, reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
 from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
 from planner.models.entanglement_scheduling.protocols.validity import length_of
@@ -71,7 +72,7 @@ class Builder:
     setting drives a link, when each operation starts, and whether a half moves to storage are free.
     The logarithm of the Werner parameter is linear: ln w = sum ln w_link - sum of waiting over the
     time in which a memory depolarises, so that the fidelity with waiting is enforced. Repetitions
-    are a period apart.
+    are a period apart, and have one lane.
     """
 
     def __init__(self, view: View, patience: int | None) -> None:
@@ -96,13 +97,38 @@ class Builder:
         ]
         chain = Chain(demand, links, nodes, used, start, setting, swap, end, halves)
         loss = list(self._order(chain))
+        loss.append(math.ceil(len(swap) * view.network.physics.swap_noise * UNIT))
         floor = view.demands[demand].min_fidelity
         assert floor is not None
         if 4 * floor > 1:
             budget = math.floor(-math.log((4 * floor - 1) / 3) * UNIT)
             model.add(sum(loss) <= budget).only_enforce_if(used)
+        if view.counts_pairs:
+            self._require_success(chain)
         self.chains.append(chain)
         return chain
+
+    def _require_success(self, chain: Chain) -> None:
+        """Require the success probability at which one lane delivers the demand's rate."""
+        network, want = self.view.network, self.view.demands[chain.demand]
+        least = want.request.least_success(want.period)
+        swapping = network.physics.swap_success ** len(chain.swap)
+        if least > swapping:
+            self.model.add(chain.used == 0)
+            return
+        failures = [
+            math.ceil(-math.log(option.success) * UNIT) * literal
+            for link, chosen in zip(chain.links, chain.setting, strict=True)
+            for option, literal in zip(network.settings[link], chosen, strict=True)
+        ]
+        self.model.add(sum(failures) <= math.floor(math.log(swapping / least) * UNIT))
+
+    def _herald_loss(self, setting: Setting) -> float:
+        """Return the loss from a herald to the end of its generation, in the worse memory."""
+        physics = self.view.network.physics
+        decay = 2 / min(physics.storage_time, physics.communication_time)
+        duration = setting.slots * physics.slot
+        return herald_loss(setting.rate, duration, decay) if physics.herald_wait else 0.0
 
     def _half(self, node: int, used: Any) -> Half:
         stored = self.model.new_bool_var("")
@@ -126,7 +152,7 @@ class Builder:
                 if parameter <= 0:
                     model.add(literal == 0)
                     continue
-                yield math.ceil(-math.log(parameter) * UNIT) * literal
+                yield math.ceil((self._herald_loss(option) - math.log(parameter)) * UNIT) * literal
             most = max(option.slots for option in settings)
             duration = model.new_int_var(0, most, "")
             model.add(duration == sum(o.slots * c for o, c in zip(settings, chosen, strict=True)))
@@ -302,11 +328,9 @@ def _made(builder: Builder, values: FloatArray) -> Made:
         if values[chain.used.index] > 0.5:
             protocol, first = protocol_of(view, chain, values)
             want = view.demands[chain.demand]
-            assert want.source is not None
-            assert want.target is not None
-            quality = assess(view.network, protocol, want.source, want.target)
-            assert want.min_fidelity is not None
-            if isinstance(quality, Quality) and reaches(quality.decohered, want.min_fidelity):
+            source, target, min_fidelity = want.ends_and_fidelity
+            quality = assess(view.network, protocol, source, target)
+            if isinstance(quality, Quality) and reaches(quality.decohered, min_fidelity):
                 found[chain.demand] = (protocol, first)
     return found
 

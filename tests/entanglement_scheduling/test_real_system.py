@@ -39,11 +39,12 @@ def draw(seed, limits=(60, 120, 400)):
             **dict.fromkeys(("slot", "swap", "distillation"), f"{slot} s"),
             **dict.fromkeys(("storage_time", "communication_time"), f"{COHERENCE} s"),
             "swap_success": 0.9,
+            "herald_wait": False,
             "capabilities": [{"fidelity": 0.97, "rate": f"{rng.choice([0.6, 3]) / slot} Hz"}],
         },
         "protocols": {"fidelity": "decohered", "distillation": [], "most": 2},
         "workload": {"kind": "demands", "demands": demands},
-        "limits": {"hyperperiod": rng.choice(limits)},
+        "limits": {"hyperperiod": rng.choice(limits), "rates": "scheduled"},
     }
 
 

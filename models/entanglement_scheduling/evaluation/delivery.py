@@ -57,3 +57,12 @@ def below_fidelity(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> in
         wanted is not None and not reaches(quality.decohered, wanted)
         for wanted, quality in zip(least, qualities, strict=False)
     )
+
+
+def confidences(view: View, rows: Rows, qualities: tuple[Quality, ...]) -> list[float | None]:
+    """Return the probability that each row's window brings its pairs; `None` without a window."""
+    wants = [view.demands[demand] for demand in rows.demand.tolist()]
+    return [
+        want.request.probability(quality.success, want.period, shape.lanes)
+        for want, quality, shape in zip(wants, qualities, rows.shapes, strict=True)
+    ]

@@ -12,8 +12,8 @@ from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
     "rate-missed": (
-        "A schedule stored by an earlier version provides less than a demand's requested "
-        "rate; solve the instance again.",
+        "A demand gets less than its rate: too few lanes fit, or a schedule stored by an "
+        "earlier version has too long a period.",
         "50 of 90 pairs per second",
     ),
 }
@@ -22,22 +22,27 @@ _SHOWN = 3
 
 
 def scheduled_rates(view: View, rows: Rows) -> FloatArray:
-    """Return the repetitions per second of each admitted demand, (rows,)."""
-    rates = [rate_of(count, view.hyperperiod, view.slot) for count in rows.count.tolist()]
+    """Return the attempts per second of each admitted demand, (rows,)."""
+    attempts = (rows.count * rows.lanes).tolist()
+    rates = [rate_of(count, view.hyperperiod, view.slot) for count in attempts]
     return np.array(rates, dtype=np.float64)
 
 
 def credited_rates(view: View, rows: Rows) -> FloatArray:
     """Return the pairs per second that count towards the throughput, (rows,).
 
-    These are the scheduled rates, except that results stored without `limits.rates` credit a task
-    with no more than it requests.
+    Delivered rates count as requested. Otherwise these are the scheduled rates, except that results
+    stored without `limits.rates` credit a task with no more than it requests.
     """
+    if view.counts_pairs:
+        return view.rate[rows.demand]
     return np.minimum(scheduled_rates(view, rows), view.rate[rows.demand])
 
 
 def rate_violations(view: View, rows: Rows) -> Iterator[Violation]:
     """Yield the admitted demands with too few repetitions for their requested rate."""
+    if view.counts_pairs:  # The lanes follow from the rate.
+        return
     for demand, count in zip(rows.demand.tolist(), rows.count.tolist(), strict=True):
         want = view.demands[demand]
         if count * want.longest_period < view.hyperperiod:

@@ -119,5 +119,13 @@ def _served(
                 where = f"protocols[{place}].{fault.where} for {want.name}: {fault.detail}"
                 return Violation(code=fault.code, constraint="plan.protocols", where=where)
             known[key] = shape_of(view.network, protocols[row], source, target), quality
-        found.append(known[key])
+        shape, quality = known[key]
+        if view.counts_pairs:
+            # Up to the largest pool the lanes are laid out, and `pool-exceeded` says where.
+            lanes = want.request.lanes(quality.success, want.period, int(view.capacity.max()))
+            if lanes is None:
+                where = f"{want.name} needs more lanes of protocols[{place}] than a node has qubits"
+                return Violation(code="rate-missed", constraint=f"{want.field}.rate", where=where)
+            shape = shape.with_lanes(lanes)
+        found.append((shape, quality))
     return tuple(shape for shape, _ in found), tuple(quality for _, quality in found)

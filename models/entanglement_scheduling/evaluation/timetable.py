@@ -61,6 +61,11 @@ class Rows:
         """(r,): slots of each row's protocol."""
         return np.array([shape.length for shape in self.shapes], dtype=np.int64)
 
+    @property
+    def lanes(self) -> IntArray:
+        """(r,): parallel attempts in each repetition of a row."""
+        return np.array([shape.lanes for shape in self.shapes], dtype=np.int64)
+
     def starts(self, row: int) -> IntArray:
         """Return the starts of one row, (H/p,)."""
         first = int(self.count[:row].sum())

@@ -4,7 +4,10 @@ from collections.abc import Callable, Iterator
 
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.faults.operations import find_slow_operations
-from planner.models.entanglement_scheduling.faults.periods import find_period_faults
+from planner.models.entanglement_scheduling.faults.periods import (
+    find_period_faults,
+    find_rate_faults,
+)
 from planner.models.entanglement_scheduling.faults.topology import find_topology_faults
 from planner.models.entanglement_scheduling.faults.workload import (
     find_random_faults,
@@ -24,5 +27,9 @@ def find_faults(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
     if all(issue.code != "name-repeated" for issue in found):
         found += find_workload_faults(instance)
     if not found and isinstance(instance.workload, Random):
-        found += find_random_faults(instance, view)
-    yield from found or find_period_faults(view())
+        found += find_random_faults(instance)
+    found = found or list(find_rate_faults(instance))
+    # Periods that the planner has yet to choose will keep to the limit.
+    if not found and (instance.limits.rates != "delivered" or instance.limits.periods):
+        found += find_period_faults(view())
+    yield from found

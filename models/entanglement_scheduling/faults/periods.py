@@ -4,6 +4,9 @@ import math
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
+from planner.models.entanglement_scheduling.demands import count_demands
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.workload import Tasks
 from planner.models.entanglement_scheduling.periods import fit_periods
 from planner.models.entanglement_scheduling.view import View
 
@@ -13,11 +16,31 @@ FAULTS = {
         "tasks with periods of 997 and 1009 slots",
         "Shorten periods as the message says, or raise the limit.",
     ),
+    "periods-mismatch": (
+        "`limits.rates` or `limits.periods` does not suit the workload.",
+        "two periods for three demands",
+        "Remove the field; the planner then chooses.",
+    ),
 }
 
 _SHOWN = 6
 _WRITTEN = 10**15
 """Slots that are written out."""
+
+
+def find_rate_faults(instance: Fields) -> Iterator[Issue]:
+    """Yield `limits.rates` and `limits.periods` where the workload cannot have them."""
+    rates, periods = instance.limits.rates, instance.limits.periods
+    if rates == "delivered" and isinstance(instance.workload, Tasks):
+        field, message = "rates", "rigid tasks have no success probability"
+    elif periods is not None and rates != "delivered":
+        field, message = "periods", "periods can be given only under `limits.rates: delivered`"
+    elif periods is not None and len(periods) != (demands := count_demands(instance)):
+        field, message = "periods", f"{len(periods)} periods for {demands} demands"
+    else:
+        return
+    fix = f"Remove `limits.{field}`."
+    yield Issue(code="periods-mismatch", loc=("limits", field), message=message, fix=fix)
 
 
 def find_period_faults(view: View) -> Iterator[Issue]:
@@ -27,7 +50,9 @@ def find_period_faults(view: View) -> Iterator[Issue]:
         return
     told = f"{slots} slots" if slots < _WRITTEN else "more than 10^15 slots"
     longest = int(view.period.max())
-    if longest > limit:
+    if view.counts_pairs:
+        fix = "Raise `limits.hyperperiod`, or remove `limits.periods`."
+    elif longest > limit:
         other = "" if view.is_rigid else " or lengthen `hardware.slot`"
         fix = f"Raise `limits.hyperperiod`{other}; the longest period alone has {longest} slots."
     else:

@@ -2,13 +2,13 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from fractions import Fraction
 
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import DURATION, FREQUENCY
 from planner.models.base.readable import limit, readable
-from planner.models.entanglement_scheduling.demands import UnreachableLoad
+from planner.models.entanglement_scheduling.demands import UnreachableLoad, count_demands
 from planner.models.entanglement_scheduling.faults.topology import unknown_node
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.topology import Graph
@@ -21,7 +21,6 @@ from planner.models.entanglement_scheduling.input.workload import (
     Tasks,
 )
 from planner.models.entanglement_scheduling.periods import RATE_SLACK
-from planner.models.entanglement_scheduling.view import View
 
 FAULTS = {
     "not-end-node": (
@@ -35,9 +34,14 @@ FAULTS = {
         "Name two end nodes, or remove it.",
     ),
     "rate-above-slots": (
-        "A demand requests more than one pair per slot.",
+        "A demand requests more than one attempt per slot.",
         "`rate: 200 Hz` with `slot: 10 ms`",
-        "Lower the rate, split the demand, or shorten the slot.",
+        "Lower the rate, shorten the slot, or set `protocols.fidelity: decohered`.",
+    ),
+    "confidence-undefined": (
+        "A `confidence` lacks its `window`, or rates do not count delivered pairs.",
+        "`confidence: 0.99` alone",
+        "Add a `window`, and set `protocols.fidelity: decohered`.",
     ),
     "period-too-long": (
         "A demand requests less than one pair per million slots.",
@@ -113,7 +117,7 @@ def find_workload_faults(instance: Fields) -> Iterator[Issue]:
         if isinstance(entry, Task):
             yield from _task_faults(entry, loc, qubits, instance.hardware.slot)
         else:
-            yield from _rate_faults(entry, loc, instance.hardware.slot)
+            yield from _rate_faults(entry, loc, instance)
     if isinstance(workload, Tasks) and instance.objective == "goodput":
         yield Issue(
             code="goodput-of-tasks",
@@ -129,8 +133,8 @@ def _entries(workload: Demands | Tasks) -> tuple[str, tuple[Demand | Task, ...]]
     return "demand", workload.demands
 
 
-def find_random_faults(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
-    """Yield why random demands cannot be drawn on a sound network, which `view` tries."""
+def find_random_faults(instance: Fields) -> Iterator[Issue]:
+    """Yield why random demands cannot be drawn on a sound network."""
     ends = sum(node.end_node for node in instance.topology.graph().nodes)
     if ends < 2:
         yield Issue(
@@ -141,7 +145,7 @@ def find_random_faults(instance: Fields, view: Callable[[], View]) -> Iterator[I
         )
         return
     try:
-        view()
+        count_demands(instance)
     except UnreachableLoad as error:
         yield Issue(
             code="load-unreachable",
@@ -190,9 +194,24 @@ def _end_faults(entry: Demand | Task, loc: Loc, ends: dict[str, bool]) -> Iterat
         )
 
 
-def _rate_faults(demand: Demand, loc: Loc, slot: float) -> Iterator[Issue]:
+def _rate_faults(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
+    slot, counts_pairs = instance.hardware.slot, instance.limits.rates == "delivered"
+    if demand.confidence is not None and demand.window is None:
+        yield Issue(
+            code="confidence-undefined",
+            loc=(*loc, "confidence"),
+            message="a confidence needs the interval in which the pairs are counted",
+            fix="Add a `window`, such as `10 s`.",
+        )
+    elif demand.confidence is not None and not counts_pairs:
+        yield Issue(
+            code="confidence-undefined",
+            loc=(*loc, "confidence"),
+            message="a confidence refers to delivered pairs, but these rates count attempts",
+            fix="Set `protocols.fidelity: decohered`, or `limits.rates: delivered`.",
+        )
     slots, each = 1 / (Fraction(repr(demand.rate)) * Fraction(repr(slot))), readable(slot, DURATION)
-    if slots < 1:
+    if slots < 1 and not counts_pairs:
         most = limit(1 / slot, FREQUENCY, upper=True)
         yield Issue(
             code="rate-above-slots",

@@ -11,7 +11,7 @@ from planner.models.base.quantities import Duration
 from planner.models.base.record import Record
 from planner.models.entanglement_scheduling.input.hardware import Hardware, Protocols
 from planner.models.entanglement_scheduling.input.topology import Topology
-from planner.models.entanglement_scheduling.input.workload import Workload
+from planner.models.entanglement_scheduling.input.workload import Periods, Workload
 
 FAULTS = {
     "jitter-value": (
@@ -44,9 +44,12 @@ class Limits(Record):
     hyperperiod: Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE] = 100_000
     """Longest allowed hyperperiod (the least common multiple of the periods), in slots. Periods
     of demands are shortened to fit; those of tasks are not."""
-    rates: Literal["scheduled"] | None = None
-    """Periods are rounded down and rates are counted from the schedule. Set automatically on
-    loading; it is absent in older results whose periods were rounded up."""
+    rates: Literal["scheduled", "delivered"] | None = None
+    """What `rate` counts: expected pairs (`delivered`, the default under `protocols.fidelity:
+    decohered`) or attempts (`scheduled`, the default otherwise)."""
+    periods: tuple[Periods, ...] | None = None
+    """Under `rates: delivered`, the period of each demand in slots. Chosen by the planner if not
+    given, and stored in the result."""
 
 
 class Fields(Instance):
@@ -63,8 +66,9 @@ class Fields(Instance):
     workload: Workload
     """The demands for entangled pairs."""
     objective: Literal["throughput", "demands", "weight", "goodput", "latency"] = "throughput"
-    """Maximise, over admitted demands, the scheduled rate (`throughput`), their number
-    (`demands`), their `weight`, or scheduled rate times success probability (`goodput`).
-    `latency` admits all demands and minimises the sum of their protocol lengths."""
+    """Maximise, over admitted demands, the rate (`throughput`), their number (`demands`), their
+    `weight`, or scheduled rate times success probability (`goodput`). Under `limits.rates:
+    delivered`, `throughput` and `goodput` both count the requested rates. `latency` admits all
+    demands and minimises the sum of their protocol lengths."""
     limits: Limits = Limits()
     """Constraints on the schedule."""

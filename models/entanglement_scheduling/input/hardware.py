@@ -13,6 +13,7 @@ from planner.models.descriptions.tables import Edition, NamedRecord, table
 from planner.models.entanglement_scheduling.input.topology import Capability, Fidelity
 
 Probability = Annotated[float, Field(ge=1e-6, le=1), SHARE]
+Error = Annotated[float, Field(ge=0, lt=1), SHARE]
 Positive = Annotated[Duration, Field(gt=0)]
 Slot = Annotated[Duration, Field(ge=1e-9, le=1e5)]
 Scheme = Literal["published", "pareto"]
@@ -85,6 +86,13 @@ class Hardware(NamedRecord):
     """Duration of a distillation (purification), rounded up to slots (at most a million)."""
     swap_success: Probability = 1.0
     """Probability that a swap succeeds."""
+    swap_error: Error = 0.0
+    """Probability that a swap depolarises its pair completely (gate and measurement noise)."""
+    distillation_error: Error = 0.0
+    """The same for each of the two input pairs of a distillation."""
+    herald_wait: bool | None = None
+    """Whether a pair decoheres from its herald on, while the rest of its generation's slots pass.
+    On unless set to `false`; it is absent in older results."""
     storage_time: Positive = 1.0
     """Coherence time of storage qubits (quantum memory), as a depolarising time constant."""
     communication_time: Positive = 1.46
@@ -124,6 +132,6 @@ class Protocols(Record):
     most: Annotated[int, Field(strict=True, ge=1, le=1_000), WHOLE] = 6
     """Most candidate protocols per demand."""
     fidelity: Literal["ideal", "decohered"] = "ideal"
-    """Which fidelity must reach `min_fidelity`. `decohered` includes memory decoherence while
-    pairs wait. `ideal` ignores it, as in the paper, so pairs may arrive below the target; the
-    metric `below_fidelity` counts such demands."""
+    """Which fidelity must reach `min_fidelity`. `decohered` includes memory decoherence and gate
+    noise, and makes `rate` count delivered pairs. `ideal` is the model of the paper: pairs may
+    arrive below the target, and `rate` counts attempts."""

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from planner.models.base.numbers import WHOLE
+from planner.models.base.numbers import SHARE, WHOLE
 from planner.models.base.quantities import Duration, Frequency
 from planner.models.base.record import Name, Number, Record
 from planner.models.entanglement_scheduling.input.topology import Fidelity
@@ -26,10 +26,7 @@ class _Wanted(Record):
 
 
 class Demand(_Wanted):
-    """A request for pairs between two end nodes.
-
-    It gets one attempt in every period of floor(1 / (rate * slot)) slots.
-    """
+    """A request for pairs between two end nodes."""
 
     name: Name | None = None
     """Defaults to `demand` plus its position in the list."""
@@ -40,7 +37,13 @@ class Demand(_Wanted):
     min_fidelity: Fidelity
     """Required end-to-end fidelity; see `protocols.fidelity`."""
     rate: Frequency
-    """Pairs per second; an admitted demand is scheduled at this rate or higher."""
+    """Pairs per second that an admitted demand gets at least; see `limits.rates`."""
+    window: Annotated[Duration, Field(gt=0, le=1e7)] | None = None
+    """Length of an interval that should bring `rate` * `window` pairs, wherever it begins. The
+    metric `confidence` is the probability that it does."""
+    confidence: Annotated[float, Field(gt=0, lt=1), SHARE] | None = None
+    """Required probability that a `window` brings its pairs. Without it, the rate is met on
+    average."""
 
 
 class Demands(Record):

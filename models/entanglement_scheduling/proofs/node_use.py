@@ -19,6 +19,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.rounding import lower, upper
 from planner.models.entanglement_scheduling.link_settings import Settings
 from planner.models.entanglement_scheduling.network import Network
+from planner.models.entanglement_scheduling.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.proofs.least_use import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
 from planner.models.entanglement_scheduling.protocols.physics import reaches
@@ -52,7 +53,9 @@ def node_use_bound(view: View, price: FloatArray) -> float | None:
     for want, worth, need in zip(view.demands, most.tolist(), needs, strict=True):
         if math.isfinite(need):
             # The bound names no class of plans, so it must hold without shortening too.
-            period = max(want.period, want.longest_period)
+            period: float = max(want.period, want.longest_period)
+            if view.counts_pairs:  # Every pair takes an attempt, whatever the periods and lanes.
+                period = upper((1 + float(RATE_SLACK)) / (want.rate * view.slot), 8)
             gain = worth - lower(need, len(price) + 4) / period
             terms.append(gain if want.mandatory else max(0.0, gain))
     total = math.fsum(terms)

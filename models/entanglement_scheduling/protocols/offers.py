@@ -1,12 +1,15 @@
 """What is offered to a demand: protocols on its shortest routes that keep its fidelity and time."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import LONGEST
+from planner.models.entanglement_scheduling.lanes import Request
 from planner.models.entanglement_scheduling.network import Network
 from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols.chain import (
@@ -25,7 +28,7 @@ from planner.models.entanglement_scheduling.protocols.routes import shortest_pat
 from planner.models.entanglement_scheduling.protocols.time_limit import check_patience
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 from planner.models.entanglement_scheduling.protocols.validity import length_of
-from planner.models.entanglement_scheduling.shape import Shape, most_used
+from planner.models.entanglement_scheduling.shape import Shape, most_lanes, most_used
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +51,7 @@ def find_offers(
     min_fidelity: float,
     period: int,
     rules: Protocols = Protocols(),
+    request: Request | None = None,
 ) -> tuple[Offer, ...]:
     """Return the protocols offered to a demand, the shortest first; none if nothing serves it.
 
@@ -64,8 +68,21 @@ def find_offers(
     rules
         Searches to run and their limits. Offers that another one equals or beats everywhere are
         left out before `most` is counted.
+    request
+        Pairs to deliver, if `rate` counts these. Each shape then has the lanes that this takes.
 
     """
+    offers = all_offers(network, source, target, min_fidelity, rules)
+    found = [offer for offer in offers if offer.shape.length <= period]
+    if request is not None:
+        found = with_lanes(found, request, period, network.capacity)
+    return tuple(_chosen(_undominated(found, 2 * len(network.names)), rules.most))
+
+
+def all_offers(
+    network: Network, source: int, target: int, min_fidelity: float, rules: Protocols
+) -> list[Offer]:
+    """Return every protocol that the searches find for a fidelity, of any length, with one lane."""
     check_patience()
     found: list[Offer] = []
     for path in shortest_paths(network, source, target, rules.routes):
@@ -75,14 +92,21 @@ def find_offers(
         for one in _protocols_on(
             chain, min_fidelity, rules.schemes, rules.distillation, rules.fidelity
         ):
-            if one.shape.length <= period:
-                shape = _moved(one.shape, nodes)
-                found.append(Offer(one.protocol, shape, one.quality, path, one.scheme))
-    chosen = _chosen(_undominated(found, 2 * len(network.names)), rules.most)
-    return tuple(
-        replace(each, protocol=on_path(each.protocol, network, list(each.path), source))
-        for each in chosen
-    )
+            protocol = on_path(one.protocol, network, links, source)
+            found.append(Offer(protocol, _moved(one.shape, nodes), one.quality, path, one.scheme))
+    return found
+
+
+def with_lanes(
+    offers: Sequence[Offer], request: Request, period: int, capacity: IntArray
+) -> list[Offer]:
+    """Return the offers whose lanes deliver a request within the pools, with these lanes."""
+    found = []
+    for offer in offers:
+        lanes = request.lanes(offer.quality.success, period, most_lanes(offer.shape, capacity))
+        if lanes is not None:
+            found.append(replace(offer, shape=offer.shape.with_lanes(lanes)))
+    return found
 
 
 def published_length(network: Network, source: int, target: int, min_fidelity: float) -> int | None:
@@ -121,7 +145,7 @@ def _protocols_on(
         found = pareto_on(chain, min_fidelity, distillation, enforce)
         candidates += [("pareto", protocol) for protocol in found]
     own, kept = network_of(chain), []
-    capacity = np.stack([own.communication, own.storage], axis=1).ravel()
+    capacity = own.capacity
     for scheme, protocol in candidates:
         if length_of(protocol) > LONGEST:
             continue

@@ -131,6 +131,40 @@ def depolarise(state: Bell, time: float) -> Bell:
     return (keep * a + lost, keep * b + lost, keep * c + lost, keep * d + lost)
 
 
+def herald_loss(rate: float, duration: float, decay: float) -> float:
+    """Return the depolarisation, in units of T, between a herald and the end of its generation.
+
+    A link of `rate` pairs/s stops at its first pair, at a time t within `duration` seconds. The
+    result is -ln E[exp(-decay (duration - t))], with `decay` in 1/s.
+    """
+
+    def log_mean_decay(x: float) -> float:
+        return math.log(-math.expm1(-x) / x) if x > 0 else 0.0
+
+    slower, difference = min(rate, decay) * duration, abs(rate - decay) * duration
+    return max(0.0, slower - log_mean_decay(difference) + log_mean_decay(rate * duration))
+
+
+def heralded_bright(
+    pair: BrightPair, rate: float, duration: float, decays: tuple[float, float]
+) -> BrightPair:
+    """Return the mean state of a single-click pair at the end of its generation.
+
+    Both halves wait for the same random time, so they do not depolarise independently.
+    """
+    first, second, both = (
+        math.exp(-herald_loss(rate, duration, decay)) for decay in (*decays, sum(decays))
+    )
+    cases = (
+        (both, pair),
+        (first - both, wait_bright(pair, 0.0, math.inf)),
+        (second - both, wait_bright(pair, math.inf, 0.0)),
+        (1 - first - second + both, wait_bright(pair, math.inf, math.inf)),
+    )
+    a, b, c, d, coherence = (sum(share * state[i] for share, state in cases) for i in range(5))
+    return (a, b, c, d, coherence)
+
+
 def reaches(fidelity: float, target: float) -> bool:
     """Whether a fidelity is at least a target, but for rounding."""
     return fidelity >= target - ROUNDING

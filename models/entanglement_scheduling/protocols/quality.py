@@ -1,7 +1,7 @@
 """What a protocol delivers: fidelity without and with waiting, and the chance that all succeeds."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import assert_never
 
 from planner.models.entanglement_scheduling.network import Network
@@ -24,9 +24,9 @@ class Quality:
     """What a protocol delivers; fidelities and probabilities lie in [0, 1]."""
 
     fidelity: float
-    """Without decoherence."""
+    """Without decoherence and gate noise."""
     decohered: float
-    """With the waiting times of the protocol; see `assess`."""
+    """With gate noise and the waiting times of the protocol; see `assess`."""
     success: float
     """Probability that every generation, swap and distillation of one repetition succeeds."""
 
@@ -36,10 +36,11 @@ def assess(
 ) -> Quality | tuple[Fault, ...]:
     """Judge any protocol between two nodes, wherever it comes from.
 
-    Every half depolarises from the end of its generation to the start of the operation that
-    consumes it (`storage_time` in a storage qubit, `communication_time` in a communication qubit);
-    what survives an operation goes on waiting during it, and the end-to-end pair until the
-    protocol ends. A link operation succeeds with probability 1 - exp(-rate * its own duration),
+    Every half depolarises from its herald (without `herald_wait`, from the end of its generation)
+    to the start of the operation that consumes it (`storage_time` in a storage qubit,
+    `communication_time` in a communication qubit); what survives an operation goes on waiting
+    during it, and the end-to-end pair until the protocol ends. Heralds are independent, so mean
+    states are exact. A link operation succeeds with probability 1 - exp(-rate * its own duration),
     a swap with `swap_success`, a distillation with that of its waited inputs.
 
     Returns
@@ -52,7 +53,8 @@ def assess(
     trail = follow(network, protocol, source, target)
     if not isinstance(trail, Trail):
         return trail
-    ideal, _ = _run(network, trail, waiting=False)
+    noiseless = replace(network.physics, herald_wait=False, swap_noise=0.0, distil_noise=0.0)
+    ideal, _ = _run(replace(network, physics=noiseless), trail, waiting=False)
     decohered, success = _run(network, trail, waiting=True)
     return Quality(fidelity=ideal, decohered=decohered, success=success)
 
@@ -71,6 +73,7 @@ def _run(network: Network, trail: Trail, *, waiting: bool) -> tuple[float, float
                     _wait(states[i], wait) for i, wait in zip((first, second), waits, strict=True)
                 ]
                 state, chance = physics.swap(*waited), network.physics.swap_success
+                state = physics.depolarise(state, network.physics.swap_noise)
             case Distil() as distil:
                 state, chance = _distil(network, trail.steps, states, distil, waits)
             case _:
@@ -83,7 +86,21 @@ def _run(network: Network, trail: Trail, *, waiting: bool) -> tuple[float, float
 
 def _generate(network: Network, link: Link) -> tuple[Bell, float]:
     setting = network.settings[link.link][link.setting]
-    return physics.werner(setting.fidelity), link_success(network, link)
+    duration, decay = link.duration * network.physics.slot, sum(_herald_decays(network, link))
+    loss = physics.herald_loss(setting.rate, duration, decay)
+    return physics.depolarise(physics.werner(setting.fidelity), loss), link_success(network, link)
+
+
+def _herald_decays(network: Network, link: Link) -> tuple[float, float]:
+    """Return the decay rate of each half between its herald and the end of the generation."""
+    hardware = network.physics
+    if not hardware.herald_wait:
+        return NONE
+    first, second = (
+        1 / (hardware.storage_time if stored else hardware.communication_time)
+        for stored in link.stored
+    )
+    return first, second
 
 
 def link_success(network: Network, link: Link) -> float:
@@ -105,6 +122,8 @@ def _distil(
     waits: tuple[Waits, ...],
 ) -> tuple[Bell, float]:
     first, second = operation.inputs
+    noise = network.physics.distil_noise / 2
+    waits = tuple((one + noise, other + noise) for one, other in waits)
     if operation.scheme == "epl":
         kept, spent = (
             physics.wait_bright(_bright(network, steps[place]), *wait)
@@ -122,7 +141,10 @@ def _bright(network: Network, step: Step) -> physics.BrightPair:
     setting = network.settings[step.operation.link][step.operation.setting]
     if setting.bright is None:
         raise TypeError("epl needs the bright-state population of a setting")
-    return physics.bright_pair(setting.fidelity, setting.bright)
+    pair = physics.bright_pair(setting.fidelity, setting.bright)
+    duration = step.operation.duration * network.physics.slot
+    decays = _herald_decays(network, step.operation)
+    return physics.heralded_bright(pair, setting.rate, duration, decays)
 
 
 def _in_unit(value: float) -> float:

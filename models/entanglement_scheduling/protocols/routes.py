@@ -1,7 +1,7 @@
 """Shortest loopless paths of links by length (Yen, Management Science 17, 712, 1971)."""
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 import numpy as np
@@ -131,3 +131,11 @@ def _neighbours(network: Network, nodes: set[int]) -> Iterator[int]:
     inside = np.isin(network.ends, list(nodes))
     yield from network.ends[inside[:, 0], 1].tolist()
     yield from network.ends[inside[:, 1], 0].tolist()
+
+
+def search_order(
+    network: Network, ends: Sequence[tuple[int, int]], mandatory: Sequence[bool]
+) -> list[int]:
+    """Return the order in which to search for protocols: mandatory demands, then short paths."""
+    hops = [sum(map(len, shortest_paths(network, *pair, 1))) for pair in ends]
+    return sorted(range(len(ends)), key=lambda place: (not mandatory[place], hops[place]))

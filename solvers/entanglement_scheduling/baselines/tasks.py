@@ -15,7 +15,7 @@ from planner.models.entanglement_scheduling.demands import Want
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.protocols.offers import Offer, find_offers
+from planner.models.entanglement_scheduling.protocols.offers import Offer
 from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
@@ -67,12 +67,7 @@ def shortest(view: View, place: int) -> Offer | None:
 
 def published(view: View, place: int) -> Offer | None:
     """Choose the protocol of the published search, which takes no notice of decoherence."""
-    want = view.demands[place]
-    if want.source is None or want.target is None or want.min_fidelity is None:
-        return None
-    ends = (want.source, want.target, want.min_fidelity)
-    found = find_offers(view.network, *ends, want.period, PUBLISHED)
-    return next(iter(found), None)
+    return next(iter(view.offers_for(view.demands[place], PUBLISHED)), None)
 
 
 def periodic_tasks(instance: EntanglementScheduling, choose: Choose) -> list[Periodic]:

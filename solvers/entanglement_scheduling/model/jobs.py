@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-import numpy as np
-
 from planner.models.entanglement_scheduling.evaluation.objective import values
+from planner.models.entanglement_scheduling.protocols.occupation import merged
 from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
@@ -132,21 +131,8 @@ def most_held(spans: Segments) -> int:
 
 def _held(shape: Shape) -> tuple[tuple[int, Segments], ...]:
     """Return the intervals per pool; those that touch are one."""
-    found = []
-    for pool in np.unique(shape.pool).tolist():
-        mine = shape.pool == pool
-        spans = sorted(zip(shape.begin[mine].tolist(), shape.end[mine].tolist(), strict=True))
-        found.append((pool, _merged(spans)))
-    return tuple(found)
-
-
-def _merged(spans: list[tuple[int, int]]) -> Segments:
-    """Return the same occupation with intervals that follow one another joined."""
-    merged: list[tuple[int, int]] = []
-    for begin, end in spans:
-        before = next((place for place, one in enumerate(merged) if one[1] == begin), None)
-        if before is None:
-            merged.append((begin, end))
-        else:
-            merged[before] = (merged[before][0], end)
-    return tuple(sorted(merged))
+    found: dict[int, list[tuple[int, int]]] = {}
+    segments = zip(shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True)
+    for pool, begin, end in sorted(merged(list(segments))):
+        found.setdefault(pool, []).append((begin, end))
+    return tuple((pool, tuple(spans)) for pool, spans in found.items())

@@ -5,10 +5,11 @@ one they stay below its size. Strictly periodic jobs have one phase; see `add_ph
 """
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -25,6 +26,16 @@ Busy = Mapping[int, Sequence[tuple[int, int, int]]]
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 Own = dict[int, Segments]
 """Pool -> intervals of one way."""
+
+
+class Span(NamedTuple):
+    """An optional interval that holds some qubits of a pool, such as one for each lane."""
+
+    begins: list[Any]
+    """Its start, and the start one hyperperiod earlier if it may wrap around."""
+    size: int
+    literal: Any
+    qubits: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,48 +187,48 @@ def _add_room(built: Built, pool: Pool) -> None:
 def _add_pool(built: Built, pool: Pool, busy: Sequence[tuple[int, int, int]]) -> None:
     """Keep the intervals of a pool within its size."""
     model, jobs = built.model, built.jobs
-    spans: list[list[tuple[Any, int, Any]]] = []
+    spans: list[Span] = []
     for (place, option), held in pool.held.items():
         job, literal = jobs.jobs[place], built.admit[place][option]
-        first = built.start[place]
+        first, qubits_of = built.start[place], Counter(held)
         for k in range(jobs.hyperperiod // job.period):
             base, offset = (first[0], k * job.period) if len(first) == 1 else (first[k], 0)
             latest = offset + base.proto.domain[1]
-            for begin, end in held:
-                copies = [(base + (offset + begin), end - begin, literal)]
+            for (begin, end), qubits in qubits_of.items():
+                begins = [base + (offset + begin)]
                 if jobs.wraps and latest + end > jobs.hyperperiod:
-                    back = offset + begin - jobs.hyperperiod
-                    copies.append((base + back, end - begin, literal))
-                spans.append(copies)
+                    begins.append(base + (offset + begin - jobs.hyperperiod))
+                spans.append(Span(begins, end - begin, literal, qubits))
     if jobs.wraps and pool.capacity > 1 and not busy:
         _add_qubits(model, spans, pool.capacity)
         return
     intervals = [
-        model.new_optional_fixed_size_interval_var(begin, size, literal, "")
-        for copies in spans
-        for begin, size, literal in copies
+        model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
+        for span in spans
+        for begin in span.begins
     ]
     fixed = [model.new_fixed_size_interval_var(b, e - b, "") for b, e, _ in busy]
     if pool.capacity == 1:
         model.add_no_overlap([*intervals, *fixed])
     else:
-        levels = [1] * len(intervals) + [level for _, _, level in busy]
+        levels = [span.qubits for span in spans for _ in span.begins]
+        levels += [level for _, _, level in busy]
         model.add_cumulative([*intervals, *fixed], levels, pool.capacity)
 
 
-def _add_qubits(model: Any, spans: Any, capacity: int) -> None:
-    """Name the qubit of each interval: on a circle, counting them is not enough."""
-    lanes: list[list[Any]] = [[] for _ in range(capacity)]
-    for copies in spans:
-        chosen = [model.new_bool_var("") for _ in lanes]
-        model.add(sum(chosen) == copies[0][2])
-        for lane, literal in zip(lanes, chosen, strict=True):
-            lane += [
-                model.new_optional_fixed_size_interval_var(begin, size, literal, "")
-                for begin, size, _ in copies
+def _add_qubits(model: Any, spans: Sequence[Span], capacity: int) -> None:
+    """Name the qubits of each interval: on a circle, counting them is not enough."""
+    by_qubit: list[list[Any]] = [[] for _ in range(capacity)]
+    for span in spans:
+        chosen = [model.new_bool_var("") for _ in by_qubit]
+        model.add(sum(chosen) == span.qubits * span.literal)
+        for intervals, literal in zip(by_qubit, chosen, strict=True):
+            intervals += [
+                model.new_optional_fixed_size_interval_var(begin, span.size, literal, "")
+                for begin in span.begins
             ]
-    for lane in lanes:
-        model.add_no_overlap(lane)
+    for intervals in by_qubit:
+        model.add_no_overlap(intervals)
 
 
 def _add_order(built: Built) -> None:

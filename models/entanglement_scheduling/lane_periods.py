@@ -1,0 +1,102 @@
+"""Periods for delivered rates: divisors of a short hyperperiod that waste few attempts.
+
+Lanes are integers, so a period in which a demand needs 1.2 attempts wastes 0.8. A longer period
+wastes less, but needs more qubits at once.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.entanglement_scheduling.lanes import Request
+from planner.models.entanglement_scheduling.protocols.offers import Offer
+from planner.models.entanglement_scheduling.shape import most_lanes
+
+HYPERPERIODS = 4096
+"""Hyperperiods up to this many slots are always tried."""
+EXTRA_COST = 0.05
+"""Rise in the mean cost that is accepted in return for a shorter hyperperiod."""
+
+
+class Reference(NamedTuple):
+    """The protocol for which the period of a demand is chosen."""
+
+    request: Request
+    length: int
+    """Slots."""
+    success: float
+    most_lanes: int
+    """Lanes that its nodes have qubits for."""
+    mandatory: bool
+
+
+def reference_of(
+    request: Request, offers: Sequence[Offer], capacity: IntArray, *, mandatory: bool
+) -> Reference | None:
+    """Return the protocol with the least load per delivered pair on its busiest pool.
+
+    Only protocols count whose lanes fit when they run back to back; `None` if there is none.
+    """
+    loads: dict[Reference, float] = {}
+    for offer in offers:
+        shape, success = offer.shape, offer.quality.success
+        most = most_lanes(shape, capacity)
+        if request.lanes(success, shape.length, most) is not None:
+            busiest = (shape.busy(len(capacity)) / np.maximum(capacity, 1)).max()
+            reference = Reference(request, shape.length, success, most, mandatory)
+            loads[reference] = min(float(busiest) / success, loads.get(reference, np.inf))
+    return min(loads, key=loads.__getitem__, default=None)
+
+
+def choose_periods(references: Sequence[Reference | None], limit: int) -> list[int]:
+    """Return a period for each demand; all divide one hyperperiod of at most `limit` slots.
+
+    Of the hyperperiods that serve most demands, mandatory ones first, the shortest is taken whose
+    mean cost is within `EXTRA_COST` of the least. A demand that it does not serve runs once in it.
+    """
+    demands = Counter(each for each in references if each is not None)
+    needed = [max(each.length, 1 / (each.request.rate * each.request.slot)) for each in demands]
+    longest = int(min(limit, max([HYPERPERIODS, *needed])))
+    divisors, first = _divisors(longest)
+    # Entry h - 1 of these arrays belongs to the hyperperiod h.
+    served, priority, total_cost = np.zeros(longest), np.zeros(longest), np.zeros(longest)
+    for reference, count in demands.items():
+        cost_of_period = _costs(reference, np.arange(1, longest + 1))
+        cost = np.minimum.reduceat(cost_of_period[divisors - 1], first[:-1])
+        fits = np.isfinite(cost)
+        served += count * fits
+        priority += count * fits * (len(references) + 1 if reference.mandatory else 1)
+        total_cost[fits] += count * cost[fits]
+    mean_cost = np.where(priority == priority.max(), total_cost / np.maximum(served, 1), np.inf)
+    hyperperiod = 1 + int(np.argmax(mean_cost <= mean_cost.min() + EXTRA_COST))
+    periods = divisors[first[hyperperiod - 1] : first[hyperperiod]]
+    chosen: dict[Reference | None, int] = {}
+    for reference in demands:
+        cost = _costs(reference, periods)
+        if np.isfinite(cost.min()):
+            chosen[reference] = int(periods[np.argmin(cost)])
+    return [chosen.get(reference, hyperperiod) for reference in references]
+
+
+def _costs(reference: Reference, periods: IntArray) -> FloatArray:
+    """Return the factor by which each period raises the attempts or the lanes; inf if too many."""
+    request, success = reference.request, reference.success
+    attempts = request.attempts(success, periods)
+    fits = (periods >= reference.length) & (attempts <= reference.most_lanes)
+    fewest_lanes = np.ceil(request.attempts(success, reference.length))
+    cost = np.full(len(periods), np.inf)
+    cost[fits] = np.ceil(attempts[fits]) / np.minimum(attempts[fits], fewest_lanes)
+    return cost
+
+
+def _divisors(longest: int) -> tuple[IntArray, IntArray]:
+    """Return the divisors of 1 ... `longest`, ascending; those of h start at `first[h - 1]`."""
+    numbers = np.arange(1, longest + 1)
+    multiples = longest // numbers
+    divisor = np.repeat(numbers, multiples)
+    factor = 1 + np.arange(len(divisor)) - np.repeat(np.cumsum(multiples) - multiples, multiples)
+    product = divisor * factor
+    return divisor[np.argsort(product, kind="stable")], np.cumsum(np.bincount(product))
