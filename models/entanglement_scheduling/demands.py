@@ -23,7 +23,11 @@ from planner.models.entanglement_scheduling.periods import (
     rate_of,
     slots_within,
 )
-from planner.models.entanglement_scheduling.protocols.offers import all_offers, published_length
+from planner.models.entanglement_scheduling.protocols.offers import (
+    all_offers,
+    published_length,
+    within_budget,
+)
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 
 RATES = 10
@@ -115,11 +119,15 @@ def delivered_periods(instance: Fields, network: Network) -> tuple[list[int], bo
     try:
         for place in search_order(network, ends, mandatory):
             demand, rules = demands[place], instance.protocols
-            offers = all_offers(network, *ends[place], demand.min_fidelity, rules)
             request = _request(demand, instance.hardware.slot)
-            references[place] = reference_of(
-                request, offers, network.capacity, mandatory=mandatory[place]
-            )
+            # Periods suit the even allocation if they can, so that it is a fair baseline.
+            for each in filter(None, (network.even, network)):
+                references[place] = references[place] or reference_of(
+                    request,
+                    within_budget(all_offers(each, *ends[place], demand.min_fidelity, rules), each),
+                    each.capacity,
+                    mandatory=mandatory[place],
+                )
     except StoppedError:
         is_complete = False
     return choose_periods(references, instance.limits.hyperperiod), is_complete

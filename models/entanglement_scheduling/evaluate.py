@@ -5,6 +5,10 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Violation
+from planner.models.entanglement_scheduling.evaluation.allocation import (
+    allocated,
+    budget_violations,
+)
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered
 from planner.models.entanglement_scheduling.evaluation.objective import objective_of
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
@@ -47,7 +51,8 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
 
     Of a plan that cannot be read nothing else is known. Otherwise violations have the codes
     `mandatory-missing`, `protocol-too-long`, `fidelity-too-low`, `distillation-not-allowed`,
-    `rate-missed`, `window-missed`, `jitter-exceeded`, `pool-exceeded` and `qubits-not-assignable`.
+    `rate-missed`, `window-missed`, `jitter-exceeded`, `pool-exceeded`, `qubits-not-assignable` and
+    `qubit-budget-exceeded`.
     """
     view = instance.view
     reading = read(view, plan)
@@ -63,11 +68,12 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         *_foreign(view, plan),
         *window_violations(view, rows),
         *pool_violations(view, rows),
+        *budget_violations(view, rows),
     )
     served = served_demands(view, rows, reading.protocols, qualities)
     return Evaluation(
         objectives=(objective_of(view, rows, qualities),),
-        metrics=measure(view, rows, qualities),
+        metrics=measure(allocated(view, rows), rows, qualities),
         violations=violations,
         scope=scope_of(view, reading, paused=isinstance(plan, PreemptedPlan)),
         notes=(*period_notes(view), *shortfall_notes(served)),

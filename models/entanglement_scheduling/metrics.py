@@ -79,6 +79,12 @@ METRICS = {
         unit=DURATION,
         is_main=True,
     ),
+    "allocation": Measure(
+        meaning="Communication qubits of each node under a budget: its peak use, or its minimum.",
+        names=_nodes,
+        is_main=True,
+        is_complete=True,
+    ),
     "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
     "busiest_pool": Measure(
         meaning="Node with the most utilised communication (C) or storage (S) qubits."
@@ -174,7 +180,9 @@ def _utilisation(view: View, rows: Rows) -> dict[str, Metric]:
     total = np.bincount(view.pool_node, slots, minlength=nodes)
     full = np.bincount(view.pool_node, room, minlength=nodes)
     busiest = int(np.argmax(share)) if len(rows.demand) else None
+    has_budget = view.instance.topology.qubit_budget is not None
     return {
+        **({"allocation": view.network.communication.tolist()} if has_budget else {}),
         "utilisation": np.divide(total, full, out=np.zeros(nodes), where=full > 0).tolist(),
         "busiest_pool": None if busiest is None else view.pools[busiest],
         "busiest_utilisation": None if busiest is None else float(share[busiest]),

@@ -1,7 +1,8 @@
 """A quantum network as arrays: nodes with pools of qubits, links with what each can do."""
 
+import heapq
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -39,7 +40,7 @@ class Network:
 
     names: tuple[str, ...]
     communication: IntArray
-    """(n,): communication qubits."""
+    """(n,): communication qubits; under a budget, the most that each node can get."""
     storage: IntArray
     """(n,): storage qubits."""
     is_end: tuple[bool, ...]
@@ -51,6 +52,27 @@ class Network:
     settings: tuple[Settings, ...]
     """Per link, in the order of the instance."""
     physics: Physics
+    spare: int = 0
+    """Qubits of the budget beyond the minimums; `communication` counts them at every node."""
+    even: "Network | None" = None
+    """The network with the spare qubits allocated evenly, if there are any."""
+
+    @property
+    def minimum(self) -> IntArray:
+        """(n,): communication qubits that each node has in every allocation."""
+        return self.communication - self.spare
+
+    def with_qubits(self, communication: IntArray) -> "Network":
+        """Return the network with one allocation, (n,), in place of the budget."""
+        return replace(self, communication=communication, spare=0, even=None)
+
+    def affords(self, peak: IntArray) -> bool:
+        """Return whether some allocation gives the nodes that many communication qubits, (n,)."""
+        return bool(np.maximum(peak - self.minimum, 0).sum() <= self.spare)
+
+    def dearest(self, price: FloatArray) -> IntArray:
+        """Return the allocation that is worth most at a price per node, (n,)."""
+        return self.minimum + self.spare * (np.arange(len(price)) == np.argmax(price))
 
     @property
     def capacity(self) -> IntArray:
@@ -63,7 +85,7 @@ def compile_network(instance: Fields) -> Network:
     graph, hardware = instance.topology.graph(), instance.hardware
     place = {node.name: index for index, node in enumerate(graph.nodes)}
     lengths = [graph.length if link.length is None else link.length for link in graph.links]
-    return Network(
+    network = Network(
         names=tuple(place),
         communication=_counts(graph, "communication_qubits"),
         storage=_counts(graph, "storage_qubits"),
@@ -76,6 +98,22 @@ def compile_network(instance: Fields) -> Network:
         ),
         physics=_physics(hardware),
     )
+    minimum = network.communication
+    if graph.qubit_budget is None or not (spare := graph.qubit_budget - int(minimum.sum())):
+        return network
+    even = network.with_qubits(apportion(minimum, graph.qubit_budget, np.ones(len(minimum))))
+    return replace(network, communication=minimum + spare, spare=spare, even=even)
+
+
+def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:
+    """Raise the counts to a total, each further qubit going to the highest load per qubit."""
+    counts = minimum.copy()
+    queue = sorted((-load[node] / count, node) for node, count in enumerate(counts))
+    for _ in range(total - int(minimum.sum())):
+        node = queue[0][1]
+        counts[node] += 1
+        heapq.heapreplace(queue, (-load[node] / counts[node], node))
+    return counts
 
 
 def _counts(graph: Graph, key: str) -> np.ndarray:

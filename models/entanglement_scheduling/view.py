@@ -86,7 +86,20 @@ class View:
     def offers_for(self, want: Want, rules: Protocols) -> tuple[Offer, ...]:
         """Return what some rules offer to a demand, which need not be one of the instance."""
         request = want.request if self.counts_pairs else None
-        return find_offers(self.network, *want.ends_and_fidelity, want.period, rules, request)
+        asked = *want.ends_and_fidelity, want.period, rules, request
+        offers = find_offers(self.network, *asked)
+        if self.network.even is None:
+            return offers
+        # Protocols for many qubits generate pairs in parallel, which nodes with few cannot.
+        both = {each.protocol: each for each in (*offers, *find_offers(self.network.even, *asked))}
+        return tuple(sorted(both.values(), key=lambda offer: offer.shape.length))
+
+    def with_qubits(self, communication: IntArray) -> "View":
+        """Return the view of one allocation, with the same periods and the offers found so far."""
+        network = self.network.with_qubits(communication)
+        fixed = replace(self, network=network, capacity=network.capacity)
+        fixed.known_offers.update(self.known_offers)
+        return fixed
 
     @functools.cached_property
     def known_offers(self) -> dict[int, tuple[Offer, ...]]:

@@ -11,6 +11,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline
+from planner.models.entanglement_scheduling.evaluation.allocation import allocated
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows, occupation
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
@@ -54,7 +55,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 
 @guarded
 def _schedule(instance: EntanglementScheduling, plan: EntanglementPlan, rows: Rows) -> Picture:
-    view = instance.view
+    view = allocated(instance.view, rows)
     held, slots = occupation(view, rows), view.hyperperiod
     total, width = held.sum(axis=0), min(WINDOW, slots)
     begin = int(np.convolve(total, np.ones(width), "valid").argmax())

@@ -176,10 +176,11 @@ def metric(value: Metric, measure: Measure | None = None, instance: Instance | N
         if measure.names is not None and instance is not None:
             names = measure.names(instance)
     if isinstance(value, list):
-        shown = [_single(each, unit) for each in value[:LISTED]]
+        listed = len(value) if measure is not None and measure.is_complete else LISTED
+        shown = [_single(each, unit) for each in value[:listed]]
         if len(names) == len(value):
             shown = [f"{name} {text}" for name, text in zip(names, shown, strict=False)]
-        more = f", ... ({len(value)} in all)" if len(value) > LISTED else ""
+        more = f", ... ({len(value)} in all)" if len(value) > listed else ""
         return ", ".join(shown) + more
     if names and type(value) is int and 0 <= value < len(names):
         return names[value]

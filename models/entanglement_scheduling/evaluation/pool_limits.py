@@ -89,6 +89,8 @@ def pool_field(view: View, pool: int) -> str:
     """Return the field of the instance that says how many qubits a pool has."""
     node = view.network.names[int(view.pool_node[pool])]
     kind = view.pools[pool][len(node) + 1]
+    if kind == "C" and view.instance.topology.qubit_budget is not None:
+        return "topology.qubit_budget"
     name = "communication_qubits" if kind == "C" else "storage_qubits"
     nodes = getattr(view.instance.topology, "nodes", ())
     own = nodes and getattr(nodes[int(view.pool_node[pool])], name) is not None

@@ -8,7 +8,10 @@ from planner.models.entanglement_scheduling.faults.periods import (
     find_period_faults,
     find_rate_faults,
 )
-from planner.models.entanglement_scheduling.faults.topology import find_topology_faults
+from planner.models.entanglement_scheduling.faults.topology import (
+    find_budget_faults,
+    find_topology_faults,
+)
 from planner.models.entanglement_scheduling.faults.workload import (
     find_random_faults,
     find_workload_faults,
@@ -24,6 +27,7 @@ def find_faults(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
     `view` compiles the instance, which is possible where its references are sound.
     """
     found = [*find_topology_faults(instance.topology), *find_slow_operations(instance)]
+    found += find_budget_faults(instance)
     if all(issue.code != "name-repeated" for issue in found):
         found += find_workload_faults(instance)
     if not found and isinstance(instance.workload, Random):

@@ -4,16 +4,41 @@ from collections import Counter
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
+from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.topology import Generated, Graph
 
 FAULTS = {
     "link-loop": ("A link joins a node to itself.", "`{a: x, b: x}`", "Name two nodes."),
+    "qubit-budget": (
+        "The qubit budget is below the nodes' minimums, or comes with `wrap` or rigid tasks.",
+        "`qubit_budget: 2` for three nodes",
+        "Raise the budget, or leave it out.",
+    ),
 }
 
 
 def find_topology_faults(topology: Graph | Generated) -> Iterator[Issue]:
     """Yield what is wrong with a network by itself."""
     yield from _graph_faults(topology) if isinstance(topology, Graph) else _size_faults(topology)
+
+
+def find_budget_faults(instance: Fields) -> Iterator[Issue]:
+    """Yield why `topology.qubit_budget` cannot be allocated."""
+    if (budget := instance.topology.qubit_budget) is None:
+        return
+    graph = instance.topology.graph()
+    least = sum(node.communication_qubits or graph.communication_qubits for node in graph.nodes)
+    fix = "Leave `qubit_budget` out, and give each node its `communication_qubits`."
+    if instance.workload.kind == "tasks":
+        message = "rigid tasks name their qubits, so there is nothing to allocate"
+    elif instance.limits.wrap:
+        message = "with `limits.wrap`, a node may need more qubits than it uses at once"
+    elif budget < least:
+        message = f"the nodes' `communication_qubits` add up to {least}, more than {budget}"
+        fix = f"Raise the budget to {least} or more, or lower these minimums."
+    else:
+        return
+    yield Issue(code="qubit-budget", loc=("topology", "qubit_budget"), message=message, fix=fix)
 
 
 def _graph_faults(graph: Graph) -> Iterator[Issue]:

@@ -55,6 +55,9 @@ class QuantumLink(Record):
 class _Defaults(Record):
     communication_qubits: Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE] = 1
     """Default number of communication qubits per node; they generate pairs."""
+    qubit_budget: Annotated[int, Field(strict=True, ge=1, le=100_000), WHOLE] | None = None
+    """Total of communication qubits, which the planner allocates to the nodes. A node's own
+    `communication_qubits` is then its minimum."""
     storage_qubits: Qubits = 3
     """Default number of storage qubits (quantum memories) per node."""
     length: FibreLength = 5_000.0

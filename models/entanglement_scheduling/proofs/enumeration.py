@@ -64,14 +64,15 @@ def enumerate_all(instance: EntanglementScheduling) -> Found | None:
 
 
 def _few(view: View) -> bool:
-    ways = 1
+    # Under a budget, protocols are offered for two allocations.
+    ways, most = 1, view.instance.protocols.most * (2 if view.network.spare else 1)
     for want in view.demands:
         if view.is_rigid:
             ways *= 2
         elif want.mandatory:
-            ways *= max(1, view.instance.protocols.most)
+            ways *= most
         else:
-            ways *= 1 + view.instance.protocols.most
+            ways *= 1 + most
         if ways > CHOICES:
             return False
     return True
@@ -150,7 +151,9 @@ class _Search:
             if self.steps > STEPS:
                 raise SpentError
             total = held + self.mask(way)[start % view.hyperperiod]
-            if (total <= view.capacity[:, None]).all():
+            peak = total.max(axis=1)
+            is_affordable = not view.network.spare or view.network.affords(peak[::2])
+            if is_affordable and (peak <= view.capacity).all():
                 yield from self._rows(way, is_first, [*starts, start], total)
 
     def _range(self, way: tuple[int, int], is_first: bool, starts: list[int]) -> range:

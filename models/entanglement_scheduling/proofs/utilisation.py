@@ -84,6 +84,15 @@ def alternatives_of(view: View) -> Alternatives:
     )
 
 
+def qubit_worth(view: View, price: FloatArray) -> FloatArray:
+    """Return the most that each pool is worth at its price, (P,), over all allocations together."""
+    capacity, network = view.capacity, view.network
+    if network.spare:
+        capacity = capacity.copy()
+        capacity[::2] = network.dearest(price[::2])
+    return price * capacity
+
+
 def price_bound(
     view: View,
     price: FloatArray,
@@ -131,7 +140,7 @@ def price_bound(
     optional[list(admitted)] = False
     gain = np.where(optional | np.isinf(gain), np.maximum(gain, 0.0), gain)
     gain[list(left_out)] = 0.0
-    terms = np.concatenate([price * view.capacity, clique_price, crowd_price * allowed, gain])
+    terms = np.concatenate([qubit_worth(view, price), clique_price, crowd_price * allowed, gain])
     # Every term is a sum of some hundred products at most; all roundings go outward together.
     size = np.abs(terms).sum() + np.abs(table.value).sum() + table.cost(price).sum()
     slack = upper(float(size), len(terms) + len(table.owner) + 16) - float(size)
@@ -159,7 +168,7 @@ def overload(view: View, price: FloatArray) -> float | None:
     np.minimum.at(cheapest, table.demand, table.cost(price))
     mandatory = np.array([want.mandatory for want in view.demands])
     cost = cheapest[mandatory & np.isfinite(cheapest)]
-    room = float((price * view.capacity).sum())
+    room = float(qubit_worth(view, price).sum())
     operations = len(table.owner) + len(price) + 16
     surplus = lower(float(cost.sum()), operations) - upper(room, operations)
     return surplus if surplus > 0 else None

@@ -76,7 +76,16 @@ def find_offers(
     found = [offer for offer in offers if offer.shape.length <= period]
     if request is not None:
         found = with_lanes(found, request, period, network.capacity)
+    found = within_budget(found, network)
     return tuple(_chosen(_undominated(found, 2 * len(network.names)), rules.most))
+
+
+def within_budget(offers: list[Offer], network: Network) -> list[Offer]:
+    """Return the offers that some allocation of the qubit budget can run."""
+    if not network.spare:
+        return offers
+    pools = len(network.capacity)
+    return [offer for offer in offers if network.affords(most_used(offer.shape, pools)[::2])]
 
 
 def all_offers(

@@ -22,7 +22,7 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 )
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.bounds.prices import Cliques
+from planner.solvers.entanglement_scheduling.bounds.prices import Cliques, solve_pool_lp
 from planner.solvers.entanglement_scheduling.model.jobs import Jobs, jobs_of
 from planner.solvers.entanglement_scheduling.model.programme import build
 
@@ -132,8 +132,6 @@ def _solve(tree: Tree, case: Case) -> tuple[Leaf | None, dict[int, float]]:
     A demand that must be admitted may be missed at a price above everything, so that there is
     always a solution.
     """
-    from planner.solvers.engines.highs import solve_lp
-
     view, table = tree.view, tree.table
     pools, count = len(view.pools), len(view.demands)
     must = np.array([want.mandatory for want in view.demands])
@@ -145,7 +143,7 @@ def _solve(tree: Tree, case: Case) -> tuple[Leaf | None, dict[int, float]]:
     penalty = 2.0 * float(np.abs(table.value).sum()) + 1.0
     cost = np.concatenate([-table.value, np.where(must, penalty, 0.0)])
     high = np.concatenate([free.astype(np.float64), must.astype(np.float64)])
-    outcome = solve_lp(cost, matrix, least, most, np.zeros(len(cost)), high, run=tree.run)
+    outcome = solve_pool_lp(view, cost, matrix, (least, most), high, tree.run)
     if outcome.duals is None or outcome.values is None:
         return None, {}
     paid = np.maximum(0.0, -outcome.duals)

@@ -5,7 +5,7 @@ at most one demand per clique. The duals are a certificate; an optimal solution 
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -34,12 +34,14 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 )
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
+from planner.solvers.engines.outcome import Outcome
 
 FACTORS = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
 """Multiples of the prices tried on nodes, where protocols need less than those on offer."""
 POOLS = 4
 """Pools whose knapsack is tried: those with the highest prices."""
 Cliques = tuple[tuple[int, ...], ...]
+Limits = tuple[FloatArray, FloatArray]
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,8 +136,6 @@ def pool_prices(
     view: View, table: Alternatives, cliques: Cliques, run: Run
 ) -> tuple[UtilisationCertificate, dict[tuple[int, int], float]]:
     """Return the certificate of the programme's duals and its solution; all prices 0 failing it."""
-    from planner.solvers.engines.highs import solve_lp
-
     pools, rows = len(view.pools), len(view.demands)
     mandatory = np.array([1.0 if want.mandatory else -np.inf for want in view.demands])
     price, clique_price = np.zeros(pools), np.zeros(len(cliques))
@@ -143,10 +143,8 @@ def pool_prices(
     if len(table.demand):
         least = np.concatenate([np.full(pools, -np.inf), mandatory, np.full(len(cliques), -np.inf)])
         most: FloatArray = np.concatenate([view.capacity, np.ones(rows + len(cliques))])
-        zeros, ones = np.zeros(len(table.demand)), np.ones(len(table.demand))
-        outcome = solve_lp(
-            -table.value, _matrix(view, table, cliques), least, most, zeros, ones, run=run
-        )
+        matrix, ones = _matrix(view, table, cliques), np.ones(len(table.demand))
+        outcome = solve_pool_lp(view, -table.value, matrix, (least, most), ones, run)
         if outcome.duals is not None:
             price = np.maximum(0.0, -outcome.duals[:pools])
             clique_price = np.maximum(0.0, -outcome.duals[pools + rows :])
@@ -156,6 +154,30 @@ def pool_prices(
                 for a in np.flatnonzero(outcome.values > 1e-9).tolist()
             }
     return _priced(view, table, price, cliques, clique_price), fractional
+
+
+def solve_pool_lp(
+    view: View, cost: FloatArray, matrix: Any, rows: Limits, high: FloatArray, run: Run
+) -> Outcome:
+    """Minimise over 0 <= x <= `high` an LP whose first rows are the pools, within the budget.
+
+    Each node's capacity counts all spare qubits, so a further column takes away those that it does
+    not get. The outcome has neither these columns nor the row of their sum.
+    """
+    from scipy import sparse
+
+    from planner.solvers.engines.highs import solve_lp
+
+    spare, nodes = view.network.spare, len(view.network.names)
+    if not spare:
+        return solve_lp(cost, matrix, *rows, np.zeros(len(cost)), high, run=run)
+    withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, ::2]
+    matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
+    rows = np.append(rows[0], (nodes - 1) * spare), np.append(rows[1], np.inf)
+    cost, high = np.append(cost, np.zeros(nodes)), np.append(high, np.full(nodes, spare))
+    found = solve_lp(cost, matrix, *rows, np.zeros(len(cost)), high, run=run)
+    values = None if found.values is None else found.values[:-nodes]
+    return replace(found, values=values, duals=None if found.duals is None else found.duals[:-1])
 
 
 def _priced(view: View, table: Alternatives, price: Any, cliques: Cliques, each: Any) -> Any:
@@ -218,8 +240,6 @@ def _overload(view: View, table: Alternatives, run: Run) -> OverloadCertificate 
     """
     from scipy import sparse
 
-    from planner.solvers.engines.highs import solve_lp
-
     must = np.array([want.mandatory for want in view.demands])
     columns = np.flatnonzero(must[table.demand])
     full = _matrix(view, table, ())
@@ -233,7 +253,7 @@ def _overload(view: View, table: Alternatives, run: Run) -> OverloadCertificate 
     most = np.concatenate([np.zeros(pools), np.ones(len(view.demands))])
     cost = np.append(np.zeros(len(columns)), 1.0)
     high = np.append(np.ones(len(columns)), np.inf)
-    outcome = solve_lp(cost, matrix, least, most, np.zeros(len(cost)), high, run=run)
+    outcome = solve_pool_lp(view, cost, matrix, (least, most), high, run)
     if outcome.duals is None or outcome.objective is None or outcome.objective <= 1.0:
         return None
     price = np.maximum(0.0, -outcome.duals[:pools])

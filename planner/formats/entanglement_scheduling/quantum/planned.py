@@ -41,12 +41,14 @@ class Planned:
 
 def planned(result: "Result", instance: "EntanglementScheduling") -> Planned:
     """Return the schedule of a result; raises `CapabilityError` where there is none to read."""
+    from planner.models.entanglement_scheduling.evaluation.allocation import allocated
     from planner.models.entanglement_scheduling.evaluation.read_plan import read
     from planner.models.entanglement_scheduling.plan import PLANS
 
     if isinstance(result.plan, PLANS):
         found = read(instance.view, result.plan)
         if found.rows is not None:
-            return Planned(instance.view, result.plan, found.rows, found.protocols)
+            view = allocated(instance.view, found.rows)
+            return Planned(view, result.plan, found.rows, found.protocols)
     message = f"the result of `{instance.name}` is {result.status} and has no schedule"
     raise CapabilityError(f"{message}; export one that has a plan")
