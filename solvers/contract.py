@@ -167,6 +167,8 @@ class Answer:
     backends: Mapping[str, str] = field(default_factory=dict)
     """Version of each library that took part."""
     statistics: Mapping[str, Spread] = field(default_factory=dict)
+    baselines: Mapping[str, float] = field(default_factory=dict)
+    """Objectives of feasible baselines that the method solved on its way, by name."""
     notes: tuple[str, ...] = ()
     trace: tuple[TracePoint, ...] = ()
 

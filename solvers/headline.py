@@ -28,6 +28,8 @@ class Outcome:
     value: float
     metrics: Mapping[str, Any]
     """The metrics and the values of all objectives, by name."""
+    baselines: Mapping[str, float | None] = field(default_factory=dict)
+    """The objectives of the result's baselines, by name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -70,10 +70,6 @@ class Network:
         """Return whether some allocation gives the nodes that many communication qubits, (n,)."""
         return bool(np.maximum(peak - self.minimum, 0).sum() <= self.spare)
 
-    def dearest(self, price: FloatArray) -> IntArray:
-        """Return the allocation that is worth most at a price per node, (n,)."""
-        return self.minimum + self.spare * (np.arange(len(price)) == np.argmax(price))
-
     @property
     def capacity(self) -> IntArray:
         """(2n,): qubits of each pool."""

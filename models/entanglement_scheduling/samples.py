@@ -13,7 +13,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     """Return the data of a random instance of two to four tasks or demands on three nodes.
 
     A quarter has demands with protocols to choose from; of each kind some have a jitter bound, some
-    a circle of time, and few a mandatory demand.
+    a circle of time, and few a mandatory demand. Half of those with demands count delivered pairs,
+    in lanes, and half of those without a circle have a qubit budget.
     """
     is_task = bool(rng.random() < 0.75)
     jitter = _JITTERS[int(rng.integers(len(_JITTERS)))]
@@ -35,6 +36,11 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         data["objective"] = _pick(rng, ("throughput", "throughput", "demands", "weight"))
     else:
         data |= _served(rng)
+        if rng.random() < 0.5:
+            data["hardware"] = {"capabilities": [{"fidelity": 0.95, "rate": "100 Hz"}]}
+            data["protocols"]["fidelity"], limits["hyperperiod"] = "decohered", 8
+        if rng.random() < 0.5 and not limits["wrap"]:
+            data["topology"] |= {"communication_qubits": 1, "qubit_budget": int(rng.integers(4, 9))}
     return data
 
 

@@ -34,25 +34,26 @@ class Shape:
 
     def busy(self, pools: int) -> IntArray:
         """Return the qubit-slots that one repetition takes of each pool, (pools,)."""
-        import numpy as np
-
         return np.bincount(self.pool, self.end - self.begin, minlength=pools).astype(np.int64)
+
+    def profile(self, pools: IntArray, slots: int) -> IntArray:
+        """Return the qubits held of ascending pools, its own among them, in its first slots."""
+        change = np.zeros((len(pools), slots + 1), dtype=np.int64)
+        place = np.searchsorted(pools, self.pool)
+        np.add.at(change, (place, self.begin), 1)
+        np.add.at(change, (place, self.end), -1)
+        return np.cumsum(change, axis=1)[:, :-1]
 
 
 def levels_of(shape: Shape) -> Levels:
     """Return when a shape holds how many qubits of each pool."""
-    found: Levels = {}
-    for pool in np.unique(shape.pool).tolist():
-        mine = shape.pool == pool
-        change = np.zeros(shape.length + 2, dtype=np.int64)
-        np.add.at(change, shape.begin[mine] + 1, 1)
-        np.add.at(change, shape.end[mine] + 1, -1)
-        count = np.cumsum(change)
-        found[pool] = [
-            np.flatnonzero(np.diff((count > level).astype(np.int8))).reshape(-1, 2)
-            for level in range(int(count.max()))
-        ]
-    return found
+    pools = np.unique(shape.pool)
+    counts = np.zeros((len(pools), shape.length + 2), dtype=np.int64)
+    counts[:, 1:-1] = shape.profile(pools, shape.length)
+    return {
+        pool: [np.flatnonzero(np.diff(held > level)).reshape(-1, 2) for level in range(held.max())]
+        for pool, held in zip(pools.tolist(), counts, strict=True)
+    }
 
 
 def most_used(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.int64]]:

@@ -87,6 +87,7 @@ def parts_of(result: Result, instance: Instance) -> Headline | None:
         objective=result.objective.name,
         value=result.value,
         metrics={**result.metrics, **{each.name: each.value for each in result.objectives}},
+        baselines={name: each.objective.value for name, each in result.baselines.items()},
     )
     try:
         return hook(instance, result.plan, outcome)

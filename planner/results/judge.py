@@ -132,7 +132,7 @@ def judge(
         warnings=evaluation.warnings if evaluation is not None else (),
         certificate=answer.certificate,
         plan=answer.plan,
-        baselines=_own_baseline(about.method, evaluation, answer.statistics),
+        baselines=_own_baselines(about.method, evaluation, answer),
         why=reasons(checked, answer) if is_whole or figures.status == "infeasible" else (),
         provenance=_provenance(answer, about, figures, notes, timing),
     )
@@ -202,12 +202,13 @@ def _unchecked(answer: Answer, findings: Findings) -> str:
     return note
 
 
-def _own_baseline(
-    method: str, evaluation: Evaluation | None, statistics: Mapping[str, Spread]
-) -> dict[str, Baseline]:
-    if evaluation is None or not statistics:
+def _own_baselines(method: str, found: Evaluation | None, answer: Answer) -> dict[str, Baseline]:
+    if found is None:
         return {}
-    return {method: baseline(evaluation, statistics)}
+    return {
+        name: Baseline(objective=_plain(found.objective).model_copy(update={"value": value}))
+        for name, value in answer.baselines.items()
+    } | ({method: baseline(found, answer.statistics)} if answer.statistics else {})
 
 
 def _plain(objective: Objective) -> Objective:

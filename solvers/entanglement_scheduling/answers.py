@@ -19,7 +19,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import CLOSED, is_closed
 from planner.solvers.entanglement_scheduling.bounds.prices import Proof, any_protocol
 from planner.solvers.entanglement_scheduling.model.programme import Starts
-from planner.solvers.entanglement_scheduling.sizes import refuses_operations
+from planner.solvers.entanglement_scheduling.sizes import fixed, refuses_operations
 
 CPSAT = "CP-SAT"
 
@@ -109,7 +109,7 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     view, plan, certificate = instance.view, answer.plan, answer.certificate
     refuses_some = isinstance(plan, SchedulePlan) and len(plan.demand) < len(view.demands)
     is_scoped = certificate is not None and scope_of_bound(view, certificate) is not None
-    if not (refuses_some and is_scoped) or refuses_operations(instance) is not None:
+    if not (refuses_some and is_scoped) or fixed(refuses_operations)(instance) is not None:
         return answer
     note = "The method `operations` is not limited to the candidate protocols, and may admit more."
     return replace(answer, notes=(*answer.notes, note))

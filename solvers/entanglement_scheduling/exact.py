@@ -46,6 +46,8 @@ PRICING_SHARE, PRICING_SECONDS = 0.65, 120.0
 """Share of the remaining time, and most seconds, for prices of windows."""
 PROOF_SECONDS = 10.0
 """Longest search for a proof that the check can repeat; a complete enumeration takes less."""
+UNCERTIFIED = "uncertified"
+"""Option of a run whose certificate would be discarded, so that no such search is made."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,9 +92,9 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool) -> Answe
             )
         ends = _sweep(parts, board, ends, strict=strict, clock=run)
     if ends and ends[-1].infeasible:
-        return _no_schedule(instance, ends[-1], exact=not strict or is_periodic(jobs))
+        return no_schedule(instance, ends[-1], exact=not strict or is_periodic(jobs))
     complete = len(ends) == len(parts) and (not strict or is_periodic(jobs))
-    return _finish(instance, board, jobs, ends, complete=complete)
+    return finish(instance, board, jobs, ends, complete=complete)
 
 
 def _sweep(
@@ -273,7 +275,7 @@ def _backends(ends: list[Found]) -> dict[str, str]:
     return {name: version for each in ends for name, version in (each.backends or {}).items()}
 
 
-def _no_schedule(instance: EntanglementScheduling, end: Found, *, exact: bool) -> Answer:
+def no_schedule(instance: EntanglementScheduling, end: Found, *, exact: bool) -> Answer:
     """Return that the mandatory demands of a part have no schedule, if that was proved."""
     backends = end.backends or {}
     if not exact:
@@ -290,7 +292,7 @@ def _no_schedule(instance: EntanglementScheduling, end: Found, *, exact: bool) -
     )
 
 
-def _finish(
+def finish(
     instance: EntanglementScheduling, board: Board, jobs: Jobs, ends: list[Found], *, complete: bool
 ) -> Answer:
     """Return the answer with CP-SAT's bound where it says more than the certificate."""
@@ -337,7 +339,7 @@ def _repeatable(
     run = board.run
     seconds = min(PROOF_SECONDS, run.part(0.5).remaining() or PROOF_SECONDS)
     best = worth_of(board.view, board.starts)
-    if run.stopping() is not None or abs(best - bound) > CLOSED * abs(bound):
+    if run.stopping() or UNCERTIFIED in run.options or abs(best - bound) > CLOSED * abs(bound):
         return None
     wide = unqualified(board.view, board.starts, board.proof, run)
     if wide is not board.proof:

@@ -54,4 +54,4 @@ def _refuses(instance: EntanglementScheduling) -> str | None:
     return sizes.refuses_windows(instance) or sizes.refuses_phases(instance)
 
 
-CP = Builder(build=_build, refuses=_refuses)
+CP = Builder(build=_build, refuses=sizes.fixed(_refuses))

@@ -45,11 +45,14 @@ def headline(
     baseline = Baseline(
         name="earliest deadline first", method="rcpsp_np_edf", plan=lambda: edf_plan(instance)
     )
+    baselines = [baseline] if admitted and is_small and is_comparable and is_fair else []
+    if (even := outcome.baselines.get("even_allocation")) is not None:
+        baselines = [Baseline(name="an even allocation", value=even)]
     decision = f"Admit {admitted:,} of {demands}"
     return Headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
         outcome="{} delivered as requested" if is_delivered else _OUTCOMES[outcome.objective],
-        baselines=[baseline] if admitted and is_small and is_comparable and is_fair else [],
+        baselines=baselines,
         comparative=LOWER if is_latency else HIGHER,
         failures={"mandatory-missing": "rejects a mandatory demand"},
         remark=_remark(view, admitted, outcome),

@@ -3,6 +3,8 @@
 The published schedulers are those of Skrzypczyk and Wehner, arXiv 2111.13124.
 """
 
+from dataclasses import replace
+
 from planner.solvers.contract import Method
 from planner.solvers.entanglement_scheduling import sizes
 
@@ -13,12 +15,12 @@ _BUDGET = {
     "budget": "Preemption budget: total slots for which a repetition may pause (default 100)."
 }
 
-METHODS = (
+_METHODS = (
     Method(
         name="strict",
         proves="bounded",
         summary="Strictly periodic schedules by modular constraints; exact where jitter is zero.",
-        entry=f"{_ROOM}.exact:strict",
+        entry=f"{_ROOM}.allocation:strict",
         uses_seed=True,
         isolated=True,
         opening=_OPENING,
@@ -30,7 +32,7 @@ METHODS = (
         name="windows",
         proves="exact",
         summary="CP-SAT over admission, protocols and starts; Lagrangian bounds on hard cases.",
-        entry=f"{_ROOM}.exact:windows",
+        entry=f"{_ROOM}.allocation:windows",
         uses_seed=True,
         isolated=True,
         opening=_OPENING,
@@ -42,7 +44,7 @@ METHODS = (
         name="lns",
         proves="bounded",
         summary="Large neighbourhood search: repeatedly replans the demands of one bottleneck.",
-        entry=f"{_ROOM}.large_neighbourhoods:solve",
+        entry=f"{_ROOM}.allocation:lns",
         uses_seed=True,
         isolated=True,
         opening=_OPENING,
@@ -148,4 +150,8 @@ METHODS = (
         is_quick=sizes.is_quick,
         options=_BUDGET,
     ),
+)
+METHODS = tuple(
+    each if ".allocation:" in each.entry else replace(each, refuses=sizes.fixed(each.refuses))
+    for each in _METHODS
 )

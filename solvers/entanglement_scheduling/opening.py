@@ -57,6 +57,8 @@ def opening(instance: EntanglementScheduling, run: Run) -> Answer | None:
 
 def _inserted(view: View, part: Run, run: Run) -> Answer:
     """Return the demands that are inserted in the time of `part`; report them if all are tried."""
+    if view.network.even is not None:
+        view = view.with_qubits(view.network.even.communication)
     starts = first_schedule(view, by_density(jobs_of(view).jobs), part.stopping)
     answer = answer_for(view, starts, NOTHING, notes=(NOTE,))
     if answer.plan is not None and not (run.has_plan and part.stopping()):

@@ -1,5 +1,7 @@
 """How large an instance is for each kind of search, without any protocols."""
 
+from collections.abc import Callable
+
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 
@@ -19,6 +21,7 @@ PAIRS = 1_000_000
 """Most pairs of alternatives that are compared phase by phase."""
 _SEGMENTS = 12
 """Intervals of an offered protocol on scarce pools; a guess that need not be exact."""
+Refusal = Callable[[EntanglementScheduling], str | None]
 
 
 def intervals(instance: EntanglementScheduling) -> int:
@@ -36,6 +39,12 @@ def pairs(instance: EntanglementScheduling) -> int:
     """Return how many pairs of alternatives there may be."""
     most = 1 if instance.view.is_rigid else instance.protocols.most
     return (most * len(instance.view.demands)) ** 2 // 2
+
+
+def fixed(refuses: Refusal) -> Refusal:
+    """Return the refusals of a method or model that needs a fixed number of qubits per node."""
+    why = "it does not allocate `qubit_budget`, and needs each node's `communication_qubits`"
+    return lambda instance: why if instance.topology.qubit_budget else refuses(instance)
 
 
 def refuses_windows(instance: EntanglementScheduling) -> str | None:
@@ -86,7 +95,7 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 
 def has_many_demands(instance: EntanglementScheduling) -> bool:
     """Return whether a local search may improve on what one model has found."""
-    return len(instance.view.demands) > ROUND
+    return len(instance.view.demands) > ROUND and not instance.view.network.spare
 
 
 def _is_crowded(instance: EntanglementScheduling) -> bool:

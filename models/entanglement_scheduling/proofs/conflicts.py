@@ -29,21 +29,10 @@ class Forbidden(NamedTuple):
     """(differences,): whether each is forbidden; all others are allowed."""
 
 
-def forbidden(first: Shape, second: Shape, capacity: IntArray) -> Forbidden:
-    """Return the differences of starts, first less second, that two shapes cannot have.
-
-    Parameters
-    ----------
-    capacity
-        (P,): qubits of each pool.
-
-    """
-    return _forbidden(first, levels_of(first), second, levels_of(second), capacity)
-
-
-def _forbidden(
+def forbidden(
     first: Shape, held: Levels, second: Shape, other: Levels, capacity: IntArray
 ) -> Forbidden:
+    """Return the differences of starts, first less second, that shapes with these levels forbid."""
     least = 1 - first.length
     change = np.zeros(first.length + second.length, dtype=np.int64)
     for pool in held.keys() & other.keys():
@@ -118,7 +107,7 @@ class Conflicts:
         """Return whether two alternatives cannot run beside each other."""
         view = self.view
         first, second = view.shapes[i][a], view.shapes[j][b]
-        found = _forbidden(first, self.levels(i, a), second, self.levels(j, b), view.capacity)
+        found = forbidden(first, self.levels(i, a), second, self.levels(j, b), view.capacity)
         if not found.mask.any():
             return False
         slack = int(view.period[i]) - first.length, int(view.period[j]) - second.length

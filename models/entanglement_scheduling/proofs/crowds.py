@@ -86,7 +86,7 @@ class _Search:
         self.room = view.capacity[used, None]
         self.levels = [
             [
-                _profile(shape, used)
+                shape.profile(used, shape.length)
                 for j, shape in zip(members, shapes, strict=True)
                 if view.period[j] == period
             ]
@@ -133,13 +133,3 @@ class _Search:
             total = held.copy()
             total[:, start : start + length] += shape
             yield from self.placed(level, number + 1, total)
-
-
-def _profile(shape: Shape, used: IntArray) -> IntArray:
-    """Return the qubits of some pools that a shape holds in each of its slots."""
-    change = np.zeros((len(used), shape.length + 1), dtype=np.int64)
-    place = np.searchsorted(used, shape.pool)
-    np.add.at(change, (place, shape.begin), 1)
-    np.add.at(change, (place, shape.end), -1)
-    found: IntArray = np.cumsum(change, axis=1)[:, :-1]
-    return found

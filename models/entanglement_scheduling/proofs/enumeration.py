@@ -9,10 +9,8 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.evaluation.objective import values
-from planner.models.entanglement_scheduling.evaluation.timetable import Held, occupied
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.scope import OFFERED, SHORTENED, WHOLE
-from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 SCOPES = (OFFERED, SHORTENED, WHOLE)
@@ -120,9 +118,9 @@ class _Search:
     def mask(self, way: tuple[int, int]) -> IntArray:
         """Return what an alternative holds if it starts in each slot, (H, P, H)."""
         if way not in self.masks:
-            view = self.view
-            self.masks[way] = _shifted(view.shapes[way[0]][way[1]], len(view.pools),
-                                       view.hyperperiod)  # fmt: skip
+            pools, slots = np.arange(len(self.view.pools)), self.view.hyperperiod
+            held = self.view.shapes[way[0]][way[1]].profile(pools, slots)
+            self.masks[way] = np.stack([np.roll(held, start, axis=1) for start in range(slots)])
         return self.masks[way]
 
     def _next(
@@ -180,10 +178,3 @@ class _Search:
         want = self.view.demands[j]
         last = starts[-1] - (len(starts) - 1) * want.period
         return want.jitter is None or abs(starts[0] - last) <= want.jitter
-
-
-def _shifted(shape: Shape, pools: int, hyperperiod: int) -> IntArray:
-    zeros = np.zeros(len(shape.pool), dtype=np.int64)
-    held = Held(shape.pool, shape.begin, shape.end, zeros, zeros, zeros)
-    count = occupied(held, pools, hyperperiod)
-    return np.stack([np.roll(count, start, axis=1) for start in range(hyperperiod)])

@@ -49,7 +49,7 @@ def node_use_bound(view: View, price: FloatArray) -> float | None:
         max(_least_cost(view, j, price), _least_at_cuts(view, j, price))
         for j in range(len(view.demands))
     ]
-    terms = (price * view.network.dearest(price)).tolist()
+    terms = [*(price * view.network.minimum).tolist(), view.network.spare * float(price.max())]
     for want, worth, need in zip(view.demands, most.tolist(), needs, strict=True):
         if math.isfinite(need):
             # The bound names no class of plans, so it must hold without shortening too.

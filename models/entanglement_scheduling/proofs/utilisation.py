@@ -85,11 +85,10 @@ def alternatives_of(view: View) -> Alternatives:
 
 
 def qubit_worth(view: View, price: FloatArray) -> FloatArray:
-    """Return the most that each pool is worth at its price, (P,), over all allocations together."""
-    capacity, network = view.capacity, view.network
-    if network.spare:
-        capacity = capacity.copy()
-        capacity[::2] = network.dearest(price[::2])
+    """Return each pool's worth at its price, (P,), with the spare qubits where they cost most."""
+    capacity = view.capacity.copy()
+    capacity[::2] -= view.network.spare
+    capacity[2 * np.argmax(price[::2])] += view.network.spare
     return price * capacity
 
 

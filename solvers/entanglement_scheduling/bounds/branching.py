@@ -22,7 +22,11 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 )
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.bounds.prices import Cliques, solve_pool_lp
+from planner.solvers.entanglement_scheduling.bounds.prices import (
+    Cliques,
+    pool_matrix,
+    solve_pool_lp,
+)
 from planner.solvers.entanglement_scheduling.model.jobs import Jobs, jobs_of
 from planner.solvers.entanglement_scheduling.model.programme import build
 
@@ -158,24 +162,8 @@ def _rows(tree: Tree) -> tuple[Any, FloatArray]:
     from scipy import sparse
 
     view, table = tree.view, tree.table
-    sets = [*tree.cliques, *tree.crowds]
-    member = sparse.lil_array((len(sets), len(view.demands)))
-    for row, members in enumerate(sets):
-        for demand in members:
-            member[row, demand] = 1.0
-    columns = np.arange(len(table.demand))
-    of = sparse.csr_array(
-        (np.ones(len(columns)), (table.demand, columns)), shape=(len(view.demands), len(columns))
-    )
-    use = sparse.csr_array(
-        (table.share, (table.pools, table.owner)), shape=(len(view.pools), len(columns))
-    )
-    miss = sparse.vstack([
-        sparse.csr_array((len(view.pools), len(view.demands))),
-        sparse.eye_array(len(view.demands)),
-        sparse.csr_array((len(sets), len(view.demands))),
-    ])  # fmt: skip
-    left = sparse.vstack([use, of, member.tocsr() @ of])
+    left = pool_matrix(view, table, (*tree.cliques, *tree.crowds))
+    miss = sparse.eye_array(left.shape[0], len(view.demands), k=-len(view.pools))
     most = [1.0] * len(tree.cliques) + [len(crowd) - 1.0 for crowd in tree.crowds]
     limits = np.concatenate([view.capacity, np.ones(len(view.demands)), most])
     return sparse.hstack([left, miss], format="csc"), limits

@@ -41,7 +41,6 @@ FACTORS = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
 POOLS = 4
 """Pools whose knapsack is tried: those with the highest prices."""
 Cliques = tuple[tuple[int, ...], ...]
-Limits = tuple[FloatArray, FloatArray]
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +142,7 @@ def pool_prices(
     if len(table.demand):
         least = np.concatenate([np.full(pools, -np.inf), mandatory, np.full(len(cliques), -np.inf)])
         most: FloatArray = np.concatenate([view.capacity, np.ones(rows + len(cliques))])
-        matrix, ones = _matrix(view, table, cliques), np.ones(len(table.demand))
+        matrix, ones = pool_matrix(view, table, cliques), np.ones(len(table.demand))
         outcome = solve_pool_lp(view, -table.value, matrix, (least, most), ones, run)
         if outcome.duals is not None:
             price = np.maximum(0.0, -outcome.duals[:pools])
@@ -157,7 +156,7 @@ def pool_prices(
 
 
 def solve_pool_lp(
-    view: View, cost: FloatArray, matrix: Any, rows: Limits, high: FloatArray, run: Run
+    view: View, cost: FloatArray, matrix: Any, rows: tuple[Any, Any], high: FloatArray, run: Run
 ) -> Outcome:
     """Minimise over 0 <= x <= `high` an LP whose first rows are the pools, within the budget.
 
@@ -188,7 +187,7 @@ def _priced(view: View, table: Alternatives, price: Any, cliques: Cliques, each:
     return UtilisationCertificate(value=value, price=price, cliques=kept, clique_price=each[used])
 
 
-def _matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
+def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     """Return the rows of pools, demands and cliques over the alternatives, sparse."""
     from scipy import sparse
 
@@ -242,7 +241,7 @@ def _overload(view: View, table: Alternatives, run: Run) -> OverloadCertificate 
 
     must = np.array([want.mandatory for want in view.demands])
     columns = np.flatnonzero(must[table.demand])
-    full = _matrix(view, table, ())
+    full = pool_matrix(view, table, ())
     pools = len(view.pools)
     used = full[:, columns].tocsc()
     grow = sparse.csc_array(

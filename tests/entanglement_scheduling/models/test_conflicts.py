@@ -15,7 +15,7 @@ from planner.models.entanglement_scheduling.proofs.conflicts import (
 from planner.models.entanglement_scheduling.proofs.crowds import Crowds
 from planner.models.entanglement_scheduling.proofs.enumeration import _Search
 from planner.models.entanglement_scheduling.samples import draw
-from planner.models.entanglement_scheduling.shape import Shape
+from planner.models.entanglement_scheduling.shape import Shape, levels_of
 
 ZERO = {"jitter": "zero"}
 
@@ -57,7 +57,7 @@ def test_forbidden_differences_are_those_of_counting(seed):
     own = [usage(shape, pools, 0, 8) for shape in (first, second)]
     if any((each > capacity[:, None]).any() for each in own):
         return
-    found = forbidden(first, second, capacity)
+    found = forbidden(first, levels_of(first), second, levels_of(second), capacity)
     assert found.least == 1 - first.length
     for difference in range(-8, 9):
         both = usage(first, pools, 10 + difference, 40) + usage(second, pools, 10, 40)
@@ -69,7 +69,7 @@ def test_forbidden_differences_are_those_of_counting(seed):
 def test_free_phases_follow_the_greatest_common_divisor():
     """l_a <= x <= g - l_b on one qubit: lengths 2 and 3, g = 6, allow x = 2 and 3."""
     one, other = (Shape(c, np.array([0]), np.array([0]), np.array([c])) for c in (3, 2))
-    found = forbidden(one, other, np.array([1]))
+    found = forbidden(one, levels_of(one), other, levels_of(other), np.array([1]))
     assert np.flatnonzero(free_phases(found, 6)).tolist() == [2, 3]
 
 
