@@ -8,7 +8,11 @@ from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered
 from planner.models.entanglement_scheduling.evaluation.objective import objective_of
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
-from planner.models.entanglement_scheduling.evaluation.rates import period_notes, rate_violations
+from planner.models.entanglement_scheduling.evaluation.rates import (
+    lane_violations,
+    period_notes,
+    rate_violations,
+)
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.regularity import window_violations
 from planner.models.entanglement_scheduling.evaluation.shortfalls import (
@@ -57,6 +61,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     rows, qualities = reading.rows, delivered(view, plan, reading)
     violations = (
         *rate_violations(view, rows),
+        *(lane_violations(view, rows, qualities) if view.counts_pairs else ()),
         *_missing(view, rows),
         *_too_long(rows, view),
         *_too_low(view, rows, qualities),

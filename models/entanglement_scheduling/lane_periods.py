@@ -45,9 +45,8 @@ def reference_of(
         shape, success = offer.shape, offer.quality.success
         most = most_lanes(shape, capacity)
         if request.lanes(success, shape.length, most) is not None:
-            busiest = (shape.busy(len(capacity)) / np.maximum(capacity, 1)).max()
             reference = Reference(request, shape.length, success, most, mandatory)
-            loads[reference] = min(float(busiest) / success, loads.get(reference, np.inf))
+            loads[reference] = min(shape.load(capacity) / success, loads.get(reference, np.inf))
     return min(loads, key=loads.__getitem__, default=None)
 
 
@@ -73,12 +72,14 @@ def choose_periods(references: Sequence[Reference | None], limit: int) -> list[i
     mean_cost = np.where(priority == priority.max(), total_cost / np.maximum(served, 1), np.inf)
     hyperperiod = 1 + int(np.argmax(mean_cost <= mean_cost.min() + EXTRA_COST))
     periods = divisors[first[hyperperiod - 1] : first[hyperperiod]]
-    chosen: dict[Reference | None, int] = {}
-    for reference in demands:
-        cost = _costs(reference, periods)
-        if np.isfinite(cost.min()):
-            chosen[reference] = int(periods[np.argmin(cost)])
-    return [chosen.get(reference, hyperperiod) for reference in references]
+    chosen = {reference: cheapest_period(reference, periods) for reference in demands}
+    return [hyperperiod if each is None else chosen[each] or hyperperiod for each in references]
+
+
+def cheapest_period(reference: Reference, periods: IntArray) -> int | None:
+    """Return the first of the periods with the least cost; `None` if the lanes fit in none."""
+    cost = _costs(reference, periods)
+    return int(periods[np.argmin(cost)]) if np.isfinite(cost.min()) else None
 
 
 def _costs(reference: Reference, periods: IntArray) -> FloatArray:

@@ -32,6 +32,10 @@ class Shape:
         pool, begin, end = (np.tile(each, lanes) for each in (self.pool, self.begin, self.end))
         return Shape(self.length, pool, begin, end, self.lanes * lanes)
 
+    def load(self, capacity: IntArray) -> float:
+        """Return the slots per qubit that one repetition takes of its busiest pool."""
+        return float((self.busy(len(capacity)) / np.maximum(capacity, 1)).max())
+
     def busy(self, pools: int) -> IntArray:
         """Return the qubit-slots that one repetition takes of each pool, (pools,)."""
         import numpy as np

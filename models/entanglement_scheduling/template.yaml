@@ -34,6 +34,8 @@ hardware:
   slot: 10 ms
   storage_time: 5 s             # coherence time of storage qubits (quantum memory)
   communication_time: 1.5 s     # coherence time of communication qubits
+  swap_success: 1.0             # 0.5 for a Bell measurement with linear optics
+  swap_error: 0.005             # gate and measurement noise of a swap
   link_success: 0.999           # a link keeps trying until it has a pair with this probability
   capabilities:                 # default for links; omit to use NV-centre data by length
     - {fidelity: 0.95, rate: 250 Hz}
@@ -41,18 +43,18 @@ hardware:
 protocols:
   routes: 1                     # shortest paths to consider per demand
   most: 4                       # candidate protocols per demand
-  fidelity: decohered           # count decoherence while pairs wait; `ideal` ignores it
+  fidelity: decohered           # fidelities and rates are those of delivered pairs
 
 workload:
   kind: demands                 # or random, or tasks (rigid protocols)
-  demands:                      # periods are rounded down to whole slots: 3 Hz runs at 3.03 Hz
+  demands:                      # `rate` is a mean; for a guarantee add `window: 60 s, confidence: 0.99`
     - {from: lab_a, to: lab_b, min_fidelity: 0.8, rate: 3 Hz, mandatory: true}
     - {from: lab_a, to: lab_c, min_fidelity: 0.7, rate: 1.5 Hz}
     - {from: lab_b, to: lab_d, min_fidelity: 0.7, rate: 1.5 Hz, max_jitter: 0.1 s}
     - {from: lab_c, to: lab_d, min_fidelity: 0.8, rate: 3 Hz}
     - {from: lab_c, to: lab_d, min_fidelity: 0.75, rate: 4.5 Hz}
 
-objective: throughput           # or demands, weight, goodput, latency
+objective: throughput           # or demands, weight, latency
 limits:
   jitter: windows               # zero: strictly periodic; or a time, as in 20 ms
   wrap: false

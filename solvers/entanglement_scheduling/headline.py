@@ -32,7 +32,7 @@ def headline(
     demands = counted(len(view.demands), "task" if view.is_rigid else "demand")
     cycle = counted(view.hyperperiod, "slot")
     is_latency = outcome.objective == "latency"
-    is_delivered = view.counts_pairs and outcome.objective == "throughput"
+    is_delivered = admitted and view.counts_pairs and outcome.objective == "throughput"
     is_small = (
         len(view.demands) <= (MOST_TASKS if view.is_rigid else MOST_DEMANDS)
         and view.hyperperiod <= MOST_SLOTS

@@ -1,5 +1,7 @@
 """What each admitted demand gets: fidelity, success, rate and regularity."""
 
+from dataclasses import replace
+
 import numpy as np
 
 from planner.models.entanglement_scheduling.evaluation.preemption import stretched
@@ -15,7 +17,7 @@ def delivered(view: View, plan: EntanglementPlan, reading: Reading) -> tuple[Qua
     """Return the quality of each row of a plan that was read; none for rigid tasks.
 
     Pauses make pairs wait: the repetition that loses most by them counts. They make no attempt to
-    generate a pair succeed.
+    generate a pair succeed, but more distillations fail.
     """
     if not isinstance(plan, PreemptedPlan) or not reading.qualities:
         return reading.qualities
@@ -32,7 +34,9 @@ def delivered(view: View, plan: EntanglementPlan, reading: Reading) -> tuple[Qua
                 view.network, stretched(reading.protocols[row], begin, start), source, target
             )
             if isinstance(waited, Quality) and waited.decohered < least.decohered:
-                least = Quality(quality.fidelity, waited.decohered, quality.success)
+                least = replace(least, decohered=waited.decohered)
+            if isinstance(waited, Quality) and view.counts_pairs:
+                least = replace(least, success=min(least.success, waited.success))
         found.append(least)
     return tuple(found)
 

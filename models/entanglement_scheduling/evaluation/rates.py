@@ -1,6 +1,6 @@
 """The rates that a schedule holds, counted from its repetitions."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 
@@ -8,6 +8,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Violation
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
 from planner.models.entanglement_scheduling.periods import rate_of
+from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
@@ -37,6 +38,15 @@ def credited_rates(view: View, rows: Rows) -> FloatArray:
     if view.counts_pairs:
         return view.rate[rows.demand]
     return np.minimum(scheduled_rates(view, rows), view.rate[rows.demand])
+
+
+def lane_violations(view: View, rows: Rows, qualities: Sequence[Quality]) -> Iterator[Violation]:
+    """Yield the demands whose lanes no longer deliver their rate because the protocol pauses."""
+    for demand, shape, quality in zip(rows.demand.tolist(), rows.shapes, qualities, strict=True):
+        want = view.demands[demand]
+        if want.request.lanes(quality.success, want.period, shape.lanes) is None:
+            where = f"pauses make too many attempts of {want.name} fail"
+            yield Violation(code="rate-missed", constraint=f"{want.field}.rate", where=where)
 
 
 def rate_violations(view: View, rows: Rows) -> Iterator[Violation]:

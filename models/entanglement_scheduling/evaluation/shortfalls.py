@@ -26,7 +26,7 @@ WARNINGS = {
     "success-low": (
         "So many attempts fail that a demand gets less than 90 % of its requested rate.",
         "a link that succeeds with probability 0.63",
-        "Raise `hardware.link_success` or `hardware.swap_success`, or lower `min_fidelity`.",
+        "Set `protocols.fidelity: decohered`, under which rates count delivered pairs.",
     ),
     "fibre-loss-ignored": (
         "The rate of a long link comes from a model without fibre loss.",
@@ -161,7 +161,7 @@ def _main_loss(view: View, served: Served) -> tuple[str, str]:
         return field, f"Set `{field}` closer to 1, so that links keep trying for longer."
     if swapping <= distilling:
         field = "hardware.swap_success"
-        return field, f"Most fail at swaps (`{field}`); request a higher rate to compensate."
+        return field, f"Most fail at swaps (`{field}`); `limits.rates: delivered` adds attempts."
     owner = "workload" if isinstance(view.instance.workload, Random) else served.want.field
     field = f"{owner}.min_fidelity"
     return field, f"Most fail in distillation; lower `{field}`."

@@ -11,7 +11,7 @@ from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.input.workload import LONGEST
 from planner.models.entanglement_scheduling.lanes import Request
 from planner.models.entanglement_scheduling.network import Network
-from planner.models.entanglement_scheduling.plan import Protocol
+from planner.models.entanglement_scheduling.plan import Link, Protocol
 from planner.models.entanglement_scheduling.protocols.chain import (
     Chain,
     chain_of,
@@ -72,17 +72,29 @@ def find_offers(
         Pairs to deliver, if `rate` counts these. Each shape then has the lanes that this takes.
 
     """
-    offers = all_offers(network, source, target, min_fidelity, rules)
+    has_lanes = request is not None
+    offers = all_offers(network, source, target, min_fidelity, rules, for_lanes=has_lanes)
     found = [offer for offer in offers if offer.shape.length <= period]
     if request is not None:
         found = with_lanes(found, request, period, network.capacity)
-    return tuple(_chosen(_undominated(found, 2 * len(network.names)), rules.most))
+    found = _undominated(found, 2 * len(network.names))
+    return tuple(_chosen(found, rules.most, network.capacity if has_lanes else None))
 
 
 def all_offers(
-    network: Network, source: int, target: int, min_fidelity: float, rules: Protocols
+    network: Network,
+    source: int,
+    target: int,
+    min_fidelity: float,
+    rules: Protocols,
+    *,
+    for_lanes: bool = True,
 ) -> list[Offer]:
-    """Return every protocol that the searches find for a fidelity, of any length, with one lane."""
+    """Return every protocol that the searches find for a fidelity, of any length, with one lane.
+
+    With `for_lanes`, each also comes in a form that leaves pairs in communication qubits, so that
+    a few storage qubits do not limit the lanes.
+    """
     check_patience()
     found: list[Offer] = []
     for path in shortest_paths(network, source, target, rules.routes):
@@ -90,7 +102,7 @@ def all_offers(
         nodes = np.array(nodes_on(network, links, source), dtype=np.int64)
         chain = chain_of(network, links, source)
         for one in _protocols_on(
-            chain, min_fidelity, rules.schemes, rules.distillation, rules.fidelity
+            chain, min_fidelity, rules.schemes, rules.distillation, rules.fidelity, for_lanes
         ):
             protocol = on_path(one.protocol, network, links, source)
             found.append(Offer(protocol, _moved(one.shape, nodes), one.quality, path, one.scheme))
@@ -135,6 +147,7 @@ def _protocols_on(
     schemes: tuple[str, ...],
     distillation: tuple[Scheme, ...],
     enforce: str,
+    for_lanes: bool,
 ) -> tuple[_ChainOffer, ...]:
     """Return the protocols of a chain that keep a fidelity; found once for all equal chains."""
     candidates: list[tuple[str, Protocol]] = []
@@ -144,6 +157,9 @@ def _protocols_on(
     if "pareto" in schemes:
         found = pareto_on(chain, min_fidelity, distillation, enforce)
         candidates += [("pareto", protocol) for protocol in found]
+    if for_lanes:
+        unstored = [(scheme, _without_storage(chain, each)) for scheme, each in candidates]
+        candidates = list(dict.fromkeys(candidates + unstored))
     own, kept = network_of(chain), []
     capacity = own.capacity
     for scheme, protocol in candidates:
@@ -159,6 +175,21 @@ def _protocols_on(
         if (most_used(shape, len(capacity)) <= capacity).all():
             kept.append(_ChainOffer(protocol, shape, quality, scheme))
     return tuple(kept)
+
+
+def _without_storage(chain: Chain, protocol: Protocol) -> Protocol:
+    """Return a protocol that uses no storage at nodes with several communication qubits."""
+
+    def unstored(link: Link) -> Link:
+        before, after = (count == 1 for count in chain.communication[link.link : link.link + 2])
+        return link.model_copy(
+            update={"stored": (link.stored[0] and before, link.stored[1] and after)}
+        )
+
+    operations = (
+        unstored(each) if isinstance(each, Link) else each for each in protocol.operations
+    )
+    return Protocol(operations=tuple(operations))
 
 
 def _moved(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
@@ -194,8 +225,11 @@ def _undominated(offers: list[Offer], pools: int) -> list[Offer]:
     return kept
 
 
-def _chosen(offers: list[Offer], most: int) -> list[Offer]:
-    """Return at most `most` offers: the best by each measure in turn, then the shortest first."""
+def _chosen(offers: list[Offer], most: int, capacity: IntArray | None) -> list[Offer]:
+    """Return at most `most` offers: the best by each measure in turn, then the shortest first.
+
+    If `capacity` is given, the first measure is the load on the busiest pool.
+    """
     if len(offers) <= most:
         return offers
     measures = [
@@ -204,6 +238,8 @@ def _chosen(offers: list[Offer], most: int) -> list[Offer]:
         sorted(range(len(offers)), key=lambda i: -offers[i].quality.success),
         sorted(range(len(offers)), key=lambda i: -offers[i].quality.decohered),
     ]
+    if capacity is not None:
+        measures.insert(0, sorted(range(len(offers)), key=lambda i: offers[i].shape.load(capacity)))
     order = [place for turn in zip(*measures, strict=True) for place in turn]
     return [offers[place] for place in sorted(list(dict.fromkeys(order))[:most])]
 

@@ -13,14 +13,19 @@ from planner.models.entanglement_scheduling.evaluation.free_slots import find_st
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
+from planner.models.entanglement_scheduling.input.hardware import Protocols
+from planner.models.entanglement_scheduling.lane_periods import cheapest_period, choose_periods
 from planner.models.entanglement_scheduling.periods import rate_to_request
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
 from planner.models.entanglement_scheduling.reasons.relaxations import (
+    divisors_of,
+    helpful_link_success,
+    highest_rate,
     longer_periods,
     lower_fidelities,
     more_protocols,
-    shapes_for,
+    reference_for,
 )
 from planner.models.entanglement_scheduling.reasons.unserved import why_unserved
 from planner.models.entanglement_scheduling.shape import Shape
@@ -53,20 +58,38 @@ class Beside:
         found = (find_starts(self.view, free, each, period, self.want.jitter) for each in shapes)
         return any(starts is not None for starts in found)
 
-    def longer_period(self) -> int | None:
-        """Return the shortest of the longer periods tried at which it would fit."""
+    def admits(self, want: Want, rules: Protocols | None = None, view: View | None = None) -> bool:
+        """Return whether the demand would fit if it, the rules or the links were changed."""
+        view = view or self.view
+        rules = rules or view.instance.protocols
+        if view.is_rigid:
+            return self.fits(view.shapes[view.demands.index(self.want)], want.period)
+        if view.counts_pairs:
+            # As in a new solve, the period follows from the demand.
+            if (reference := reference_for(view, want, rules)) is None:
+                return False
+            period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
+            period = period or choose_periods([reference], view.instance.limits.hyperperiod)[0]
+            want = replace(want, period=period)
+        return self.fits([offer.shape for offer in view.offers_for(want, rules)], want.period)
+
+    def lower_rate(self) -> tuple[int | None, float | None]:
+        """Return the period, if it alone sets the rate, and the highest rate at which it fits."""
         view, want = self.view, self.want
+        if view.counts_pairs:
+            # If it has no protocol, the reason already says which rate has one.
+            return None, highest_rate(want, self.admits) if self.shapes else None
         for period in longer_periods(view, want):
-            if self.fits(shapes_for(view, want, period, want.min_fidelity), period):
-                return period
-        return None
+            if self.admits(replace(want, period=period)):
+                return period, 1 / (period * view.slot)
+        return None, None
 
     def lower_fidelity(self) -> float | None:
         """Return the highest of the lower fidelities tried at which it would fit."""
         if self.view.is_rigid:
             return None
         for fidelity in lower_fidelities(self.want):
-            if self.fits(shapes_for(self.view, self.want, self.want.period, fidelity)):
+            if self.admits(replace(self.want, min_fidelity=fidelity)):
                 return fidelity
         return None
 
@@ -82,14 +105,14 @@ class Beside:
         return None
 
     def other_rules(self) -> tuple[str, ...]:
-        """Return settings of `protocols` that offer more, each of which would do, as text."""
+        """Return settings of `protocols` and `hardware`, each of which would do, as text."""
         view, want = self.view, self.want
         if view.is_rigid:
             return ()
-        return tuple(
-            text
-            for text, rules in more_protocols(view.instance.protocols)
-            if self.fits(shapes_for(view, want, want.period, want.min_fidelity, rules))
+        more = more_protocols(view.instance.protocols)
+        return (
+            *(text for text, rules in more if self.admits(want, rules)),
+            *helpful_link_success(view, lambda other: self.admits(want, view=other)),
         )
 
 
@@ -120,13 +143,13 @@ class Rejection:
     period: int | None
     """Shortest of the longer periods tried at which it would fit, in slots."""
     rate: float | None
-    """Its rate, in pairs per second."""
+    """Highest of the lower rates tried at which it would fit, in pairs per second."""
     min_fidelity: float | None
     """Highest of the lower fidelities, by steps of 0.05, at which it would fit."""
     qubit: int | None
     """A pool in which one more qubit would do."""
     rules: tuple[str, ...]
-    """Settings of `protocols` that would do, each alone."""
+    """Settings of `protocols` and `hardware` that would do, each alone."""
     message: str
 
 
@@ -165,13 +188,8 @@ def _reject(view: View, known: Conflicts, free: IntArray, demand: int) -> Reject
     beside = Beside(view, free, want, shapes)
     found = Rejection(demand, None, None, None, beside.fits(shapes), None, None, None, None, (), "")
     if not found.fits:
-        period = beside.longer_period()
-        found = replace(
-            found,
-            period=period,
-            rate=None if period is None else 1 / (period * view.slot),
-            min_fidelity=beside.lower_fidelity(),
-        )
+        period, rate = beside.lower_rate()
+        found = replace(found, period=period, rate=rate, min_fidelity=beside.lower_fidelity())
     if not shapes:
         return replace(found, message=why_unserved(view, demand) + _ways(view, want, found))
     pool, least = _bottleneck(view, free, shapes, want.period)
@@ -197,7 +215,7 @@ def _bottleneck(
     if not (needed > 0).any():
         needed = busy[0]
     left = free.mean(axis=1) - needed
-    pool = int(np.argmin(np.where(needed > 0, left / view.capacity, np.inf)))
+    pool = int(np.argmin(np.where(needed > 0, left / np.maximum(view.capacity, 1), np.inf)))
     return pool, float(needed[pool])
 
 
@@ -227,6 +245,8 @@ def _ways(view: View, want: Want, found: Rejection) -> str:
         rate = f"{rate_to_request(found.period, view.slot):.6g} pairs per second"
         ways.append(f"with a period of {found.period} slots ({rate})" if view.is_rigid
                     else f"at {rate}")  # fmt: skip
+    elif found.rate is not None:
+        ways.append(f"at {found.rate:g} pairs per second")
     if found.min_fidelity is not None:
         ways.append(f"with `min_fidelity` {found.min_fidelity:g}")
     if found.qubit is not None:

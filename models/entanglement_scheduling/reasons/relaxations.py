@@ -1,15 +1,18 @@
 """What a demand could ask for instead: longer periods, lower fidelities, other protocols."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from decimal import ROUND_FLOOR, Context
 
 import numpy as np
 
 from planner.models.entanglement_scheduling.demands import Want
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.protocols.offers import Offer, find_offers
+from planner.models.entanglement_scheduling.lane_periods import Reference, reference_of
+from planner.models.entanglement_scheduling.network import compile_network
+from planner.models.entanglement_scheduling.protocols.offers import all_offers
 from planner.models.entanglement_scheduling.protocols.routes import is_connected
-from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 STEP = 0.05
@@ -20,6 +23,16 @@ ROUTES, MOST = 5, 50
 """Paths and offers that are tried where fewer are considered."""
 LEAST = 0.5
 """Pairs of no more fidelity are not entangled."""
+LEAST_SHARE = 1e-6
+"""Share of the requested rate below which no rate is tried."""
+LINK_SUCCESSES = (0.98, 0.85, 0.63)
+"""Shorter generations fail more often, but their pairs wait less."""
+
+
+def divisors_of(slots: int) -> list[int]:
+    """Return the periods that a hyperperiod allows, ascending."""
+    small = [each for each in range(1, math.isqrt(slots) + 1) if slots % each == 0]
+    return sorted({*small, *(slots // each for each in small)})
 
 
 def longer_periods(view: View, want: Want) -> list[int]:
@@ -29,10 +42,8 @@ def longer_periods(view: View, want: Want) -> list[int]:
     doublings.
     """
     slots, most = view.hyperperiod, view.instance.limits.hyperperiod
-    divisors = [each for each in range(1, int(slots**0.5) + 1) if slots % each == 0]
     factors = {*range(2, MULTIPLES + 1), *(2**i for i in range(1, most.bit_length()))}
-    every = {*divisors, *(slots // each for each in divisors),
-             *(want.period * factor for factor in factors)}  # fmt: skip
+    every = {*divisors_of(slots), *(want.period * factor for factor in factors)}
     return sorted(
         each for each in every if each > want.period and math.lcm(each, slots) <= max(most, slots)
     )
@@ -46,31 +57,37 @@ def lower_fidelities(want: Want) -> list[float]:
     return [round(STEP * each, 2) for each in range(count - 1, 0, -1) if STEP * each > LEAST]
 
 
-def shapes_for(
-    view: View,
-    want: Want,
-    period: int,
-    fidelity: float | None,
-    rules: Protocols | None = None,
-) -> Sequence[Shape]:
-    """Return the shapes that would be offered for another period, fidelity or other rules.
-
-    A rigid task has one shape, whatever is asked for.
-    """
-    if view.is_rigid:
-        return view.shapes[view.demands.index(want)]
-    assert fidelity is not None
-    return [offer.shape for offer in offers_for(view, want, period, fidelity, rules)]
+def highest_rate(want: Want, is_served: Callable[[Want], bool]) -> float | None:
+    """Return a lower rate of three digits at which a demand is served, by bisection."""
+    digits = Context(prec=3, rounding=ROUND_FLOOR)
+    served, unserved = 0.0, want.requested_rate
+    while unserved > LEAST_SHARE * want.requested_rate:
+        middle = float(digits.create_decimal(repr((served + unserved) / 2)))
+        if middle <= served:
+            break
+        if is_served(replace(want, request=replace(want.request, rate=middle))):
+            served = middle
+        else:
+            unserved = middle
+    return served or None
 
 
-def offers_for(
-    view: View, want: Want, period: int, fidelity: float, rules: Protocols | None = None
-) -> tuple[Offer, ...]:
-    """Return what would be offered for another period, fidelity or other rules."""
-    rules = view.instance.protocols if rules is None else rules
-    assert want.source is not None
-    assert want.target is not None
-    return find_offers(view.network, want.source, want.target, fidelity, period, rules)
+def reference_for(view: View, want: Want, rules: Protocols) -> Reference | None:
+    """Return the protocol that would deliver a demand's pairs if it were alone, at any period."""
+    offers = all_offers(view.network, *want.ends_and_fidelity, rules)
+    return reference_of(want.request, offers, view.capacity, mandatory=want.mandatory)
+
+
+def helpful_link_success(view: View, is_served: Callable[[View], object]) -> list[str]:
+    """Return the first other `link_success` under which a demand is served, as text, if any."""
+    instance = view.instance
+    for success in LINK_SUCCESSES if view.counts_pairs else ():
+        if success != instance.hardware.link_success:
+            hardware = instance.hardware.model_copy(update={"link_success": success})
+            settings = compile_network(instance.model_copy(update={"hardware": hardware})).settings
+            if is_served(replace(view, network=replace(view.network, settings=settings))):
+                return [f"`hardware.link_success` {success:g}"]
+    return []
 
 
 def more_protocols(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
@@ -96,7 +113,4 @@ def more_distillation(rules: "Protocols") -> Iterator[tuple[str, Protocols]]:
 
 def is_linked(view: View, demand: int) -> bool:
     """Return whether links lead from one end of a demand for pairs to the other."""
-    want = view.demands[demand]
-    assert want.source is not None
-    assert want.target is not None
-    return is_connected(view.network, want.source, want.target)
+    return is_connected(view.network, *view.demands[demand].ends_and_fidelity[:2])

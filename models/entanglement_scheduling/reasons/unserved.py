@@ -1,16 +1,23 @@
 """Why nothing can serve a demand: too long for its period, or of too low a fidelity."""
 
+from planner.models.entanglement_scheduling.asynchronous import asynchronous_rate
 from planner.models.entanglement_scheduling.demands import Want
 from planner.models.entanglement_scheduling.input.workload import LONGEST
+from planner.models.entanglement_scheduling.lane_periods import choose_periods
 from planner.models.entanglement_scheduling.periods import rate_to_request
+from planner.models.entanglement_scheduling.plan import Link
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
+from planner.models.entanglement_scheduling.protocols.chain import nodes_on
+from planner.models.entanglement_scheduling.protocols.offers import Offer, all_offers
 from planner.models.entanglement_scheduling.protocols.routes import is_connected
 from planner.models.entanglement_scheduling.reasons.relaxations import (
     LEAST,
+    helpful_link_success,
+    highest_rate,
     lower_fidelities,
     more_distillation,
     more_protocols,
-    offers_for,
+    reference_for,
 )
 from planner.models.entanglement_scheduling.view import View
 
@@ -74,7 +81,9 @@ def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
     if not is_connected(view.network, want.source, want.target):
         return f"No links lead from {names[0]} to {names[1]}. Add some to `topology.links`."
     between = f"from {names[0]} to {names[1]}"
-    longer = offers_for(view, want, LONGEST, want.min_fidelity)
+    longer = _offers(view, want, want.min_fidelity)
+    if longer and view.counts_pairs:
+        return _why_no_lanes(view, want, longer, between)
     if longer:
         least = min(offer.shape.length for offer in longer)
         told = (
@@ -91,8 +100,61 @@ def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
             f"No candidate protocol {between} reaches a fidelity of {want.min_fidelity:g}"
             f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
         )
+    return told + _settings_hint(view, want)
+
+
+def _why_no_lanes(view: View, want: Want, offers: list[Offer], between: str) -> str:
+    """Return why protocols that reach the fidelity do not deliver the rate."""
+    rules = view.instance.protocols
+    if (reference := reference_for(view, want, rules)) is not None:
+        (period,) = choose_periods([reference], LONGEST)
+        return (
+            f"No protocol delivers its rate in a period of {want.period} slots, but one does in "
+            f"{period}. Set that in `limits.periods`, or lower the rate."
+        )
+    rate = highest_rate(want, lambda slower: reference_for(view, slower, rules) is not None)
+    if rate is None and want.request.confidence is not None:
+        told = "No rate reaches this confidence. Lengthen `window`, lower `confidence`, add qubits"
+    elif rate is None:
+        told = "Almost every attempt fails. Lower `min_fidelity`, add qubits"
+    else:
+        told = (
+            f"With these qubits, a timetable of the candidate protocols delivers at most {rate:g} "
+            f"pairs per second {between} at this quality. Ask for that rate, add qubits"
+        )
+    best = max(offers, key=lambda offer: offer.quality.success / offer.shape.length)
+    return told + _settings_hint(view, want) + _asynchronous_hint(view, want, best)
+
+
+def _asynchronous_hint(view: View, want: Want, offer: Offer) -> str:
+    """Return what the links of an offer would deliver without a timetable, if they can."""
+    network = view.network
+    rates = {
+        each.link: network.settings[each.link][each.setting].rate
+        for each in offer.protocol.operations
+        if isinstance(each, Link)
+    }
+    qubits = network.communication[nodes_on(network, list(offer.path), want.ends_and_fidelity[0])]
+    rate = asynchronous_rate(list(rates.values()), qubits.tolist(), network.physics.swap_success)
+    if rate is None:
+        return ""
+    shown = f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
+    return (
+        " Without a timetable, swapping as soon as both pairs exist, an estimated "
+        f"{shown} pairs per second arrive, with no guarantee of fidelity or timing."
+    )
+
+
+def _offers(view: View, want: Want, fidelity: float) -> list[Offer]:
+    source, target, _ = want.ends_and_fidelity
+    rules = view.instance.protocols
+    return all_offers(view.network, source, target, fidelity, rules, for_lanes=view.counts_pairs)
+
+
+def _settings_hint(view: View, want: Want) -> str:
+    """Return the end of a list of fixes: the settings under which a demand would be served."""
     helping = helpful_rules(view, want)
-    return told + (f", or write {' or '.join(helping)}." if helping else ".")
+    return f", or write {' or '.join(helping)}." if helping else "."
 
 
 def best_served(view: View, want: Want) -> float | None:
@@ -104,7 +166,7 @@ def best_served(view: View, want: Want) -> float | None:
     assert want.min_fidelity is not None
     above = want.min_fidelity
     for best in [*lower_fidelities(want), LEAST]:
-        if offers_for(view, want, LONGEST, best):
+        if _offers(view, want, best):
             break
         above = best
     else:
@@ -113,7 +175,7 @@ def best_served(view: View, want: Want) -> float | None:
         middle = round((best + above) / 2, DIGITS)
         if not best < middle < above:
             break
-        if offers_for(view, want, LONGEST, middle):
+        if _offers(view, want, middle):
             best = middle
         else:
             above = middle
@@ -121,11 +183,11 @@ def best_served(view: View, want: Want) -> float | None:
 
 
 def helpful_rules(view: View, want: Want) -> list[str]:
-    """Return settings of `protocols` under which something is offered to a demand, as text."""
+    """Return settings under which something is offered to a demand, as text."""
     rules = view.instance.protocols
-    assert want.min_fidelity is not None
+    serve = reference_for if view.counts_pairs else View.offers_for
+    more = (*more_protocols(rules), *more_distillation(rules))
     return [
-        text
-        for text, more in (*more_protocols(rules), *more_distillation(rules))
-        if offers_for(view, want, want.period, want.min_fidelity, more)
+        *(text for text, other in more if serve(view, want, other)),
+        *helpful_link_success(view, lambda other: serve(other, want, rules)),
     ]

@@ -1,0 +1,234 @@
+"""Rates that count delivered pairs: lanes, confidence, periods, and the advice on rejections."""
+
+import math
+import random
+
+import pytest
+from scipy.stats import binom
+
+import planner as pl
+from planner.models.entanglement_scheduling.asynchronous import asynchronous_rate
+from planner.models.entanglement_scheduling.lane_periods import Reference, choose_periods
+from planner.models.entanglement_scheduling.lanes import Request
+from planner.models.entanglement_scheduling.protocols import offers
+from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.opening import opening
+
+HEAD = {"problem": "entanglement_scheduling", "schema_version": 1, "name": "delivered"}
+
+
+def routers(memories=1, storage=0, hardware=None, others=(), **demand):
+    """Return three routers in a row with that many qubits per link end."""
+    nodes = zip("abc", (memories, 2 * memories, memories), strict=True)
+    far = {"from": "a", "to": "c", "min_fidelity": 0.8, "rate": "40 Hz"} | demand
+    return HEAD | {
+        "topology": {"kind": "graph", "storage_qubits": storage, "links": [["a", "b"], ["b", "c"]],
+                     "nodes": [{"name": name, "communication_qubits": n} for name, n in nodes]},
+        "hardware": {"communication_time": "1 s", "link_success": 0.99,
+                     "capabilities": [{"fidelity": 0.95, "rate": "99.2542 Hz"}]} | (hardware or {}),
+        "protocols": {"fidelity": "decohered"},
+        "workload": {"kind": "demands", "demands": [far, *others]},
+    }  # fmt: skip
+
+
+def repeater(link_success):
+    return HEAD | {
+        "topology": {"kind": "star", "size": 3},
+        "hardware": {"communication_time": "1 s", "link_success": link_success,
+                     "capabilities": [{"fidelity": 0.95, "rate": "400 Hz"}]},
+        "protocols": {"fidelity": "decohered"},
+        "workload": {"kind": "demands", "demands": [
+            {"from": "0", "to": "1", "min_fidelity": 0.85, "rate": "5 Hz"},
+            {"from": "0", "to": "2", "min_fidelity": 0.7, "rate": "10 Hz"}]},
+    }  # fmt: skip
+
+
+def reasons(result):
+    return " ".join(each.message for each in pl.explain(result).reasons)
+
+
+def test_long_generations_cost_fidelity_and_explain_names_shorter_ones():
+    """A Monte Carlo with sampled Pauli errors gives 0.824 and 0.859."""
+    result = pl.solve(repeater(0.999))
+    assert result.metrics["demands"] == ["demand1"]
+    assert result.metrics["fidelity_decohered"] == pytest.approx([0.824], abs=5e-4)
+    assert "`hardware.link_success` 0.98" in reasons(result)
+    shorter = pl.solve(repeater(0.98))
+    assert shorter.metrics["fidelity_decohered"] == pytest.approx([0.859] * 2, abs=5e-4)
+    assert shorter.value == shorter.metrics["throughput"] == 15
+
+
+def test_failing_swaps_make_a_mandatory_rate_infeasible():
+    demand = {"min_fidelity": 0.75, "rate": "10 Hz", "mandatory": True}
+    result = pl.solve(routers(hardware={"swap_success": 0.5}, **demand))
+    assert (result.status, bool(pl.verify(result))) == ("infeasible", True)
+    # Five slots of generation and one of swapping; without a timetable, half of 2 / 3 of the links.
+    assert math.floor(100 * 0.5 * (1 - math.exp(-99.2542 * 0.05)) ** 2 / 0.06) == 821
+    assert "at most 8.21 pairs per second" in result.why[0].message
+    assert "an estimated 33 pairs per second" in result.why[0].message
+    shorter = pl.solve(routers(hardware={"swap_success": 0.5, "link_success": 0.85}, **demand))
+    expected = 0.5 * (1 - math.exp(-99.2542 * 0.02)) ** 2 / 0.03
+    assert shorter.metrics["delivered_rate"] == pytest.approx([expected])
+
+
+@pytest.mark.parametrize(
+    ("hardware", "demand", "lanes"),
+    [
+        ({}, {}, [4]),
+        ({}, {"rate": "121 Hz"}, [10]),
+        ({}, {"rate": "123 Hz"}, []),
+        ({"swap_success": 0.5}, {}, [7]),
+        ({"swap_success": 0.5}, {"window": "10 s", "confidence": 0.99}, [8]),
+    ],
+)
+def test_one_demand_uses_many_memories(hardware, demand, lanes):
+    result = pl.solve(routers(20, hardware=hardware, **demand))
+    assert result.metrics["lanes"] == lanes
+    assert (result.status, result.warnings) == ("optimal", ())
+    assert result.metrics["goodput"] >= result.value
+
+
+def test_few_storage_qubits_do_not_limit_the_lanes():
+    data = routers(20, storage=2, min_fidelity=0.7, rate="300 Hz")
+    assert pl.solve(data).metrics["admitted"] == 1
+
+
+def test_a_window_alone_reports_its_probability():
+    other = {"from": "a", "to": "b", "min_fidelity": 0.7, "rate": "1 Hz"}
+    result = pl.solve(routers(20, window="10 s", others=[other]))
+    metrics, period = result.metrics, result.instance.data["limits"]["periods"][0]
+    attempts = metrics["lanes"][0] * (1000 // period - 1)
+    assert metrics["confidence"] == [
+        pytest.approx(binom.sf(399, attempts, metrics["success"][0])),
+        None,
+    ]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_lanes_are_the_fewest_that_meet_the_request(seed):
+    rng = random.Random(seed)
+    rate, success, period = rng.randint(1, 300), rng.uniform(0.05, 1), rng.randint(1, 30)
+    confidence = rng.choice([None, 0.3, 0.9, 0.999])
+    request = Request(rate, 0.01, 2.0, confidence)
+
+    def suffice(lanes, chance):
+        in_window = binom.sf(2 * rate - 1, lanes * (200 // period - 1), chance)
+        return lanes * chance / (period * 0.01) >= rate and in_window >= (confidence or 0)
+
+    lanes = request.lanes(success, period, 10**6)
+    assert suffice(lanes, success)
+    assert not suffice(lanes - 1, success)
+    assert request.lanes(success, period, lanes - 1) is None
+    if (least := request.least_success(period)) < 1:
+        assert suffice(1, least + 1e-6)
+        assert not suffice(1, least - 1e-6)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_periods_follow_the_rule_of_the_manual(seed):
+    rng, limit = random.Random(seed), 60
+    references = [
+        Reference(Request(rng.uniform(1, 25), 0.01), rng.randint(2, 9), rng.uniform(0.5, 1),
+                  rng.randint(1, 4), mandatory=False)
+        for _ in range(4)
+    ]  # fmt: skip
+
+    def cost(reference, period):
+        per_slot = reference.request.rate * 0.01 / reference.success
+        lanes = math.ceil(per_slot * period)
+        if period < reference.length or lanes > reference.most_lanes:
+            return math.inf
+        return max(lanes / (per_slot * period), lanes / math.ceil(per_slot * reference.length))
+
+    options = []
+    for slots in range(1, limit + 1):
+        divisors = [each for each in range(1, slots + 1) if slots % each == 0]
+        best = [min((cost(each, period), period) for period in divisors) for each in references]
+        costs = [each for each, _ in best if each < math.inf]
+        periods = [period if each < math.inf else slots for each, period in best]
+        options.append((len(costs), sum(costs) / max(1, len(costs)), periods))
+    most = [each for each in options if each[0] == max(options)[0]]
+    least = min(mean for _, mean, _ in most)
+    expected = next(periods for _, mean, periods in most if mean <= least + 0.05)
+    assert choose_periods(references, limit) == expected
+
+
+def test_a_result_keeps_its_periods_and_an_override_chooses_new_ones():
+    result = pl.solve(repeater(0.98))
+    assert result.instance.data["limits"] == {"rates": "delivered", "periods": [18, 9]}
+    assert "limits" not in result.instance.written
+    assert pl.recertify(repeater(0.98), result).is_same_instance
+    slower = pl.solve(result.instance.written, overrides={"workload.demands[1].rate": "5 Hz"})
+    assert slower.instance.data["limits"]["periods"] == [19, 19]
+
+
+def test_given_periods_are_used():
+    result = pl.solve(routers(20) | {"limits": {"periods": [16]}})
+    assert result.metrics["lanes"] == [8]
+    short = pl.solve(routers(20) | {"limits": {"periods": [5]}})
+    assert "in a period of 5 slots, but one does in 8" in reasons(short)
+
+
+def test_periods_that_a_time_limit_cut_short_never_give_an_optimum():
+    offers._protocols_on.cache_clear()
+    instance = pl.load(repeater(0.98))._prepared(lambda: True)
+    answer = opening(instance, Run(Budget(time_limit=60)))
+    assert (answer.stopped_by, answer.certificate) == ("time", None)
+
+
+def test_a_plan_with_too_many_lanes_is_refused():
+    plan = pl.solve(routers(20)).plan
+    for rate, code in (("200 Hz", "pool-exceeded"), ("1e9 Hz", "rate-missed")):
+        evaluated = pl.evaluate(routers(20, rate=rate) | {"limits": {"periods": [8]}}, plan)
+        assert {each.code for each in evaluated.violations} == {code}
+
+
+@pytest.mark.parametrize(("swap_success", "admitted"), [(1.0, 1), (0.5, 0)])
+def test_operations_needs_the_success_of_one_lane(swap_success, admitted):
+    data = routers(hardware={"swap_success": swap_success}, min_fidelity=0.75, rate="10 Hz")
+    result = pl.solve(data | {"limits": {"periods": [9]}}, "operations")
+    assert result.metrics["admitted"] == admitted
+
+
+def test_the_suggested_rate_is_admitted():
+    near = {"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "40 Hz", "mandatory": True}
+    data = routers(4, others=[near], min_fidelity=0.7, rate="60 Hz")
+    message = reasons(pl.solve(data))
+    rate = message.partition("it fits at ")[2].split()[0]
+    slower = pl.solve(data, overrides={"workload.demands[0].rate": f"{rate} Hz"})
+    assert slower.metrics["admitted"] == 2
+
+
+def test_goodput_is_throughput_and_old_meanings_can_be_kept():
+    instance = pl.load(routers() | {"objective": "goodput"})
+    assert instance.objective == "throughput"
+    assert "`objective: goodput` is `throughput`" in instance.origin.notes[0]
+    old = {"hardware.herald_wait": False, "limits.rates": "scheduled"}
+    result = pl.solve(repeater(0.999), overrides=old)
+    assert result.metrics["fidelity_decohered"] == pytest.approx([0.8653] * 2, abs=5e-5)
+    assert "Rates count attempts: 15 per second deliver 15 pairs." in result.headline
+
+
+@pytest.mark.parametrize(
+    ("changes", "code"),
+    [
+        ({"workload.demands[0].confidence": 0.9}, "confidence-undefined"),
+        ({"workload.demands[0].confidence": 0.9, "workload.demands[0].window": "1 s",
+          "protocols.fidelity": "ideal"}, "confidence-undefined"),
+        ({"limits.periods": [4, 4]}, "periods-mismatch"),
+        ({"limits.periods": [4], "limits.rates": "scheduled"}, "periods-mismatch"),
+        ({"limits.periods": [40], "limits.hyperperiod": 30}, "hyperperiod-too-long"),
+        ({"hardware.swap_error": 1}, "out-of-range"),
+    ],
+)  # fmt: skip
+def test_errors(changes, code):
+    with pytest.raises(pl.InputError) as caught:
+        pl.load(routers(), overrides=changes)
+    assert [each.code for each in caught.value.findings] == [code]
+
+
+def test_the_rate_without_a_timetable():
+    """The mean of the maximum of exponential times, by inclusion and exclusion."""
+    wait = 1 / 100 + 1 / 3 - 1 / 103
+    assert asynchronous_rate([100, 3], [5, 7, 4], 0.5) == pytest.approx(1.5 / wait, rel=1e-4)
+    assert asynchronous_rate([100, 3], [5, 1, 4], 0.5) is None
