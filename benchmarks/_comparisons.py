@@ -180,7 +180,7 @@ def fastest_mixing(limit: float) -> Comparison:
     """Compare with mixingmatrix on the problem that it is made for."""
     pairs = []
     for name in SNDLIB:
-        data = _shipped(f"gossip_rates/{name}") | {"objective": "fmmc"}
+        data = _shipped(f"gossip_rates/{name}") | {"algorithm": "dimat"}
         instance: Any = pl.load(data)
         theirs = partial(mixingmatrix_chain, instance.view, "auto", limit)
         pairs.append(Pair(f"SNDlib {name}", partial(_solve, data, limit), theirs))

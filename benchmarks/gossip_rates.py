@@ -3,6 +3,12 @@
 On Markov chains mixingmatrix 0.2.0 solves the same problem. On Delaunay graphs its weights are
 converted to rates and scored by an objective that it does not optimise. Both tools get 20 s, or
 4 s with `--quick`. The CVXPY model is our own formulation, and `matcha` our reimplementation.
+
+The training cases count steps on least squares with 8 features and 20 Gaussian samples per worker,
+whose labels follow a different model on each worker. Gradient tracking (DIGing) runs to a relative
+squared error of 1e-6, and decentralised SGD, with batches of 5, to 1e-2. The value is the mean of
+five seeds, each at the best of 60 learning rates. Our weights come from the `mixing-matrix` export;
+Metropolis weights are 1 / (1 + max(d_i, d_j)).
 """
 
 import json
@@ -31,6 +37,9 @@ LIMIT = 20.0
 TREE_LIMIT = 5.0
 SHORT = 4.0
 """Seconds for Markov chains and large networks in a quick run."""
+SAMPLES, FEATURES, BATCH = 20, 8, 5
+LEARNING_RATES = np.geomspace(0.001, 0.5, 60)
+MAX_STEPS = 5_000
 
 
 def cases(*, quick: bool) -> Iterator[Case]:
@@ -40,6 +49,7 @@ def cases(*, quick: bool) -> Iterator[Case]:
         data = yaml.safe_load((INSTANCES / f"{name}.yaml").read_text(encoding="utf-8"))
         yield _mixing(name, data)
         yield _messages(name, data)
+    yield from training_cases(quick=quick)
     for nodes in [50, 100] if quick else [10, 50, 100, 200, 400]:
         yield _chain(nodes, SHORT if quick else LIMIT)
     for side in [30] if quick else [30, 100, 316]:
@@ -74,7 +84,7 @@ def _family(name: str, size: list[int]) -> dict[str, Any]:
 
 
 def _mixing(name: str, data: dict[str, Any]) -> Case:
-    asked = {**data, "objective": "fastest_mixing"}
+    asked = {**data, "algorithm": None, "objective": "fastest_mixing"}
     contenders = {"topoplan": partial(solve, asked), "uniform": partial(solve, asked, "uniform")}
     contenders["MATCHA (reimplemented)"] = partial(solve, asked, "matcha")
     for backend in ("CLARABEL", "SCS"):
@@ -88,6 +98,68 @@ def _messages(name: str, data: dict[str, Any]) -> Case:
     for method in ("uniform", "lambda2_only", "matcha", "tree"):
         contenders[method] = partial(solve, asked, method)
     return Case(f"fewest messages, {name}", _size(asked), contenders)
+
+
+def training_cases(*, quick: bool) -> Iterator[Case]:
+    """Yield the training runs with our weights and with Metropolis weights."""
+    for algorithm, title in (("gradient_tracking", "gradient tracking"), ("dsgd", "SGD")):
+        for name in ["geant"] if quick else ["geant", "karate", "germany50"]:
+            instance = pl.load(INSTANCES / f"{name}.yaml", overrides={"algorithm": algorithm})
+            contenders = {
+                "topoplan": partial(_train, _exported_matrix(instance), algorithm),
+                "Metropolis": partial(_train, _metropolis_matrix(instance), algorithm),
+            }
+            yield Case(f"steps of {title}, {name}", _size(instance.data()), contenders)
+
+
+def _exported_matrix(instance: Any) -> Any:
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "weights.npz"
+        pl.export(pl.solve(instance), "mixing-matrix", path)
+        with np.load(path) as arrays:
+            return arrays["matrix"]
+
+
+def _metropolis_matrix(instance: Any) -> Any:
+    a, b = instance.view.ends.T
+    degree = np.bincount(np.concatenate([a, b]))
+    matrix = np.zeros((len(degree), len(degree)))
+    matrix[a, b] = matrix[b, a] = 1 / (1 + np.maximum(degree[a], degree[b]))
+    return matrix + np.diag(1 - matrix.sum(axis=1))
+
+
+def _train(matrix: Any, algorithm: str) -> Figure:
+    steps = [_steps(matrix, algorithm, seed) for seed in range(5)]
+    if None in steps:
+        return Figure(None, note="misses the target", is_timed=False)
+    return Figure(float(np.mean(steps)), note=", ".join(map(str, steps)), is_timed=False)
+
+
+def _steps(matrix: Any, algorithm: str, seed: int) -> int | None:
+    """Return the first step at which any learning rate reaches the target; all run at once."""
+    rng, workers = np.random.default_rng(seed), len(matrix)
+    inputs = rng.standard_normal((workers, SAMPLES, FEATURES))
+    models = rng.standard_normal((FEATURES, 1)) + rng.standard_normal((workers, FEATURES, 1))
+    labels = inputs @ models
+    optimum = np.linalg.lstsq(inputs.reshape(-1, FEATURES), labels.reshape(-1, 1))[0]
+    is_tracking = algorithm == "gradient_tracking"
+    target = (1e-6 if is_tracking else 1e-2) * (optimum**2).sum()
+
+    def gradient(x: Any) -> Any:
+        rows = np.arange(SAMPLES) if is_tracking else rng.permutation(SAMPLES)[:BATCH]
+        return inputs[:, rows].swapaxes(1, 2) @ (inputs[:, rows] @ x - labels[:, rows]) / len(rows)
+
+    x = np.zeros((workers, FEATURES, len(LEARNING_RATES)))
+    direction = local = gradient(x)
+    with np.errstate(over="ignore", invalid="ignore"):  # Large learning rates diverge.
+        for step in range(1, MAX_STEPS + 1):
+            x = np.tensordot(matrix, x, 1) - LEARNING_RATES * direction
+            if (((x - optimum) ** 2).sum(axis=1).mean(axis=0) <= target).any():
+                return step
+            previous, local = local, gradient(x)
+            tracked = np.tensordot(matrix, direction, 1) - previous if is_tracking else 0
+            direction = tracked + local
+    return None
 
 
 def _chain(nodes: int, limit: float) -> Case:

@@ -37,6 +37,7 @@ def main(folder: Path) -> None:
     for name, where in NETWORKS.items():
         data = import_file("topohub", f"sndlib/{name}", {"problem": "gossip_rates"})
         data["name"] = name.replace("-", "_")
+        data["algorithm"] = "a2cid2"
         data["source"] = SOURCE.format(name=name)
         data.header = (f"SNDlib: {where}. Every average costs 1: the objective counts messages.",)
         data.comments.clear()
@@ -53,6 +54,7 @@ def _karate() -> InstanceData:
         "name": "karate",
         "source": KARATE,
         "topology": {"kind": "graph", "nodes": len(graph), "edges": edges},
+        "algorithm": "a2cid2",
     }
     header = ("Zachary's karate club, each friendship once. Every average costs 1.",)
     return InstanceData(values, header=header)

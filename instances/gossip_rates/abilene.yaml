@@ -27,3 +27,4 @@ topology:
     - {a: LOSAng, b: SNVAng}
     - {a: NYCMng, b: WASHng}
     - {a: SNVAng, b: STTLng}
+algorithm: a2cid2

@@ -7,4 +7,4 @@ name: barbell_150
 source: generated family
 
 topology: {kind: family, family: barbell, size: [150]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -6,4 +6,4 @@ name: barbell_3
 source: generated family
 
 topology: {kind: family, family: barbell, size: [3]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -6,4 +6,4 @@ name: complete_bipartite_3x5
 source: generated family
 
 topology: {kind: family, family: complete_bipartite, size: [3, 5]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -24,4 +24,4 @@ topology:
     - {a: node5, b: node6}
     - {a: node6, b: node7}
     - {a: node1, b: node6}
-objective: fdla
+algorithm: dsgd

@@ -48,3 +48,4 @@ topology:
     - {a: pl1.pl, b: se1.se}
     - {a: pt1.pt, b: uk1.uk}
     - {a: se1.se, b: uk1.uk}
+algorithm: a2cid2

@@ -104,3 +104,4 @@ topology:
     - {a: Saarbruecken, b: Trier}
     - {a: Stuttgart, b: Ulm}
     - {a: Stuttgart, b: Wuerzburg}
+algorithm: a2cid2

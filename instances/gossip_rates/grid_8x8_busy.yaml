@@ -7,4 +7,4 @@ source: generated family
 
 topology: {kind: family, family: grid, size: [8, 8]}
 budget: {node: 1}
-objective: gradient_rate
+algorithm: a2cid2

@@ -6,4 +6,4 @@ name: hypercube_6
 source: generated family
 
 topology: {kind: family, family: hypercube, size: [6]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -88,3 +88,4 @@ topology:
     - {a: node31, b: node32}
     - {a: node31, b: node33}
     - {a: node32, b: node33}
+algorithm: a2cid2

@@ -60,3 +60,4 @@ topology:
     - {a: N13, b: N15}
     - {a: N14, b: N15}
     - {a: N14, b: N16}
+algorithm: a2cid2

@@ -33,3 +33,4 @@ topology:
     - {a: Ann-Arbor, b: Salt-Lake-City}
     - {a: Princeton, b: Pittsburgh}
     - {a: Ithaca, b: Pittsburgh}
+algorithm: a2cid2

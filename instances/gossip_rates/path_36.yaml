@@ -6,4 +6,4 @@ name: path_36
 source: generated family
 
 topology: {kind: family, family: path, size: [36]}
-objective: fewest_messages
+algorithm: a2cid2

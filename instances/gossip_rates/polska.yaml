@@ -30,3 +30,4 @@ topology:
     - {a: Lodz, b: Wroclaw}
     - {a: Poznan, b: Szczecin}
     - {a: Poznan, b: Wroclaw}
+algorithm: a2cid2

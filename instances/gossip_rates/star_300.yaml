@@ -6,4 +6,4 @@ name: star_300
 source: generated family
 
 topology: {kind: family, family: star, size: [300]}
-objective: fewest_messages
+algorithm: a2cid2

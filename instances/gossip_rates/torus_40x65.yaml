@@ -6,4 +6,4 @@ name: torus_40x65
 source: generated family
 
 topology: {kind: family, family: torus, size: [40, 65]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -6,4 +6,4 @@ name: torus_8x8
 source: generated family
 
 topology: {kind: family, family: torus, size: [8, 8]}
-objective: fewest_messages
+algorithm: a2cid2

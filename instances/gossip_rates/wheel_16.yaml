@@ -7,4 +7,4 @@ name: wheel_16
 source: generated family
 
 topology: {kind: family, family: wheel, size: [16]}
-objective: fewest_messages
+algorithm: a2cid2

@@ -5,7 +5,7 @@ import hashlib
 import json
 import pkgutil
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, Self, get_args, get_origin
 
 import numpy as np
 from pydantic import BaseModel, Field, PrivateAttr
@@ -44,6 +44,9 @@ class Instance(Record):
     """Where the data come from."""
     units: Literal["physical", "normalised"] = "physical"
     """`physical`: quantities carry their unit. `normalised`: sizes and rates are bare numbers."""
+
+    _compatible: ClassVar[tuple[tuple[str, str, Mapping[str, tuple[str, ...]]], ...]] = ()
+    # Pairs of choice fields, with the values of the second that each value of the first allows.
 
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)

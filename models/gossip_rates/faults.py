@@ -11,6 +11,7 @@ from planner.models.gossip_rates.families import MOST_NODES, node_count
 from planner.models.gossip_rates.fields import (
     LEAST_FIGURE,
     MOST_FIGURE,
+    OBJECTIVES_OF,
     SYNCHRONOUS,
     EdgeList,
     Family,
@@ -65,6 +66,11 @@ FAULTS = {
         "`fewest_messages` with `node: 1`",
         "Remove it, or use the objective `gradient_rate`.",
     ),
+    "objective-mismatched": (
+        "The objective does not suit `algorithm` or `min_eigenvalue`.",
+        "`algorithm: dsgd` with `objective: fastest_mixing`",
+        "Remove one of the two.",
+    ),
     "overlay-size": (
         "There are too many workers for a complete overlay.",
         "`overlay: complete` with 2,000 workers",
@@ -105,6 +111,8 @@ def find_faults(instance: Fields) -> Iterator[Issue]:
         issues = [*_family_faults(topology), *_overlay_faults(instance)]
     else:
         issues = [*_network_faults(topology), *_overlay_faults(instance)]
+    # The other limits are checked against the objective, so that must be settled first.
+    issues += list(_objective_faults(instance))[:1]
     yield from issues
     if not issues:
         yield from _check_references(instance)
@@ -240,7 +248,7 @@ def _overlay_faults(instance: Fields) -> Iterator[Issue]:
 
 def _check_references(instance: Fields) -> Iterator[Issue]:
     """Yield faults: too few nodes, missing bandwidths, budgets an objective cannot use."""
-    topology, budget = instance.topology, instance.budget
+    topology = instance.topology
     if len(topology.names()) < 2:
         message = "gossip needs at least two workers"
         fix = "Give at least two nodes."
@@ -257,35 +265,45 @@ def _check_references(instance: Fields) -> Iterator[Issue]:
         message = "these edges have no bandwidth, and `message_size` needs it"
         fix = "Give `topology.bandwidth`, or leave `message_size` out."
         yield Issue(code="bandwidth-missing", loc=("topology",), message=message, fix=fix)
-    limits = (budget.node, budget.link or None, budget.matching or None, budget.clock)
-    if instance.objective == "fewest_messages" and any(limit is not None for limit in limits):
-        message = "`fewest_messages` does not depend on the limits of workers and links"
-        fix = "Remove these limits, or use the objective `gradient_rate`."
-        yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
     yield from _check_selection(instance)
     yield from _check_clocks(instance)
     yield from _check_figures(instance)
     yield from _check_parallel(instance)
-    yield from _check_scale_free(instance)
 
 
-def _check_scale_free(instance: Fields) -> Iterator[Issue]:
-    """Yield rates of single edges and budgets that the objective does not depend on."""
-    topology, budget = instance.topology, instance.budget
-    scale_free = instance.objective in ("fewest_messages", *SYNCHRONOUS)
-    if scale_free and _table_rates(instance) is not None:
-        message = f"`{instance.objective}` does not depend on the rate limits of edges"
-        yield _table_issue("budget-unused", message, "Remove the column `max_rate`.")
-    for place, edge in enumerate(topology.edges if isinstance(topology, EdgeList) else ()):
-        if scale_free and (edge.min_rate > 0 or (edge.max_rate is not None and edge.max_rate > 0)):
-            message = f"`{instance.objective}` does not depend on the rate limits of edges"
-            fix = "Leave `min_rate` and `max_rate` out; a `max_rate` of 0 forbids the edge."
-            loc = ("topology", "edges", place)
-            yield Issue(code="budget-unused", loc=loc, message=message, fix=fix)
-    if instance.objective in SYNCHRONOUS and budget != type(budget)():
-        message = f"`{instance.objective}` takes no budget: convergence itself bounds its weights"
-        fix = "Leave `budget` out."
+def rate_limits(instance: Fields) -> list[tuple[str | int, ...]]:
+    """Return the locations of the rate limits of edges; a `max_rate` of 0 only forbids an edge."""
+    if _table_rates(instance) is not None:
+        return [TABLE]
+    edges = instance.topology.edges if isinstance(instance.topology, EdgeList) else ()
+    return [("topology", "edges", i) for i, e in enumerate(edges) if e.min_rate or e.max_rate]
+
+
+def _objective_faults(instance: Fields) -> Iterator[Issue]:
+    """Yield an algorithm or a limit that does not go with the objective."""
+    algorithm, objective = instance.algorithm, instance.objective
+    if algorithm is not None and objective not in OBJECTIVES_OF[algorithm]:
+        suitable = " or ".join(f"`{name}`" for name in OBJECTIVES_OF[algorithm])
+        message = f"`{algorithm}` needs the objective {suitable}, not `{objective}`"
+        fix = "Remove `objective` to use the algorithm's, or remove `algorithm`."
+        yield Issue(code="objective-mismatched", loc=("objective",), message=message, fix=fix)
+    name = f"`{objective}`" + (f" (for `{algorithm}`)" if algorithm else "")
+    if instance.min_eigenvalue is not None and objective != "fdla":
+        message = f"only `fdla` takes a limit on eigenvalues, and the objective is {name}"
+        fix = "Remove `min_eigenvalue`, or set `algorithm: gradient_tracking`."
+        yield Issue(code="objective-mismatched", loc=("min_eigenvalue",), message=message, fix=fix)
+    if objective in SYNCHRONOUS and instance.budget != type(instance.budget)():
+        message = f"{name} takes no budget: convergence itself bounds its weights"
+        fix = "Leave `budget` out, or add `--set budget={}`."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
+    if objective == "fewest_messages" and instance.has_capacity_limits:
+        message = f"{name} does not depend on the limits of workers and links"
+        fix = "Remove these limits, or use the objective `gradient_rate`."
+        yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
+    if objective in ("fewest_messages", *SYNCHRONOUS) and (limits := rate_limits(instance)):
+        message = f"{name} does not depend on the rate limits of edges"
+        fix = "Remove every `min_rate` and `max_rate`; in `edges`, `max_rate: 0` forbids an edge."
+        yield Issue(code="budget-unused", loc=limits[0], message=message, fix=fix)
 
 
 def _check_selection(instance: Fields) -> Iterator[Issue]:

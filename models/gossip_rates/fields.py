@@ -21,6 +21,15 @@ LEAST_FIGURE, MOST_FIGURE = 1e-18, 1e18
 SYNCHRONOUS = ("fdla", "fmmc")
 """Objectives of synchronous averaging, whose plans are weights and not rates."""
 
+OBJECTIVES_OF = {
+    "dadao": ("fewest_messages", "gradient_rate"),
+    "a2cid2": ("fewest_messages", "gradient_rate"),
+    "dsgd": ("fdla", "fmmc"),
+    "dimat": ("fmmc",),
+    "gradient_tracking": ("fdla",),
+}
+"""The objectives that suit each algorithm, the default first."""
+
 Positive = Annotated[float, Field(ge=LEAST_FIGURE, le=MOST_FIGURE), NUMBER]
 
 
@@ -188,6 +197,10 @@ class Fields(Instance):
     costs. Links cannot have `min_rate` or `max_rate` then."""
     budget: Budget = Budget()
     """Constraints on the rates; defaults to a total cost of 1 per second."""
+    algorithm: Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"] | None = None
+    """The training algorithm, which selects the objective. `dadao`, `a2cid2`: `fewest_messages`, or
+    `gradient_rate` if workers or links are limited. `dsgd` (decentralised SGD): `fdla`, or `fmmc`
+    on request. `dimat`: `fmmc`. `gradient_tracking`: `fdla` with `min_eigenvalue`."""
     objective: Literal[
         "fastest_mixing",
         "fewest_messages",
@@ -197,4 +210,12 @@ class Fields(Instance):
         "fmmc",
         "edge_selection",
     ] = "fewest_messages"
-    """The objective to optimise; see above."""
+    """The objective to optimise; see above. With an `algorithm`, that selects the default."""
+    min_eigenvalue: Annotated[float, Field(gt=-1, lt=1), NUMBER] | None = None
+    """Lower limit on the eigenvalues of the mixing matrix (`fdla` only). For `gradient_tracking`
+    the default is the smallest eigenvalue of the Metropolis matrix."""
+
+    @property
+    def has_capacity_limits(self) -> bool:
+        """Whether the budget limits workers or links, and not just the total."""
+        return any((self.budget.node, self.budget.link, self.budget.matching, self.budget.clock))

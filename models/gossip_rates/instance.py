@@ -2,10 +2,13 @@
 
 import functools
 from collections.abc import Iterator
+from dataclasses import replace
+from typing import Self
 
 from planner.models.base.errors import Issue
-from planner.models.gossip_rates.faults import find_faults
-from planner.models.gossip_rates.fields import Family, Fields
+from planner.models.gossip_rates.faults import find_faults, rate_limits
+from planner.models.gossip_rates.fields import OBJECTIVES_OF, Family, Fields
+from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.view import View, compile_view
 
 
@@ -20,6 +23,17 @@ class GossipRates(Fields):
     `edge_selection` is lambda_2 again, of at most `budget.edges` edges at their `max_rate`.
     """
 
+    _compatible = (("algorithm", "objective", OBJECTIVES_OF),)
+
+    def corrected(self) -> Self:
+        """Return the instance with the objective of its algorithm, unless one is given."""
+        if self.algorithm is None or "objective" in self.model_fields_set:
+            return self
+        objective = OBJECTIVES_OF[self.algorithm][0]
+        if objective == "fewest_messages" and (self.has_capacity_limits or rate_limits(self)):
+            objective = "gradient_rate"
+        return self.model_copy(update={"objective": objective})
+
     @property
     def family(self) -> Family | None:
         """The family whose edges the workers have, `None` for other networks and for overlays."""
@@ -29,7 +43,11 @@ class GossipRates(Fields):
     @functools.cached_property
     def view(self) -> View:
         """Everything as arrays."""
-        return compile_view(self)
+        view = compile_view(self)
+        if self.algorithm != "gradient_tracking" or self.min_eigenvalue is not None:
+            return view
+        usual = metropolis_spectrum(view.nodes, view.ends[view.usable])
+        return replace(view, min_eigenvalue=usual.smallest)
 
     def summary(self) -> str:
         """Return one line that counts nodes and edges."""

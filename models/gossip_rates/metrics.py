@@ -53,6 +53,18 @@ METRICS = {
     ),
     "radius": Measure(meaning="Convergence factor per step."),
     "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
+    "rounds_to_1e-6": Measure(
+        meaning="Rounds until the mean squared error is a millionth.", label="rounds to 1e-6 MSE"
+    ),
+    "smallest_eigenvalue": Measure(meaning="Of the mixing matrix.", sense="max", is_main=True),
+    "metropolis_radius": Measure(
+        meaning="Convergence factor of the weights 1 / (1 + max(d_i, d_j)).",
+        label="Metropolis convergence factor",
+        is_main=True,
+    ),
+    "metropolis_rounds": Measure(meaning="`rounds_to_1e-6` of these Metropolis weights."),
+    "ring_all_reduce": _lasting("Time of an exact average by a ring all-reduce."),
+    "tree_all_reduce": _lasting("Time of an exact average by a binomial-tree all-reduce."),
     "lambda_2": _speed("Algebraic connectivity: smallest positive eigenvalue of the Laplacian."),
     "largest_resistance": _lasting("Largest effective resistance of an edge."),
     "chi1": _lasting("1 / lambda_2, as in A2CiD2."),

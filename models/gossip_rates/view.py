@@ -25,6 +25,9 @@ class View:
     """Cost of one average, shape (m,)."""
     duration: FloatArray
     """Seconds (or units of time) that an exchange takes, shape (m,)."""
+    latency: FloatArray
+    bandwidth: FloatArray
+    """Bytes per second of each edge, regardless of NICs."""
     least: FloatArray
     """Least rate of each edge."""
     most: FloatArray
@@ -41,6 +44,7 @@ class View:
     """Unit of a rate: `1/s`, or `1` where exchanges last one unit of time."""
     clock: FloatArray | None = None
     """Calls that each node makes per unit of time at most, shape (n,)."""
+    min_eigenvalue: float | None = None
 
     @property
     def edges(self) -> int:
@@ -71,23 +75,25 @@ def compile_view(instance: Fields) -> View:
         most = np.minimum(most, 1 / duration)
     # An exchange occupies both its ends, so a node budget of matchings holds as well.
     node = 1.0 if budget.matching and budget.node is None else budget.node
-    others = (node, budget.link or None, budget.matching or None, budget.edges, budget.clock)
-    limited = any(limit is not None for limit in others)
+    limited = instance.has_capacity_limits or budget.edges is not None
     physical = instance.message_size is not None
     return View(
         nodes=len(topology.names()),
         ends=ends,
         cost=columns["cost"],
         duration=duration,
+        latency=columns["latency"],
+        bandwidth=columns["bandwidth"],
         least=columns["least"],
         most=most,
         total=budget.total if budget.total is not None or limited else 1.0,
         concurrency=None if node is None else _concurrency(topology, node, budget.matching),
-        clock=None if budget.clock is None else _by_worker(topology, "clock", budget.clock),
+        clock=None if budget.clock is None else by_worker(topology, "clock", budget.clock),
         is_matching=budget.matching,
         count=budget.edges,
         objective=instance.objective,
         unit="1/s" if physical else "1",
+        min_eigenvalue=instance.min_eigenvalue,
     )
 
 
@@ -146,7 +152,7 @@ def _duration(instance: Fields, table: dict[str, Any]) -> FloatArray:
     """
     if instance.message_size is None:
         return np.ones(len(table["latency"]))
-    card = _by_worker(instance.topology, "nic_rate", NO_LIMIT)
+    card = by_worker(instance.topology, "nic_rate", NO_LIMIT)
     rate = np.minimum(table["bandwidth"], card[table["ends"]].min(axis=1, initial=NO_LIMIT))
     ways = 2 if instance.duplex == "half" else 1
     result: FloatArray = table["latency"] + ways * instance.message_size / rate
@@ -154,11 +160,11 @@ def _duration(instance: Fields, table: dict[str, Any]) -> FloatArray:
 
 
 def _concurrency(topology: EdgeList | Family, node: float, is_matching: bool) -> FloatArray:
-    found = _by_worker(topology, "concurrency", node)
+    found = by_worker(topology, "concurrency", node)
     return np.minimum(found, 1.0) if is_matching else found
 
 
-def _by_worker(topology: EdgeList | Family, field: str, usual: float) -> FloatArray:
+def by_worker(topology: EdgeList | Family, field: str, usual: float) -> FloatArray:
     """Return a figure of every node: that of its worker, or the usual one."""
     names = topology.names()
     found = np.full(len(names), usual)

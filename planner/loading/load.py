@@ -22,7 +22,7 @@ from planner.loading.validation.versions import (
     problem_of,
     with_default_head,
 )
-from planner.loading.words import show
+from planner.loading.words import same_word, show
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -153,7 +153,19 @@ def _changed(
     elif rest:
         model = problem.model_room().Instance
         document = apply_overrides(respelled(document, model), rest, model, label)
-    return document, problem
+    return (_superseded(document, problem, rest) if rest else document), problem
+
+
+def _superseded(document: Document, problem: Problem, changes: Sequence[Override]) -> Document:
+    """Remove a choice of the file that an override of another field contradicts."""
+    for first, second, allowed in problem.model_room().Instance._compatible:
+        data, unchanged = dict(document.data), {first, second} - {path[0] for path, _ in changes}
+        choice, other = same_word(str(data.get(first)), allowed), str(data.get(second) or "")
+        if len(unchanged) == 1 and choice and other and not same_word(other, allowed[choice]):
+            key = unchanged.pop()
+            note = f"Ignored `{key}: {data.pop(key)}`, which contradicts the override."
+            document = document.changed(data, notes=(note,))
+    return document
 
 
 def build_instance(

@@ -12,6 +12,7 @@ from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.figures import matching_rates
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.pictures import charts, network
 from planner.pictures.picture import Picture, guarded
@@ -119,7 +120,10 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
     if (own := _needed(view.objective, result.value, result.metrics)) is None:
         return None
     needed = {"plan": own}
-    if view.nodes <= network.MOST_NODES and view.count is None and not result.violations:
+    if view.objective in SYNCHRONOUS:
+        usual = metropolis_spectrum(view.nodes, view.ends[view.usable]).radius
+        needed["Metropolis"] = _needed(view.objective, usual, {}) or 1
+    elif view.nodes <= network.MOST_NODES and view.count is None and not result.violations:
         equal = evaluate(instance, equal_plan(view))
         other = _needed(view.objective, equal.objective.value, equal.metrics)
         if other is not None and not equal.violations:
@@ -134,9 +138,10 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
     charts.lines(axes, series, x, ("relative squared error", "1"), log="y")
     axes.yaxis.set_major_formatter(lambda value, _: f"1e{math.log10(value):.0f}".removesuffix("e0"))
     kind = "accelerated" if view.objective in ACCELERATED else "plain"
+    against = "Metropolis weights" if "Metropolis" in needed else "uniform links"
     caption = (
         f"At the guaranteed convergence rate of {kind} gossip, the squared error falls to 1e-6 in "
-        f"{'; with uniform links in '.join(text(each, x[1]) for each in needed.values())}."
+        f"{f'; with {against} in '.join(text(each, x[1]) for each in needed.values())}."
     )
     table = [{"rates": name, "to reach 1e-6": text(each, x[1])} for name, each in needed.items()]
     return Picture("error", "Convergence of the consensus error", caption, figure, table)

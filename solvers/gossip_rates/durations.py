@@ -3,6 +3,7 @@
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.fill_in import is_too_wide, is_wide
 from planner.models.gossip_rates.laplacian.matrices import DENSE, DENSE_DEGREE
+from planner.models.gossip_rates.laplacian.mixing import DENSE_NODES
 from planner.models.gossip_rates.laplacian.symmetries import orbits
 from planner.models.gossip_rates.view import View
 
@@ -49,7 +50,7 @@ def recheck_seconds(view: View) -> float:
         chosen = min(view.edges, (view.count or 0) + int((view.least > 0).sum()))
         return writing / 4 + (WRITING + EIGENVALUE) * (view.nodes + chosen)
     if view.objective in SYNCHRONOUS:
-        return writing + SPECTRUM * view.nodes**3
+        return writing + SPECTRUM * (view.nodes**3 + min(view.nodes, DENSE_NODES) ** 3)
     if view.objective == "total_resistance":
         return writing + EIGENVALUE * (view.nodes + view.edges) + trace_seconds(view)
     needed = view.objective in ("fewest_messages", "gradient_rate")

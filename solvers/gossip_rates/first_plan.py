@@ -6,16 +6,16 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.certificate import EmbeddingCertificate
-from planner.models.gossip_rates.evaluation.violations import busy_times
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.mixing import DENSE_NODES
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
 from planner.models.gossip_rates.proofs.check import bound_of
-from planner.models.gossip_rates.view import NO_LIMIT, View
+from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.durations import recheck_seconds
 from planner.solvers.gossip_rates.infeasible import infeasible
-from planner.solvers.gossip_rates.limits import even_plan, forbidden, to_limits
+from planner.solvers.gossip_rates.limits import even_plan, forbidden, room, to_limits
 from planner.solvers.gossip_rates.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.matchings.fitting import first_rounds, quick_rounds
 from planner.solvers.gossip_rates.refusals import left_out_note
@@ -23,8 +23,6 @@ from planner.solvers.gossip_rates.synchronous import best_multiple, metropolis_w
 
 QUICK_EDGES, QUICK_NODES = 300, 200
 """Edges and nodes up to which every step of every method takes some hundredths of a second."""
-SPECTRUM_NODES = 1_500
-"""Nodes up to which all eigenvalues take less than half a second."""
 HALVINGS = 50
 
 
@@ -59,7 +57,7 @@ def _equal_plan(view: View) -> GossipPlan | None:
     if view.objective == "edge_selection":
         return None
     if view.objective in SYNCHRONOUS:
-        is_small = view.nodes <= SPECTRUM_NODES
+        is_small = view.nodes <= DENSE_NODES
         return RatesPlan(rate=best_multiple(view, metropolis_weights(view))) if is_small else None
     if view.is_matching:
         if view.least.any():
@@ -78,17 +76,9 @@ def equal_rates(view: View) -> FloatArray:
     low, high = 0.0, 1.0
     for _ in range(HALVINGS):
         share = (low + high) / 2
-        fits = _fits(view, np.maximum(share * rate, view.least))
+        fits = room(view, np.maximum(share * rate, view.least)) >= 1
         low, high = (share, high) if fits else (low, share)
     return np.maximum(low * rate, view.least)
-
-
-def _fits(view: View, rate: FloatArray) -> bool:
-    if view.total is not None and float(view.cost @ rate) > view.total:
-        return False
-    if view.concurrency is not None and (busy_times(view, rate) > view.concurrency).any():
-        return False
-    return bool((rate <= np.where(view.most == NO_LIMIT, np.inf, view.most)).all())
 
 
 def first_proof(view: View) -> EmbeddingCertificate | None:

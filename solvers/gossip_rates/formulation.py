@@ -4,13 +4,13 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.solvers.formulation import Builder, Formulation
 from planner.solvers.gossip_rates import sdp
 from planner.solvers.gossip_rates.infeasible import infeasible
 from planner.solvers.gossip_rates.limits import first_calls
-from planner.solvers.gossip_rates.newton.newton import SYNCHRONOUS
 
 _RELATIVE = (
     "every choice of rates up to a common factor, which `plan` sets to reach the limits; constrain "

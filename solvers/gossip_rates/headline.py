@@ -1,8 +1,11 @@
-"""The headline: the gossip rates or weights, against equal ones on every edge."""
+"""The headline: the gossip rates or weights, against equal rates or Metropolis weights."""
 
 from planner.models.base.readable import counted
+from planner.models.gossip_rates import evaluate
+from planner.models.gossip_rates.evaluation.bandwidth import faster_all_reduce
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 from planner.solvers.gossip_rates.baselines.rules import equal_plan
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
 
@@ -16,24 +19,19 @@ _OUTCOMES = {
     "gradient_rate": ("sustainable gradient rate {}", HIGHER),
     "fewest_messages": ("communication cost {} per gradient round", LOWER),
     "total_resistance": ("total effective resistance {}", LOWER),
-    "fdla": ("convergence factor {} per step", LOWER),
-    "fmmc": ("second-largest eigenvalue modulus {}", LOWER),
 }
 
 
 def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
     """Return which edges gossip, and how fast the workers then agree."""
     view = instance.view
+    if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
+        return _weights(instance, plan, outcome)
     baseline = Baseline(name="uniform rates", method="uniform", plan=lambda: equal_plan(view))
     if isinstance(plan, MatchingPlan):
         decision = (
             f"Gossip in {counted(len(plan.share), 'matching')} over {_edges(instance, outcome)}"
         )
-    elif outcome.objective in ("fdla", "fmmc"):
-        decision = (
-            f"Average with weights on {(plan.rate != 0).sum():,} of {counted(view.edges, 'edge')}"
-        )
-        baseline = Baseline(name="the best constant weight", method="best_constant")
     elif outcome.objective == "edge_selection":
         decision = f"Select {_edges(instance, outcome)}"
     else:
@@ -46,6 +44,24 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
         outcome=words,
         baselines=[baseline] if is_small else [],
         comparative=comparative,
+        remark=faster_all_reduce(outcome.metrics),
+    )
+
+
+def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
+    metrics = outcome.metrics
+    if "metropolis_rounds" not in metrics:  # A result of an earlier version.
+        metrics = evaluate(instance, plan).metrics
+    rounds, edges = metrics["rounds_to_1e-6"], counted(instance.view.edges, "edge")
+    baseline = Baseline(name="Metropolis weights", value=metrics["metropolis_rounds"])
+    speed = f"1e-6 MSE after {counted(rounds, 'round')}" if rounds else "no convergence"
+    return Headline(
+        decision=f"Average with weights on {(plan.rate != 0).sum():,} of {edges}",
+        outcome=f"convergence factor {{}}, {speed}",
+        baselines=[baseline] if rounds and baseline.value else [],
+        compared=rounds,
+        comparative=("fewer", "more"),
+        remark=faster_all_reduce(metrics),
     )
 
 

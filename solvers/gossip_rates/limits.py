@@ -65,12 +65,12 @@ def most_calls(view: View) -> Row:
     return Row(("clock", 0), np.full(view.edges, 1 / float(view.clock.sum())))
 
 
-def room(view: View, rate: FloatArray) -> float:
-    """Return the largest factor by which rates can grow before a limit is met.
+def room(view: View, rate: FloatArray, most: float | None = None) -> float:
+    """Return the largest factor, up to `most`, by which rates can grow before a limit is met.
 
     `rate` has shape (m,) and is zero on edges that may not be used.
     """
-    factors = []
+    factors = [] if most is None else [most]
     if view.total is not None:
         factors.append(view.total / float(view.cost @ rate))
     if view.concurrency is not None:
@@ -111,16 +111,9 @@ def first_calls(view: View, used: IntArray, calls: FloatArray) -> FloatArray:
 def stretched(view: View, rate: FloatArray, calls: FloatArray) -> tuple[FloatArray, FloatArray]:
     """Return rates and calls scaled alike to the first limit that they reach."""
     assert view.clock is not None, "only nodes with clocks call"
-    loads = [float((calls_made(view, rate, calls) / view.clock).max())]
-    if view.total is not None:
-        loads.append(float(view.cost @ rate) / view.total)
-    if view.concurrency is not None:
-        loads.append(float((busy_times(view, rate) / view.concurrency).max()))
-    held = (view.most < NO_LIMIT) & (rate > 0)
-    if held.any():
-        loads.append(float((rate[held] / view.most[held]).max()))
-    load = max(loads)
-    return (rate / load, calls / load) if load > 0 else (rate, calls)
+    load = float((calls_made(view, rate, calls) / view.clock).max())
+    factor = room(view, rate, most=1 / load) if load > 0 else 1.0
+    return rate * factor, calls * factor
 
 
 def even_calls(view: View) -> tuple[FloatArray, FloatArray]:

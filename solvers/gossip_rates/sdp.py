@@ -24,8 +24,9 @@ from planner.models.gossip_rates.certificate import (
     RadiusCertificate,
     ReferenceCertificate,
 )
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.matrices import node_sums
+from planner.models.gossip_rates.laplacian.matrices import incidence, node_sums
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.bounds import balance, price_messages
 from planner.models.gossip_rates.proofs.check import bound_of
@@ -41,7 +42,7 @@ from planner.solvers.gossip_rates.limits import (
     stretched,
 )
 from planner.solvers.gossip_rates.newton.certificates import Proof, factor, price_fields
-from planner.solvers.gossip_rates.newton.newton import SYNCHRONOUS, stretch
+from planner.solvers.gossip_rates.newton.newton import stretch
 from planner.solvers.gossip_rates.newton.polish import polished
 from planner.solvers.gossip_rates.newton.programmes import inner_rates
 
@@ -171,11 +172,11 @@ class Programme:
         view, eye, radius = self.view, np.eye(self.view.nodes - 1), cp.Variable(name="radius")
         self.eigen = [self.laplacian - (1 - radius) * eye >> 0]
         self.eigen.append((1 + radius) * eye - self.laplacian >> 0)
+        if view.min_eigenvalue is not None:
+            self.eigen.append((1 - view.min_eigenvalue) * eye - self.laplacian >> 0)
         kept = list(self.eigen)
         if view.objective == "fmmc":
-            touch = np.zeros((view.nodes, len(self.used)))
-            for end in view.ends[self.used].T:
-                touch[end, np.arange(len(self.used))] = 1
+            touch = abs(incidence(view.nodes, view.ends[self.used]))
             self.limits = [touch @ self.rate <= 1]
             kept += [self.rate >= 0, *self.limits]
         return cp.Problem(cp.Minimize(radius), kept)
@@ -200,7 +201,7 @@ class Programme:
         """Return the rates within the limits, rounding mended."""
         view, rate = self.view, self.rates()
         if view.objective == "fdla":
-            return rate
+            return stretch(view, rate)
         rate = np.clip(rate, view.least, view.most)
         if view.objective == "fmmc":
             load = node_sums(view.nodes, view.ends, rate)
@@ -255,8 +256,8 @@ class Programme:
         return price_fields(self.view, [row.name for row in self.rows], dual * scale)
 
     def _radius(self) -> RadiusCertificate:
-        upper, lower = (constraint.dual_value for constraint in self.eigen)
-        whole = self.basis @ (upper - lower) @ self.basis.T
+        upper, *lower = (constraint.dual_value for constraint in self.eigen)
+        whole = self.basis @ (upper - sum(lower)) @ self.basis.T
         values, vectors = np.linalg.eigh((whole + whole.T) / 2)
         price = np.maximum(self.limits[0].dual_value, 0.0) if self.limits else np.zeros(0)
         return RadiusCertificate(

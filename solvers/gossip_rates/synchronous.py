@@ -43,7 +43,17 @@ def best_multiple(view: View, shape: FloatArray) -> FloatArray:
     if view.objective == "fmmc":
         row_sums = node_sums(view.nodes, view.ends, shape)
         factor = min(factor, 1 / float(row_sums.max()))
+    if view.min_eigenvalue is not None:
+        factor = min(factor, (1 - view.min_eigenvalue) / float(values[-1]))
     return factor * shape
+
+
+def within_eigenvalue_limit(view: View, weight: FloatArray) -> FloatArray:
+    """Return weights scaled down to meet `min_eigenvalue`; the optimum of `fdla` stays optimal."""
+    if view.min_eigenvalue is None:
+        return weight
+    highest = float(np.linalg.eigvalsh(dense_laplacian(view.nodes, view.ends, weight))[-1])
+    return weight / max(1.0, highest / (1 - view.min_eigenvalue))
 
 
 def as_mixing(view: View) -> View:

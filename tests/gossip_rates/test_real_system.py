@@ -125,7 +125,8 @@ def test_bytes_fit_links_and_nics_or_the_result_warns(seed, fields, tmp_path):
             busy[frozenset(hop)] += gigabytes / graph.edges[hop]["rate"]
         busy["NIC"] += gigabytes / 2 if "c" in pair else 0
     peak = max(busy.values())
-    stated = [float(re.search(r"(\S+) times its", each.message)[1]) for each in result.warnings]
+    overloads = [each for each in result.warnings if each.code == "gossip-over-capacity"]
+    stated = [float(re.search(r"(\S+) times its", each.message)[1]) for each in overloads]
     assert stated == ([pytest.approx(peak, rel=5e-3)] if peak > 1 else [])
 
 

@@ -1,17 +1,18 @@
-"""Whether links and NICs can carry the bytes of a plan; budgets limit exchanges, not bytes."""
+"""Warnings about bandwidth: overloaded links and NICs, ignored rates, a faster all-reduce."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import PlanWarning
-from planner.models.base.quantities import LINK_RATE
+from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.gossip_rates.fields import SYNCHRONOUS, EdgeList
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.overlay import link_rates
-from planner.models.gossip_rates.view import edge_columns, merged
+from planner.models.gossip_rates.view import NO_LIMIT, edge_columns, merged
 
 WARNINGS = {
     "gossip-over-capacity": (
@@ -19,15 +20,46 @@ WARNINGS = {
         "`node: 4` for a hub with one NIC",
         "Tighten the `budget`, or divide all rates by the factor in the message.",
     ),
+    "gossip-bandwidth-ignored": (
+        "Synchronous weights minimise the number of rounds, however slow the links are.",
+        "`algorithm: dsgd` with a `bandwidth`",
+        "Remove slow links, or plan rates with `budget.node`.",
+    ),
+    "gossip-all-reduce-faster": (
+        "All workers can reach each other, and an all-reduce averages faster than the plan.",
+        "a complete graph with `message_size: 50 MB`",
+        "Use an all-reduce, unless workers cannot wait for each other.",
+    ),
 }
 
 FULL = 1 + 1e-6
 """Utilisation up to which a link or NIC counts as exactly full."""
 
 
-def bandwidth_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanWarning]:
-    """Yield a warning for the most overloaded link or NIC; `rate` is exchanges per second, (m,)."""
-    if instance.message_size is None or instance.objective in SYNCHRONOUS:
+def faster_all_reduce(metrics: Mapping[str, Any]) -> str:
+    """Return a sentence on the all-reduce that beats the plan's time to average, if one does."""
+    if "ring_all_reduce" not in metrics or (own := metrics.get("seconds_to_1e-6")) is None:
+        return ""
+    seconds, kind = min((metrics[f"{kind}_all_reduce"], kind) for kind in ("ring", "tree"))
+    times = f"{readable(seconds, DURATION)} against {readable(own, DURATION)}"
+    return f"A {kind} all-reduce averages faster: {times}." if seconds * FULL < own else ""
+
+
+def bandwidth_warnings(
+    instance: GossipRates, rate: FloatArray, metrics: Mapping[str, Any]
+) -> Iterator[PlanWarning]:
+    """Yield the warnings of a plan; `rate` is exchanges per second or weights, shape (m,)."""
+    if faster := faster_all_reduce(metrics):
+        message = f"{faster} Use it, unless workers cannot wait for each other."
+        yield PlanWarning(code="gossip-all-reduce-faster", field="topology", message=message)
+    is_synchronous = instance.objective in SYNCHRONOUS
+    if is_synchronous and edge_columns(instance)[1]["bandwidth"].min() < NO_LIMIT:
+        message = (
+            f"`{instance.objective}` minimises rounds and ignores the bandwidths, but every round "
+            "waits for the slowest link. Remove slow links, or plan rates with `budget.node`."
+        )
+        yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
+    if instance.message_size is None or is_synchronous:
         return
     # With half duplex both directions share one capacity.
     traffic = rate * instance.message_size * (2 if instance.duplex == "half" else 1)

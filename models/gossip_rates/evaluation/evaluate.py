@@ -6,13 +6,13 @@ import re
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.evaluation import Evaluation, Metric, Objective, Sense, Violation
+from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
+from planner.models.gossip_rates.evaluation.all_reduce import all_reduce_times
 from planner.models.gossip_rates.evaluation.bandwidth import bandwidth_warnings
 from planner.models.gossip_rates.evaluation.figures import (
     Figures,
     figures,
     matching_rates,
-    radius,
     total_resistance,
 )
 from planner.models.gossip_rates.evaluation.second_opinion import second_opinion
@@ -28,17 +28,13 @@ from planner.models.gossip_rates.evaluation.violations import (
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum, spectrum
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import View
 
 EVERY_EDGE = "every edge"
 """The class of plans that drop no edge; bounds with resistances speak of these alone."""
-SENSES: dict[str, Sense] = {
-    "fastest_mixing": "max",
-    "gradient_rate": "max",
-    "edge_selection": "max",
-}
-
+MAXIMISED = ("fastest_mixing", "gradient_rate", "edge_selection")
 
 _PLACES = re.compile(r"edge \d+ \(nodes (\d+) and (\d+)\)|node (\d+)")
 
@@ -81,12 +77,7 @@ def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
     view = instance.view
     rate, kept = _rates(view, plan)
     if view.objective in SYNCHRONOUS:
-        spectral = radius(view, rate)
-        metrics: dict[str, Metric] = {
-            "radius": spectral,
-            "steps_per_e": 1 / math.log(1 / spectral) if 0 < spectral < 1 else None,
-        }
-        return _result(view, spectral, metrics, list(weight_faults(view, rate)))
+        return _evaluate_weights(instance, rate)
     limits = [*limit_faults(view, rate), *call_faults(view, plan)]
     faults = [*limits, *missing_rounds(view, plan), *pieces_left(view, rate, kept)]
     wanted = view.objective in ("fewest_messages", "gradient_rate")
@@ -99,9 +90,32 @@ def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
         "gradient_rate": found.gradient_rate,
         "total_resistance": total,
     }[view.objective]
-    evaluation = _result(view, value, _metrics(view, rate, kept, found), faults)
-    warnings = () if value is None else tuple(bandwidth_warnings(instance, rate))
-    return evaluation.model_copy(update={"scope": scope_of(view, kept), "warnings": warnings})
+    metrics = _metrics(view, rate, kept, found) | all_reduce_times(instance)
+    warnings = () if value is None else tuple(bandwidth_warnings(instance, rate, metrics))
+    evaluation = _result(view, value, metrics, faults)
+    scope = EVERY_EDGE if kept[view.usable].all() else "some edges"
+    return evaluation.model_copy(update={"scope": scope, "warnings": warnings})
+
+
+def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
+    view = instance.view
+    found = spectrum(view.nodes, view.ends, weight, dense=True)
+    usual = metropolis_spectrum(view.nodes, view.ends[view.usable])
+    metrics: dict[str, Metric] = {
+        "radius": found.radius,
+        "steps_per_e": 1 / math.log(1 / found.radius) if 0 < found.radius < 1 else None,
+        "rounds_to_1e-6": found.rounds,
+        "smallest_eigenvalue": found.smallest,
+        "metropolis_radius": usual.radius,
+        "metropolis_rounds": usual.rounds,
+        **all_reduce_times(instance),
+    }
+    if instance.message_size is not None and found.rounds is not None:
+        # As in the all-reduces, a worker has one exchange at a time.
+        metrics["seconds_to_1e-6"] = found.rounds * float(busy_times(view, weight != 0).max())
+    faults = list(weight_faults(view, weight, found))
+    warnings = tuple(bandwidth_warnings(instance, weight, metrics))
+    return _result(view, found.radius, metrics, faults).model_copy(update={"warnings": warnings})
 
 
 def _figures(view: View, rate: FloatArray, kept: np.ndarray, *, all_edges: bool) -> Figures:
@@ -115,22 +129,16 @@ def _figures(view: View, rate: FloatArray, kept: np.ndarray, *, all_edges: bool)
     return Figures(mixing, None, float(view.cost @ rate))
 
 
-def scope_of(view: View, kept: np.ndarray) -> str:
-    """Return which class of plans one belongs to: the resistances count every edge, or some."""
-    return EVERY_EDGE if kept[view.usable].all() else "some edges"
-
-
 def _result(
     view: View, value: float | None, metrics: dict[str, Metric], faults: list[Violation]
 ) -> Evaluation:
-    units = dict.fromkeys(("fastest_mixing", "gradient_rate", "edge_selection"), view.unit)
     if value is not None and not math.isfinite(value):
         raise OverflowError(view.objective)
     objective = Objective(
         name=view.objective,
         value=value,
-        unit=units.get(view.objective, "1"),
-        sense=SENSES.get(view.objective, "min"),
+        unit=view.unit if view.objective in MAXIMISED else "1",
+        sense="max" if view.objective in MAXIMISED else "min",
     )
     return Evaluation(objectives=(objective,), metrics=metrics, violations=tuple(faults))
 

@@ -8,7 +8,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.fill_in import is_wide
-from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.laplacian.resistances import inverse_trace, resistances
 from planner.models.gossip_rates.laplacian.symmetries import within_reach
 from planner.models.gossip_rates.plan import MatchingPlan
@@ -73,19 +73,6 @@ def total_resistance(view: View, rate: FloatArray) -> float | None:
     if not within_reach(view.nodes, used, rate[rate > 0]):
         return None
     return view.nodes * inverse_trace(view.nodes, view.ends, rate)
-
-
-def radius(view: View, weight: FloatArray) -> float:
-    """Return the largest eigenvalue in absolute value of I - L(w) - 11^T / n.
-
-    Zero where it is smaller than the rounding of its entries, which are about 1.
-    """
-    from scipy.linalg import eigvalsh
-
-    matrix = np.eye(view.nodes) - dense_laplacian(view.nodes, view.ends, weight) - 1 / view.nodes
-    values = eigvalsh(matrix)
-    largest = float(max(-values[0], values[-1]))
-    return largest if largest > 4 * view.nodes * math.ulp(1.0) else 0.0
 
 
 def matching_rates(view: View, plan: MatchingPlan) -> FloatArray:

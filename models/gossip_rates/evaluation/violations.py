@@ -15,6 +15,7 @@ from planner.models.base.evaluation import Violation
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import components, node_sums
+from planner.models.gossip_rates.laplacian.mixing import Spectrum
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NO_LIMIT, View
 
@@ -36,6 +37,10 @@ VIOLATIONS = {
     "chain-over-one": (
         "The weights at a node sum to more than 1, so its self-weight is negative.",
         "weights 0.7 and 0.5",
+    ),
+    "eigenvalue-under-limit": (
+        "The mixing matrix has an eigenvalue below `min_eigenvalue`.",
+        "-0.87 with a limit of -0.26",
     ),
     "dropped-unknown": (
         "The plan drops an edge that does not exist, or drops one twice.",
@@ -149,8 +154,12 @@ def limit_faults(view: View, rate: FloatArray) -> Iterator[Violation]:
         )
 
 
-def weight_faults(view: View, weight: FloatArray) -> Iterator[Violation]:
-    """Yield what keeps weights from being those of a Markov chain, where that is asked."""
+def weight_faults(view: View, weight: FloatArray, found: Spectrum) -> Iterator[Violation]:
+    """Yield an eigenvalue below the limit, and what keeps `fmmc` weights from being a chain."""
+    if view.min_eigenvalue is not None and found.smallest < view.min_eigenvalue - COMBINATORIAL:
+        where, amount = "the smallest eigenvalue", view.min_eigenvalue - found.smallest
+        code = "eigenvalue-under-limit"
+        yield Violation(code=code, constraint="min_eigenvalue", where=where, amount=amount)
     if view.objective != "fmmc":
         return
     for edge in np.flatnonzero(weight < -COMBINATORIAL)[:10].tolist():

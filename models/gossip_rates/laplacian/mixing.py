@@ -1,5 +1,6 @@
 """The spectrum of a mixing matrix W = I - L(w), and the Metropolis weights of a network."""
 
+import bisect
 import math
 from dataclasses import dataclass
 
@@ -9,55 +10,44 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, laplacian
 
-DENSE_NODES = 3_000
-"""Above this size, the extreme eigenvalues of non-negative weights come from Lanczos iteration."""
-LANCZOS_TOLERANCE = 1e-4
-"""Relative residual of the largest eigenvalue, which lies in a cluster on paths and grids."""
+DENSE_NODES = 1_500
+"""Size up to which all eigenvalues take less than half a second."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spectrum:
-    """The extreme eigenvalues of a mixing matrix W."""
+    """What the eigenvalues of W, without that of the constant vector, say about convergence."""
 
     smallest: float
-    """The smallest eigenvalue."""
     radius: float
-    """The convergence factor per round: the spectral radius of W - 11^T / n."""
-
-    @property
-    def rounds(self) -> int | None:
-        """Rounds until any squared error has fallen to a millionth; `None` if it never does."""
-        if self.radius >= 1:
-            return None
-        return math.ceil(math.log(1e-6) / math.log(self.radius**2)) if self.radius else 1
+    """The convergence factor per round."""
+    rounds: int | None
+    """Rounds to a mean squared error of 1e-6 from random states; above `DENSE_NODES`, from the
+    worst state. `None` if the error does not fall."""
 
 
-def spectrum(nodes: int, ends: IntArray, weight: FloatArray) -> Spectrum:
-    """Return the spectrum of I - L(weight); a radius within rounding error of zero is zero."""
+def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = False) -> Spectrum:
+    """Return the spectrum of I - L(weight); by Lanczos iteration if large, unless `dense`."""
     from scipy.linalg import eigvalsh
     from scipy.sparse.linalg import eigsh
 
-    if nodes <= DENSE_NODES or weight.min() < 0:
-        values = eigvalsh(dense_laplacian(nodes, ends, weight))
-        # Leave out the zero of the constant vector; negative weights can put others below it.
+    if dense or nodes <= DENSE_NODES or (weight < 0).any():
+        values = eigvalsh(np.eye(nodes) - dense_laplacian(nodes, ends, weight) - 1 / nodes)
         values = np.delete(values, np.abs(values).argmin())
-        lowest, highest = values[0], values[-1]
     else:
+        # The largest eigenvalues of paths and grids are too clustered for a tight tolerance.
         start = np.random.default_rng(0).standard_normal(nodes)
-        lowest = fiedler(nodes, ends, weight)[0]
-        matrix = laplacian(nodes, ends, weight)
-        highest = eigsh(matrix, k=1, which="LA", v0=start, tol=LANCZOS_TOLERANCE)[0][0]
-    radius = float(max(1 - lowest, highest - 1))
-    return Spectrum(float(1 - highest), radius if radius > 4 * nodes * math.ulp(1.0) else 0.0)
-
-
-def metropolis(nodes: int, ends: IntArray) -> FloatArray:
-    """Return the weights 1 / (1 + max(d_i, d_j)) that training libraries use, shape (m,)."""
-    degree = np.bincount(ends.ravel(), minlength=nodes)
-    weight: FloatArray = 1 / (1 + degree[ends].max(axis=1))
-    return weight
+        highest, _ = eigsh(laplacian(nodes, ends, weight), k=1, which="LA", v0=start, tol=1e-4)
+        values = 1 - np.array([highest[0], fiedler(nodes, ends, weight)[0]])
+    radius, rounding = float(np.abs(values).max()), 4 * nodes * math.ulp(1.0)
+    rounds = None
+    if radius < 1 - rounding:
+        decay = values**2 if nodes <= DENSE_NODES else np.array([radius**2])
+        rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= 1e-6)
+    return Spectrum(float(values[0]), radius if radius > rounding else 0.0, rounds)
 
 
 def metropolis_spectrum(nodes: int, ends: IntArray) -> Spectrum:
-    """Return the spectrum of the Metropolis matrix on some edges."""
-    return spectrum(nodes, ends, metropolis(nodes, ends))
+    """Return the spectrum of the weights 1 / (1 + max(d_i, d_j)) that training libraries use."""
+    degree = np.bincount(ends.ravel(), minlength=nodes)
+    return spectrum(nodes, ends, 1 / (1 + degree[ends].max(axis=1)))

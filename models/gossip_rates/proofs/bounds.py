@@ -233,7 +233,12 @@ def radius_bound(
     else:
         spent = float(np.abs(worth).sum()) * (1 + 1 / view.nodes)
     radius = (up - down - spent) / (up + down)
-    return max(lower(radius, positive.size + negative.size + view.edges), 0.0)
+    radius = max(lower(radius, positive.size + negative.size + view.edges), 0.0)
+    if view.min_eigenvalue is None:
+        return radius
+    # No weights have lambda_2 / lambda_max above (1 - r) / (1 + r), and lambda_max <= 1 - limit.
+    spectral_gap = (1 - view.min_eigenvalue) * (1 - radius) / (1 + radius)
+    return max(radius, 1 - upper(spectral_gap, 4 * view.nodes))
 
 
 def balance(rising: FloatArray, falling: FloatArray) -> float:

@@ -25,6 +25,7 @@ from planner.solvers.gossip_rates.synchronous import (
     degrees,
     metropolis_weights,
     refuses_size,
+    within_eigenvalue_limit,
 )
 from planner.solvers.gossip_rates.unfolding import unfolding
 
@@ -71,9 +72,7 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
 
 
 def equal_plan(view: View) -> GossipPlan:
-    """Return the plan that treats all edges alike; for synchronous averaging the best such."""
-    if view.objective in SYNCHRONOUS:
-        return RatesPlan(rate=_best_constant(view))
+    """Return the plan that treats all edges alike."""
     if view.clock is not None:
         return even_plan(view)
     return equal_rounds(view) if view.is_matching else _rates(view, np.ones(view.edges))
@@ -94,7 +93,7 @@ def best_constant(instance: GossipRates, run: Run) -> Answer:
 
     For a Markov chain it is at most 1 over the largest degree.
     """
-    return _by(instance, run, _best_constant)
+    return _by(instance, run, lambda view: best_multiple(view, view.usable.astype(float)))
 
 
 def _by(instance: GossipRates, run: Run, rule: Callable[[View], FloatArray]) -> Answer:
@@ -102,16 +101,13 @@ def _by(instance: GossipRates, run: Run, rule: Callable[[View], FloatArray]) -> 
         return nothing
     view = instance.view
     if view.objective in SYNCHRONOUS:
-        return Answer(plan=RatesPlan(rate=np.where(view.usable, rule(view), 0.0)))
+        weight = np.where(view.usable, rule(view), 0.0)
+        return Answer(plan=RatesPlan(rate=within_eigenvalue_limit(view, weight)))
     return Answer(plan=_rates(view, rule(view)), certificate=cheap_proof(instance, run))
 
 
 def _rates(view: View, shape: FloatArray) -> RatesPlan:
     return RatesPlan(rate=to_limits(view, shape), dropped=forbidden(view))
-
-
-def _best_constant(view: View) -> FloatArray:
-    return best_multiple(view, view.usable.astype(float))
 
 
 def refuses_fastest_mixing(instance: GossipRates) -> str | None:

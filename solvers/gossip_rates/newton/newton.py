@@ -6,9 +6,12 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.rounding import CONTINUOUS, agrees
 from planner.models.gossip_rates.certificate import MessagesCertificate, ReferenceCertificate
-from planner.models.gossip_rates.evaluation.figures import figures, radius, total_resistance
+from planner.models.gossip_rates.evaluation.figures import figures, total_resistance
+from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.mixing import spectrum
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.view import View
 from planner.solvers.contract import Answer, Run, StopReason
@@ -20,6 +23,7 @@ from planner.solvers.gossip_rates.newton.certificates import Proof, certificate,
 from planner.solvers.gossip_rates.newton.interior_point import follow
 from planner.solvers.gossip_rates.newton.polish import polished
 from planner.solvers.gossip_rates.newton.programmes import FULL, Model, scaled, synchronous
+from planner.solvers.gossip_rates.synchronous import within_eigenvalue_limit
 from planner.solvers.gossip_rates.unfolding import unfolding
 
 MOST_EDGES = 5_000
@@ -35,7 +39,6 @@ NEAR = 1e-2
 """Relative distance from the optimum beyond which nobody asks for rates and proofs."""
 PATIENCE = 4
 """Steps without a better bound after which rounding has won."""
-SYNCHRONOUS = ("fdla", "fmmc")
 MAXIMISED = ("fastest_mixing", "gradient_rate")
 
 
@@ -64,6 +67,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         found = optimise(view, model, run, best=found)
     if found.is_open(run.budget.gap) and view.edges <= MOST_AGAIN and run.stopping() is None:
         found = _again(view, found, run)
+    if run.stopping() is None:
+        _zero_unused(view, found)
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
         notes = ("The method `prune` may find a better plan by dropping edges.",)
@@ -73,6 +78,14 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         stopped_by=found.stopped_by if found.is_open(run.budget.gap) else None,
         notes=notes,
     )
+
+
+def _zero_unused(view: View, found: "Found") -> None:
+    """Remove the tiny rates that an interior point leaves on edges which the optimum avoids."""
+    used = (abs(found.rate) >= CONTINUOUS * found.rate.max()) | (view.least > 0)
+    rate = stretch(view, found.rate * used) if view.clock is None else found.rate * used
+    if not used.all() and agrees(worth_of(view, rate) or 0, found.worth, CONTINUOUS / 2):
+        found.rate, found.calls = rate, found.calls * used[: len(found.calls)]
 
 
 def _reweighted(instance: GossipRates, run: Run) -> "Found | None":
@@ -225,7 +238,7 @@ def _mend(
 def worth_of(view: View, rate: FloatArray) -> float | None:
     """Return the objective of rates on every edge, as the evaluation finds it."""
     if view.objective in SYNCHRONOUS:
-        return radius(view, rate)
+        return spectrum(view.nodes, view.ends, rate, dense=True).radius
     if view.objective == "total_resistance":
         return total_resistance(view, rate)
     with_resistances = view.objective != "fastest_mixing"
@@ -246,12 +259,12 @@ def rates_at(
 
 
 def stretch(view: View, rate: FloatArray, sets: tuple[IntArray, ...] = ()) -> FloatArray:
-    """Return the rates scaled to the first limit that they reach; weights stay as they are.
+    """Return the rates scaled to the first limit that they reach; weights are only reduced.
 
     What they are above the least rates is scaled, so that these hold.
     """
     if view.objective in SYNCHRONOUS:
-        return rate
+        return within_eigenvalue_limit(view, rate)
     excess, rows = np.maximum(rate - view.least, 0.0), limit_rows(view, sets)
     excess[view.most - view.least <= FULL * view.most] = 0.0
     for row in rows:

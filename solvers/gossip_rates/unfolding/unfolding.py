@@ -10,10 +10,10 @@ from planner.models.gossip_rates.certificate import (
     MessagesCertificate,
     ReferenceCertificate,
 )
-from planner.models.gossip_rates.evaluation.figures import radius
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.fill_in import is_too_wide, is_wide
+from planner.models.gossip_rates.laplacian.mixing import spectrum
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.proofs.check import bound_of
 from planner.models.gossip_rates.view import View
@@ -71,7 +71,7 @@ def solve(instance: GossipRates, run: Run, close: float = 0.0) -> Answer:
 def _weights(view: View, run: Run, gap: float) -> Answer:
     """Return the better of Metropolis weights and the fastest mixing rates, each scaled."""
     first = synchronous.best_multiple(view, synchronous.metropolis_weights(view))
-    first_radius = radius(view, first)
+    first_radius = spectrum(view.nodes, view.ends, first, dense=True).radius
     run.report("first plan", answer=Answer(plan=RatesPlan(rate=first), objective=first_radius))
     # Scaling, comparing and the re-check each take all eigenvalues.
     part = run.part(recheck=3 * recheck_seconds(view))
@@ -83,7 +83,8 @@ def _weights(view: View, run: Run, gap: float) -> Answer:
     proof = None
     if isinstance(mixed.certificate, EmbeddingCertificate):
         proof = synchronous.radius_proof(view, mixed.certificate)
-    best = weights if radius(view, weights) < first_radius else first
+    radius = spectrum(view.nodes, view.ends, weights, dense=True).radius
+    best = weights if radius < first_radius else first
     return replace(mixed, plan=RatesPlan(rate=best), certificate=proof)
 
 

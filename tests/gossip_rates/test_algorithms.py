@@ -1,0 +1,213 @@
+"""`algorithm` selects the objective; `min_eigenvalue` and Metropolis weights against references."""
+
+from pathlib import Path
+
+import cvxpy as cp
+import networkx as nx
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.gossip_rates import evaluate
+from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
+from planner.models.gossip_rates.plan import RatesPlan
+
+INSTANCES = Path(__file__).parents[2] / "instances" / "gossip_rates"
+KITE = nx.lollipop_graph(4, 3)
+
+
+def network(graph=KITE, edge=None, **fields):
+    edges = [{"a": f"node{a}", "b": f"node{b}", **(edge or {})} for a, b in graph.edges]
+    topology = {"kind": "graph", "nodes": len(graph), "edges": edges}
+    return {"problem": "gossip_rates", "topology": topology, **fields}
+
+
+def matrix(nodes, ends, weights):
+    mixing = np.zeros((nodes, nodes))
+    for (a, b), weight in zip(ends, weights, strict=True):
+        mixing[a, b] = mixing[b, a] = weight
+    return mixing + np.diag(1 - mixing.sum(axis=1))
+
+
+def metropolis(graph):
+    weights = [1 / (1 + max(graph.degree[a], graph.degree[b])) for a, b in graph.edges]
+    return matrix(len(graph), graph.edges, weights)
+
+
+def planned(data, plan):
+    view = pl.load(data).view
+    return matrix(view.nodes, view.ends, plan.rate)
+
+
+def optimum(graph, limit):
+    """Solve the SDP with the eigenvalue limit as a constraint of its own."""
+    incidence = nx.incidence_matrix(graph, oriented=True).toarray()
+    weight, radius, eye = cp.Variable(graph.size()), cp.Variable(), np.eye(len(graph))
+    mixing = eye - incidence @ cp.diag(weight) @ incidence.T
+    centred = mixing - 1 / len(graph)
+    cones = [centred << radius * eye, centred >> -radius * eye, mixing >> limit * eye]
+    return cp.Problem(cp.Minimize(radius), cones).solve(solver="CLARABEL")
+
+
+@pytest.mark.parametrize(
+    ("data", "objective"),
+    [
+        (network(algorithm="DADAO"), "fewest_messages"),
+        (network(algorithm="A2CiD2", budget={"total": 2}), "fewest_messages"),
+        (network(algorithm="A²CiD²", budget={"node": 1}), "gradient_rate"),
+        (network(algorithm="dadao", budget={"clock": 1}), "gradient_rate"),
+        (network(algorithm="dadao", budget={"matching": True}), "gradient_rate"),
+        (network(algorithm="dadao", edge={"max_rate": 0.05}), "gradient_rate"),
+        (network(algorithm="D-SGD"), "fdla"),
+        (network(algorithm="dsgd", objective="fmmc"), "fmmc"),
+        (network(algorithm="DIMAT"), "fmmc"),
+        (network(algorithm="gradient-tracking"), "fdla"),
+    ],
+)
+def test_algorithm_selects_the_objective_of_a_stored_result(data, objective, tmp_path):
+    pl.solve(data, gap=0.01).save(tmp_path / "result.json")
+    assert pl.load(tmp_path / "result.json").objective == objective
+    assert pl.verify(tmp_path / "result.json").ok
+
+
+@pytest.mark.parametrize(
+    ("fields", "code", "path"),
+    [
+        (
+            {"algorithm": "dsgd", "objective": "fewest_messages"},
+            "objective-mismatched",
+            "objective",
+        ),
+        (
+            {"algorithm": "dadao", "objective": "edge_selection"},
+            "objective-mismatched",
+            "objective",
+        ),
+        ({"algorithm": "dimat", "min_eigenvalue": 0}, "objective-mismatched", "min_eigenvalue"),
+        ({"algorithm": "dsgd", "budget": {"edges": 6}}, "budget-unused", "budget"),
+        ({"algorithm": "dsgd", "edge": {"max_rate": 1}}, "budget-unused", "topology.edges[0]"),
+        ({"objective": "fdla", "min_eigenvalue": 1}, "out-of-range", "min_eigenvalue"),
+    ],
+)
+def test_a_contradiction_is_one_error(fields, code, path):
+    with pytest.raises(pl.InputError) as raised:
+        pl.load(network(**fields))
+    assert [(each.code, each.path) for each in raised.value.findings] == [(code, path)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "override", "algorithm", "objective"),
+    [
+        ({"algorithm": "dimat"}, "algorithm=dsgd", "dsgd", "fdla"),
+        ({"objective": "fastest_mixing"}, "algorithm=D-SGD", "dsgd", "fdla"),
+        ({"objective": "fmmc"}, "algorithm=dsgd", "dsgd", "fmmc"),
+        ({"algorithm": "a2cid2"}, "objective=fdla", None, "fdla"),
+        ({"algorithm": "gradient_tracking"}, "objective=fdla", "gradient_tracking", "fdla"),
+        ({"algorithm": "dadao"}, "budget.node=1", "dadao", "gradient_rate"),
+    ],
+)
+def test_an_override_wins_over_the_file(fields, override, algorithm, objective):
+    for source in (network(**fields), pl.load(network(**fields))):
+        instance = pl.load(source, overrides=[override])
+        assert (instance.algorithm, instance.objective) == (algorithm, objective)
+        assert pl.load(instance.data()) == instance
+
+
+def test_contradicting_overrides_are_an_error():
+    with pytest.raises(pl.InputError, match="objective-mismatched"):
+        pl.load(network(), overrides=["algorithm=dimat", "objective=fdla"])
+
+
+def test_the_fix_for_a_rejected_budget_works():
+    file = INSTANCES / "three_pools.yaml"
+    with pytest.raises(pl.InputError, match=r"--set budget=\{\}"):
+        pl.load(file, overrides=["algorithm=dsgd"])
+    assert pl.load(file, overrides=["algorithm=dsgd", "budget={}"]).objective == "fdla"
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_limited_optimum_and_its_bound_match_cvxpy(seed):
+    rng = np.random.default_rng(seed)
+    graph = nx.connected_watts_strogatz_graph(
+        int(rng.integers(5, 10)), 2 + seed % 3, 0.6, seed=seed
+    )
+    limit = float(rng.uniform(-0.9, 0.6))
+    expected = optimum(graph, limit)
+    data = network(graph, objective="fdla", min_eigenvalue=limit)
+    for method in ("newton", "sdp"):
+        result = pl.solve(data, method)
+        assert result.value == pytest.approx(expected, abs=1e-5)
+        assert expected - 1e-5 <= result.bound <= expected + 1e-7
+    assert pl.solve(data, "unfolding").bound <= expected + 1e-7
+
+
+@pytest.mark.parametrize(
+    "method", ["newton", "sdp", "unfolding", "metropolis", "max_degree", "best_constant"]
+)
+def test_every_method_meets_the_default_limit(method):
+    data = network(algorithm="gradient_tracking")
+    result = pl.solve(data, method)
+    smallest = np.linalg.eigvalsh(planned(data, result.plan))[0]
+    assert not result.violations
+    assert smallest == pytest.approx(np.linalg.eigvalsh(metropolis(KITE))[0], abs=1e-6)
+    assert result.metrics["smallest_eigenvalue"] == pytest.approx(smallest)
+
+
+def test_the_formulation_has_the_limit():
+    formulation = pl.formulate(network(objective="fdla", min_eigenvalue=0.1), "sdp")
+    assert formulation.model.solve(solver="CLARABEL") == pytest.approx(optimum(KITE, 0.1), abs=1e-6)
+
+
+@pytest.mark.parametrize(("limit", "radius"), [(None, 0.0), (0.25, 0.25)])
+def test_a_complete_graph_reaches_its_limit(limit, radius):
+    data = network(nx.complete_graph(6), algorithm="gradient_tracking", min_eigenvalue=limit)
+    result = pl.solve(data)
+    assert (result.status, result.value) == ("optimal", pytest.approx(radius, abs=1e-5))
+
+
+def test_an_eigenvalue_below_the_limit_is_a_violation():
+    # Two workers with the weight w have the eigenvalue 1 - 2w.
+    instance = pl.load(network(nx.path_graph(2), objective="fdla", min_eigenvalue=-0.2))
+    (violation,) = evaluate(instance, RatesPlan(rate=[0.75])).violations
+    assert (violation.code, violation.amount) == ("eigenvalue-under-limit", pytest.approx(0.3))
+
+
+def test_the_headline_counts_the_rounds_that_both_matrices_need():
+    def rounds(mixing):
+        states, count = np.eye(7) - 1 / 7, 0
+        while (states**2).sum() / 6 > 1e-6:
+            states, count = mixing @ states, count + 1
+        return count
+
+    data = network(algorithm="dsgd")
+    result = pl.solve(data)
+    assert f"1e-6 MSE after {rounds(planned(data, result.plan))} rounds" in result.headline
+    assert f"fewer than Metropolis weights ({rounds(metropolis(KITE))})" in result.headline
+    radius = np.linalg.eigvalsh(metropolis(KITE))[-2]
+    assert result.metrics["metropolis_radius"] == pytest.approx(radius)
+
+
+def test_weights_that_oscillate_have_no_rounds():
+    result = pl.solve(network(nx.cycle_graph(4), algorithm="dsgd"), "metropolis")
+    assert result.metrics["rounds_to_1e-6"] is None
+    assert "no convergence" in result.headline
+
+
+def test_the_spectrum_of_a_large_cycle():
+    found = metropolis_spectrum(2000, np.array(nx.cycle_graph(2000).edges))
+    assert found.smallest == pytest.approx(-1 / 3, abs=1e-4)
+    assert found.radius == pytest.approx((1 + 2 * np.cos(np.pi / 1000)) / 3, rel=1e-12)
+
+
+@pytest.mark.parametrize("edge", [{}, {"bandwidth": "1 Gbit/s"}])
+def test_weights_warn_of_ignored_bandwidths(edge):
+    result = pl.solve(network(algorithm="dimat", edge=edge))
+    assert [each.code for each in result.warnings] == ["gossip-bandwidth-ignored"] * len(edge)
+
+
+@pytest.mark.parametrize("objective", ["fastest_mixing", "fewest_messages", "fmmc"])
+def test_edges_that_the_optimum_avoids_are_not_counted(objective):
+    result = pl.solve(network(nx.karate_club_graph(), objective=objective))
+    used = (result.plan.rate > 1e-6 * result.plan.rate.max()).sum()
+    assert used < 78
+    assert f" {used} of 78 edges" in result.headline
