@@ -11,6 +11,7 @@ import planner as pl
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
 from planner.models.gossip_rates.plan import RatesPlan
+from planner.results.instance import instance_of
 
 INSTANCES = Path(__file__).parents[2] / "instances" / "gossip_rates"
 KITE = nx.lollipop_graph(4, 3)
@@ -66,7 +67,7 @@ def optimum(graph, limit):
 )
 def test_algorithm_selects_the_objective_of_a_stored_result(data, objective, tmp_path):
     pl.solve(data, gap=0.01).save(tmp_path / "result.json")
-    assert pl.load(tmp_path / "result.json").objective == objective
+    assert instance_of(pl.Result.load(tmp_path / "result.json")).objective == objective
     assert pl.verify(tmp_path / "result.json").ok
 
 

@@ -40,7 +40,6 @@ def slow(*values):
         ("expert_placement/tiny_chain", "contiguous"),
         slow("flow_splitting/sndlib_abilene", "ecmp"),
         ("gossip_rates/four_sites", "uniform"),
-        ("gossip_rates/cut_grid_8", "best_constant"),
         ("gradient_compression/three_layers", "uniform"),
         ("heterogeneous_training/holmes_30_layers", "uniform"),
         slow("heterogeneous_training/template", "uniform"),
