@@ -49,9 +49,9 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 
 def _weights(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
-    metrics = outcome.metrics
+    metrics = dict(outcome.metrics)
     if "metropolis_rounds" not in metrics:  # A result of an earlier version.
-        metrics = evaluate(instance, plan).metrics
+        metrics |= evaluate(instance, plan).metrics
     rounds, edges = metrics["rounds_to_1e-6"], counted(instance.view.edges, "edge")
     baseline = Baseline(name="Metropolis weights", value=metrics["metropolis_rounds"])
     speed = f"1e-6 MSE after {counted(rounds, 'round')}" if rounds else "no convergence"

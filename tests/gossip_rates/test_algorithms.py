@@ -166,6 +166,11 @@ def test_a_complete_graph_reaches_its_limit(limit, radius):
     assert (result.status, result.value) == ("optimal", pytest.approx(radius, abs=1e-5))
 
 
+def test_rounding_errors_are_not_stored_as_eigenvalues():
+    result = pl.solve(network(objective="fdla", min_eigenvalue=0))
+    assert result.metrics["smallest_eigenvalue"] == 0
+
+
 def test_an_eigenvalue_below_the_limit_is_a_violation():
     # Two workers with the weight w have the eigenvalue 1 - 2w.
     instance = pl.load(network(nx.path_graph(2), objective="fdla", min_eigenvalue=-0.2))

@@ -113,9 +113,8 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
     if instance.message_size is not None and found.rounds is not None:
         # As in the all-reduces, a worker has one exchange at a time.
         metrics["seconds_to_1e-6"] = found.rounds * float(busy_times(view, weight != 0).max())
-    faults = list(weight_faults(view, weight, found))
-    warnings = tuple(bandwidth_warnings(instance, weight, metrics))
-    return _result(view, found.radius, metrics, faults).model_copy(update={"warnings": warnings})
+    result = _result(view, found.radius, metrics, list(weight_faults(view, weight, found)))
+    return result.model_copy(update={"warnings": (*bandwidth_warnings(instance, weight, metrics),)})
 
 
 def _figures(view: View, rate: FloatArray, kept: np.ndarray, *, all_edges: bool) -> Figures:

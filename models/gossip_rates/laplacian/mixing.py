@@ -39,12 +39,13 @@ def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = Fa
         start = np.random.default_rng(0).standard_normal(nodes)
         highest, _ = eigsh(laplacian(nodes, ends, weight), k=1, which="LA", v0=start, tol=1e-4)
         values = 1 - np.array([highest[0], fiedler(nodes, ends, weight)[0]])
-    radius, rounding = float(np.abs(values).max()), 4 * nodes * math.ulp(1.0)
-    rounds = None
+    rounding = 4 * nodes * math.ulp(1.0)
+    values[np.abs(values) <= rounding] = 0.0
+    radius, rounds = float(np.abs(values).max()), None
     if radius < 1 - rounding:
         decay = values**2 if nodes <= DENSE_NODES else np.array([radius**2])
         rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= 1e-6)
-    return Spectrum(float(values[0]), radius if radius > rounding else 0.0, rounds)
+    return Spectrum(float(values[0]), radius, rounds)
 
 
 def metropolis_spectrum(nodes: int, ends: IntArray) -> Spectrum:
