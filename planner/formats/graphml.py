@@ -65,6 +65,8 @@ def read(source: Path, options: Options) -> InstanceData:
         file.fault("import-syntax", "every node needs a unique `id`", _FORM)
     of_edge = _Attributes(keys, "edge")
     edges: list[tuple[int, int, Row]] = []
+    two_way: list[tuple[int, int, Row]] = []
+    default = "true" if graphs[0].get("edgedefault") == "directed" else "false"
     unread: list[str] = []
     for place, edge in enumerate(descendants(root, "edge")):
         a, b = index.get(edge.get("source")), index.get(edge.get("target"))
@@ -75,6 +77,8 @@ def read(source: Path, options: Options) -> InstanceData:
             drawn = _drawn(edge, unread)
             edges.append((a, b, {**drawn, **of_edge.row(edge)}))
             _check(file, place, edges[-1][2])
+            if edge.get("directed", default) not in ("true", "1"):
+                two_way.append(edges[-1])
     file.stop_if_faulty()
     of_node = _Attributes(keys, "node")
     rows = [of_node.row(node) for node in nodes]
@@ -85,7 +89,8 @@ def read(source: Path, options: Options) -> InstanceData:
         labels = [str(node.get("id")) for node in nodes]
         note("Some nodes share a label, so all nodes are named by their IDs.")
     origin = f"{source.name} (GraphML)"
-    is_directed = graphs[0].get("edgedefault") == "directed"
+    if is_directed := len(two_way) < len(edges):
+        edges += [(b, a, row) for a, b, row in two_way]
     graph = GraphFile(source.stem, origin, labels, rows, edges, is_directed=is_directed)
     return instance_data(graph, options)
 

@@ -17,6 +17,7 @@ from planner.formats.gossip_rates.gossip.links import OPTIONS as NETWORK_OPTIONS
 from planner.formats.graphs.demand_network import OPTIONS as DEMAND_OPTIONS
 from planner.formats.graphs.demand_network import DemandNetwork, demand_instance
 from planner.formats.graphs.figures import FigureError, bare_rate, fault_of, meaning
+from planner.formats.graphs.one_way import note_one_way
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
@@ -167,6 +168,8 @@ class _Reader:
                     self._fault("import-syntax", f"{where}.{key}", fault.message, fault.fix)
         self.stop_if_faulty()
         is_directed = bool(self._network.get("directed"))
+        if is_directed:
+            note_one_way(self.labels, ((a, b) for a, b, _ in edges))
         links = links_of(edges, {}, options, is_directed=is_directed)
         return network(name, origin, self.labels, links, options)
 

@@ -6,7 +6,8 @@ networkx, `from` and `to`). Attributes are recognised by column name, ignoring c
 `delay`; `cost` or `weight`. Rates and latencies carry their unit in the cell (`10 Gbit/s`) or in
 the name of the column (`latency_ms`); costs and lengths in km are bare.
 
-A link may be listed once or in both directions; then the slower counts.
+A link may be listed once or in both directions; then the slower counts. A list that mixes
+both forms, or whose `Type` is `Directed`, gets a warning about its one-way edges.
 
 An exchange costs 1, which counts messages. `costs=latency` takes 0.0085 ms/km + 4 ms (Marfoq,
 Xu,
@@ -23,6 +24,7 @@ from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.graphs.figures import FigureError, fault_of, figure, meaning
+from planner.formats.graphs.one_way import note_one_way
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
@@ -84,8 +86,13 @@ def read(source: Path, options: Options) -> InstanceData:
     for similar in lookalike_notes(names, "workers"):
         note(similar)
     # Gephi says of each edge whether it has a direction.
-    is_directed = not any(cells.get("Type") == "Undirected" for _, _, cells in edges)
-    links = links_of(edges, {}, options, is_directed=is_directed)
+    typed = [(a, b, str(cells.get("Type")).lower()) for a, b, cells in edges]
+    types = {kind for _, _, kind in typed}
+    arcs = [(a, b) for a, b, kind in typed if a != b and kind != "undirected"]
+    # Without types, only a link that is listed both ways shows that rows have a direction.
+    if "directed" in types or set(arcs) & {(b, a) for a, b in arcs}:
+        note_one_way(list(names), arcs)
+    links = links_of(edges, {}, options, is_directed="undirected" not in types)
     origin = f"{source.name} (edge list)"
     return network(source.stem, origin, list(names), links, options)
 

@@ -6,7 +6,7 @@ The slower direction of a pair counts. Commas, semicolons, tabs or spaces separa
 """
 
 import re
-from itertools import combinations
+from itertools import combinations, permutations
 from pathlib import Path
 
 from planner.formats.accounting import note
@@ -15,6 +15,7 @@ from planner.formats.gossip_rates.gossip.attributes import number
 from planner.formats.gossip_rates.gossip.links import OPTIONS
 from planner.formats.gossip_rates.gpus.matrices import find_matrices
 from planner.formats.gossip_rates.gpus.tools import format_of_output, refuse_known
+from planner.formats.graphs.one_way import note_one_way
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
@@ -96,6 +97,8 @@ def read(source: Path, options: Options) -> InstanceData:
     if not pairs:
         fix = "Fill in both halves of the table: the slower direction of a pair counts."
         file.stop("import-unsupported", "no pair has a bandwidth in both directions", fix)
+    measured = ((a, b) for a, b in permutations(range(len(names)), 2) if rate[a][b] is not None)
+    note_one_way(names, measured, "left out. Fill in both halves of the table to keep them")
     if options.choice("problem", FORMAT.problems, "gossip_rates") == "wan_training":
         return _sites(source, names, pairs, options)
     delay = None

@@ -7,6 +7,7 @@ from planner.formats.graphs.figures import meaning
 from planner.formats.graphs.flow_network import OPTIONS as FLOW_OPTIONS
 from planner.formats.graphs.flow_network import flow_network
 from planner.formats.graphs.graph_file import GraphFile, first_values
+from planner.formats.graphs.one_way import note_one_way
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 
@@ -58,6 +59,8 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
     note_unused_keys(unknown_keys(graph.nodes, read), "Node attributes", is_warning=is_quantum)
     if problem == "flow_splitting":
         return flow_network(graph, options)
+    if graph.is_directed:
+        note_one_way(graph.labels, ((a, b) for a, b, _ in graph.edges))
     if problem == "entanglement_scheduling":
         from planner.formats.entanglement_scheduling.quantum.network_data import quantum_network
 
