@@ -1,9 +1,10 @@
 """A weighted directed graph for Bluefog's topology API, with the weights of every worker.
 
-The weights are those of `mixing-matrix`. Pass `networkx.node_link_graph(values["topology"])` to
-`bluefog.set_topology`. The edges are listed twice, under `links` for networkx before 3.6 and
-under `edges` for later releases. `self_weight` and `neighbour_weights` are each worker's
-arguments of `neighbor_allreduce`.
+The weights are those of `mixing-matrix`. With `graph = networkx.node_link_graph(data["topology"])`,
+call `bf.init(lambda size: graph, is_weighted=True)`; without `is_weighted`, Bluefog ignores them.
+The edges are under `links` for networkx before 3.6, and under `edges` for later releases. To pass
+weights to `neighbor_allreduce`, give `self_weight=data["self_weight"][rank]` and
+`src_weights={int(peer): w for peer, w in data["neighbour_weights"][str(rank)].items()}`.
 """
 
 from pathlib import Path
@@ -25,6 +26,7 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".json",),
     write="planner.formats.gossip_rates.bluefog:write",
+    check="planner.formats.gossip_rates.gossip.planned:planned",
     options={
         "step": (
             "step size h, as a fraction of the largest that keeps W >= 0; at most 1 (default: 0.5)"
@@ -32,8 +34,9 @@ FORMAT = Format(
     },
     target=Target(
         program="Bluefog",
-        test="test_networkx.py::test_bluefog_graph_needs_no_options",
-        note="networkx reads the graph.",
+        loaded_in=("Bluefog 0.3.0",),
+        test="test_gossip_loops.py::test_bluefog_applies_the_matrix",
+        note="Six CPU ranks apply the exported matrix, including negative weights.",
     ),
 )
 

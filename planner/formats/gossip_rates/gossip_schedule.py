@@ -1,15 +1,19 @@
 """A periodic schedule: the pairs of workers that exchange in each slot.
 
-Prefer it to random clocks if workers are busy more than half of the time. The JSON form also
-gives the largest rounding error in an edge's share, and the performance in lockstep, where each
-slot lasts as long as its slowest exchange: `lockstep_period` and `lockstep_lambda_2`.
+Rates become one matching per slot; prefer that to random clocks if workers are busy more than half
+of the time. A fixed matrix is one slot, and its CSV form has the column `weight`.
+
+The JSON form has `nodes` (in rank order), `slots`, `weights` (parallel to `slots`) and, up to 2,000
+workers, `error_after`: the relative mean squared error after each slot. If each slot lasts as long
+as its slowest exchange, a period takes `lockstep_period`. For rates, `lockstep_lambda_2` is the
+algebraic connectivity in lockstep, and `largest_error` the rounding error of an edge's share.
 """
 
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.csv_file import write_csv
-from planner.formats.format import Format
+from planner.formats.format import Format, Target
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -18,32 +22,55 @@ if TYPE_CHECKING:
 
 FORMAT = Format(
     name="gossip-schedule",
-    summary="A cyclic gossip schedule with one matching of workers per slot, as CSV or JSON.",
+    summary="A cyclic gossip schedule: the pairs of workers in each slot, as CSV or JSON.",
     problems=("gossip_rates",),
     suffixes=(".csv", ".json"),
     write="planner.formats.gossip_rates.gossip_schedule:write",
-    options={"length": "exchanges of the busiest worker per period (default: 32)"},
+    options={"length": "for rates: exchanges of the busiest worker per period (default: 32)"},
+    target=Target(
+        program="torch.distributed",
+        loaded_in=("PyTorch 2.13.0",),
+        test="test_gossip_loops.py::test_six_ranks_have_the_stated_errors",
+        note="The manual's function has the stated errors over gloo; NCCL was not run.",
+    ),
 )
+ERROR_NODES = 2_000
+"""`error_after` needs a dense matrix."""
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
-    """Write the slots; the JSON form also says how far rounding moved any edge's share."""
+    """Write the slots; the JSON form also says what they achieve."""
+    import numpy as np
+
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
-    from planner.formats.gossip_rates.gossip.slots import achieved, periodic
+    from planner.formats.gossip_rates.gossip.slots import errors_after, periodic
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 
-    found = planned(result, instance, rates=True)
-    slots = periodic(found, options.whole("length", 32, least=1, most=100_000))
+    found = planned(result, instance)
+    length = options.whole("length", 32, least=1, most=100_000)
+    if found.is_synchronous:
+        slots, weights = [found.used.tolist()], [found.rate.tolist()]
+    else:
+        slots = periodic(found, length)
+        weights = [[0.5] * len(slot) for slot in slots]
     pairs = [
         [[found.names[a], found.names[b]] for a, b in found.view.ends[slot].tolist()]
         for slot in slots
     ]
-    if path.suffix == ".json":
-        counts = achieved(found, slots)
+    if path.suffix != ".json":
+        rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
+        if not found.is_synchronous:
+            return write_csv(path, ("slot", "a", "b"), rows)
+        weighted = ((*row, weight) for row, weight in zip(rows, weights[0], strict=True))
+        return write_csv(path, ("slot", "a", "b", "weight"), weighted)
+    counts = np.bincount([edge for slot in slots for edge in slot], minlength=found.view.edges)
+    period = sum(float(found.view.duration[slot].max(initial=0.0)) for slot in slots)
+    values: dict[str, object] = {"nodes": found.names, "slots": pairs, "weights": weights}
+    values |= {"times": counts.tolist(), "lockstep_period": period}
+    if not found.is_synchronous:
         off = abs(counts / counts.sum() - found.every / found.every.sum())
-        values = {"slots": pairs, "times": counts.tolist(), "largest_error": float(off.max())}
-        period = sum(float(found.view.duration[slot].max(initial=0.0)) for slot in slots)
         mixing, _ = fiedler(found.view.nodes, found.ends, counts[found.used] / period)
-        return write_json(path, {**values, "lockstep_period": period, "lockstep_lambda_2": mixing})
-    rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
-    return write_csv(path, ("slot", "a", "b"), rows)
+        values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
+    if found.view.nodes <= ERROR_NODES:
+        values["error_after"] = errors_after(found, slots, weights)
+    return write_json(path, values)

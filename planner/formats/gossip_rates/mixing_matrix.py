@@ -2,7 +2,8 @@
 
 W = I - h L is symmetric, and its rows sum to 1; for `fdla` and `fmmc` it is I - L(weights). The
 file has `matrix` up to 2,000 workers, beyond that `data`, `indices`, `indptr` and `shape` of a
-sparse matrix by rows, and in any case `nodes` (the names) and `step` (h).
+sparse matrix by rows, and in any case `nodes` (the names) and `step` (h). For a plan of rates,
+a warning compares the convergence factor with that of Metropolis weights.
 """
 
 from pathlib import Path
@@ -24,6 +25,7 @@ FORMAT = Format(
     problems=("gossip_rates",),
     suffixes=(".npz",),
     write="planner.formats.gossip_rates.mixing_matrix:write",
+    check="planner.formats.gossip_rates.gossip.planned:planned",
     options={
         "step": (
             "step size h, as a fraction of the largest that keeps W >= 0; at most 1 (default: 0.5)"

@@ -3,6 +3,7 @@
 import csv
 import itertools
 import json
+from pathlib import Path
 
 import networkx as nx
 import numpy as np
@@ -12,6 +13,7 @@ import planner as pl
 from planner.models.base.errors import CapabilityError, InputError
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
+INSTANCES = Path(__file__).parents[3] / "instances" / "gossip_rates"
 
 
 def result(name, *size, method="newton", **more):
@@ -130,7 +132,106 @@ def test_matchings_add_up_to_the_rates(lollipop, values):
     rate = lollipop.plan.rate
     assert np.allclose(total / total.sum(), rate / rate.sum(), atol=1e-6)
     assert sum(found["share"]) == pytest.approx(1)
-    assert max(found["activation"]) == 1
+
+
+def sampled_laplacians(found, rounds):
+    """Return the Laplacian of the active matchings in each round of a `matcha` export."""
+    nodes = range(len(found["nodes"]))
+    graphs = [nx.compose(nx.empty_graph(nodes), nx.Graph(pairs)) for pairs in found["matchings"]]
+    each = np.array([nx.laplacian_matrix(graph, nodes).toarray() for graph in graphs])
+    active = np.random.default_rng(0).random((rounds, len(each))) < found["activation"]
+    return np.tensordot(active.astype(float), each, axes=1)
+
+
+def sampled_contraction(laplacians, alpha):
+    nodes = laplacians.shape[1]
+    matrices = np.eye(nodes) - alpha * laplacians
+    return np.linalg.eigvalsh((matrices @ matrices).mean(axis=0) - 1 / nodes)[-1]
+
+
+def test_matcha_keeps_the_budget_and_contracts_as_stated(values):
+    plan = pl.solve(pl.load(INSTANCES / "matcha_8.yaml", overrides={"budget.node": 0.5}))
+    found = values(plan, "matcha")
+    alpha = found["neighbor_weight"]
+    assert found["round_duration"] == 1
+    assert found["exchanges_per_round"] == pytest.approx(1.517, abs=5e-4)
+    assert found["largest_load"] == pytest.approx(0.5)
+    assert alpha == pytest.approx(0.52, abs=5e-3)
+    laplacians = sampled_laplacians(found, 50_000)
+    loads = laplacians.diagonal(axis1=1, axis2=2).mean(axis=0)
+    assert loads.sum() / 2 == pytest.approx(1.517, abs=0.02)
+    assert loads.max() == pytest.approx(0.5, abs=0.01)
+    contraction = sampled_contraction(laplacians, alpha)
+    assert contraction == pytest.approx(found["contraction"], abs=1.5e-3)
+    assert all(sampled_contraction(laplacians, alpha * x) > contraction for x in (0.8, 1.2))
+
+
+@pytest.mark.parametrize(
+    ("budget", "seconds"), [({"node": 1}, 0.25), ({"matching": True}, 0.25), ({"node": 8}, 1 / 16)]
+)
+def test_matcha_rounds_give_the_planned_rates(values, budget, seconds):
+    """An exchange lasts 0.25 s; with eight at once, every edge needs 16 rounds per second."""
+    topology = {"kind": "family", "family": "cycle", "size": [6], "bandwidth": "4 GB/s"}
+    fields = {"message_size": "1 GB", "objective": "fastest_mixing", "budget": budget}
+    plan = pl.solve({**HEAD, "topology": topology, **fields})
+    found = values(plan, "matcha")
+    assert found["round_duration"] == pytest.approx(seconds)
+    assert max(found["activation"]) <= 1
+    assert found["exchanges_per_round"] / seconds == pytest.approx(12 * budget.get("node", 1))
+
+
+@pytest.mark.parametrize("total", [0.5, 4, 40])
+def test_matchas_bound_for_large_networks_holds(values, monkeypatch, total):
+    plan = result("lollipop", 4, 3, objective="fastest_mixing", budget={"total": total})
+    best = values(plan, "matcha")
+    monkeypatch.setattr("planner.formats.gossip_rates.gossip.activation.DENSE", 0)
+    found = values(plan, "matcha")
+    reached = sampled_contraction(sampled_laplacians(found, 20_000), found["neighbor_weight"])
+    assert best["contraction"] < found["contraction"] < 1
+    assert reached <= found["contraction"] + 1.5e-3
+
+
+@pytest.mark.parametrize("format", ["mixing-matrix", "bluefog"])
+def test_rates_as_weights_warn_with_both_convergence_factors(format, tmp_path, caplog):
+    """On a ring of six, lambda_2 is the weight: 1/4 at the default step, 1/3 for Metropolis."""
+    pl.export(result("cycle", 6), format, tmp_path / "out")
+    assert "factor 0.75 (a squared error of 1e-6 by round 25)" in caplog.text
+    assert "Metropolis weights have 0.666667 (a squared error of 1e-6 by round 18)" in caplog.text
+    assert "`algorithm`" in caplog.text
+    pl.export(result("cycle", 6), format, tmp_path / "out", options={"step": 1})
+    assert "factor 1 (no convergence)" in caplog.text
+    caplog.clear()
+    pl.export(result("cycle", 6, objective="fdla"), format, tmp_path / "out")
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{}, {"objective": "fdla"}, {"objective": "fastest_mixing", "budget": {"matching": True}}],
+)
+def test_schedule_states_the_error_after_each_slot(values, fields):
+    found = values(result("lollipop", 4, 3, method="auto", **fields), "gossip-schedule")
+    state, errors = np.eye(7), []
+    for pairs, weights in zip(found["slots"], found["weights"], strict=True):
+        before = state.copy()
+        for pair, weight in zip(pairs, weights, strict=True):
+            a, b = map(found["nodes"].index, pair)
+            state[a] += weight * (before[b] - before[a])
+            state[b] += weight * (before[a] - before[b])
+        errors.append(((state - 1 / 7) ** 2).sum() / 6)
+    assert found["error_after"] == pytest.approx(errors, abs=1e-14)
+
+
+def test_a_fixed_matrix_is_one_slot(values, tmp_path):
+    """The best weight on a ring of four is 1/3, which leaves eigenvalues of +-1/3."""
+    plan = result("cycle", 4, objective="fdla")
+    found = values(plan, "gossip-schedule")
+    assert found["weights"] == [pytest.approx([1 / 3] * 4, abs=1e-5)]
+    assert found["error_after"] == pytest.approx([1 / 9], abs=1e-5)
+    pl.export(plan, "gossip-schedule", tmp_path / "slots.csv")
+    rows = list(csv.DictReader((tmp_path / "slots.csv").read_text("utf-8").splitlines()))
+    assert [[[row["a"], row["b"]] for row in rows]] == found["slots"]
+    assert [[float(row["weight"]) for row in rows]] == found["weights"]
 
 
 def test_constants_of_a2cid2(lollipop, values):

@@ -1,4 +1,4 @@
-"""Writes rates as a sum of matchings, each with a weight of its own."""
+"""Writes rates as a sum of matchings, each with a rate of its own."""
 
 import numpy as np
 
@@ -11,7 +11,7 @@ DUST = 1e-7
 
 
 def matchings(found: Planned) -> list[tuple[list[int], float]]:
-    """Return matchings (edges of the view) and weights whose sum is the rates, but for dust.
+    """Return matchings (edges of the view) and their rates, which add up to the plan's.
 
     The edges of one colour form a matching; where their rates differ, the matching is split into
     levels: all of it at the least rate, without the slowest edges at the difference to the next.
@@ -20,16 +20,14 @@ def matchings(found: Planned) -> list[tuple[list[int], float]]:
     if isinstance(plan, MatchingPlan):
         parts = np.split(plan.edge, plan.start[1:-1])
         return [
-            (edges.tolist(), float(share))
+            (edges.tolist(), float(share / found.view.duration.max()))
             for edges, share in zip(parts, plan.share, strict=True)
-            if share > 0
+            if share > 0 and len(edges)
         ]
     colour = colour_edges(found.view.nodes, found.ends)
     layers = []
     for number in range(int(colour.max()) + 1):
         inside = np.flatnonzero(colour == number)
-        if not len(inside):
-            continue
         rate, below = found.rate[inside], 0.0
         for level in np.unique(rate).tolist():
             if level - below < DUST * float(found.rate.max()):

@@ -5,7 +5,7 @@ from fractions import Fraction
 import numpy as np
 
 from planner.formats.gossip_rates.gossip.planned import Planned
-from planner.models.base.arrays import IntArray
+from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.solvers.gossip_rates.matchings.edge_colouring import colour_copies
 
@@ -28,10 +28,20 @@ def periodic(found: Planned, length: int) -> list[list[int]]:
     return [found.used[rounds[k]].tolist() for k in order.tolist()]
 
 
-def achieved(found: Planned, slots: list[list[int]]) -> IntArray:
-    """Return how often each edge of the view stands in a period, shape (m,)."""
-    edges = [edge for slot in slots for edge in slot]
-    return np.bincount(np.array(edges, dtype=np.int64), minlength=found.view.edges)
+def errors_after(found: Planned, slots: list[list[int]], weights: list[list[float]]) -> list[float]:
+    """Return |W_t ... W_1 - 11^T / n|_F^2 / (n - 1) for each slot t, with W_t = I - L(weights)."""
+    nodes = found.view.nodes
+    deviation = np.eye(nodes) - 1 / nodes
+    squares = np.square(deviation).sum(axis=1)
+    errors = []
+    for slot, weight in zip(slots, weights, strict=True):
+        # Only the rows of active workers change; around a hub, there are few in each of many slots.
+        active, ends = np.unique(found.view.ends[slot], return_inverse=True)
+        rows = deviation[active]
+        rows -= laplacian(len(active), ends.reshape(-1, 2), np.array(weight)) @ rows
+        deviation[active], squares[active] = rows, np.square(rows).sum(axis=1)
+        errors.append(float(squares.sum()) / (nodes - 1))
+    return errors
 
 
 def _by_share(plan: MatchingPlan, length: int) -> list[list[int]]:
