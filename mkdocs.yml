@@ -57,6 +57,7 @@ nav:
       - Networks:
           - docs/problems/flow_splitting.md
           - docs/problems/gossip_rates.md
+          - docs/gossip_in_pytorch.md
           - docs/problems/entanglement_scheduling.md
       - Scheduling:
           - docs/problems/rcpsp.md

@@ -24,6 +24,10 @@ For `expert_placement`, each engine loads the plug-in and rebalances after each 
 of DeepSeek's routing from `PLANNER_DATA` (29 layers, 256 + 32 experts, 4 nodes). Values are means
 over the seven rebalances, each scored on the following recording: predicted from the map with even
 splitting, and measured from the engine's dispatch tables. No server ran.
+
+For `gossip_rates`, one process per worker runs the manual's `torch.distributed` function with the
+weights of `fdla`, starting from unit vectors. The prediction uses all eigenvalues of the exported
+matrix; a result states the worst case, which is a few rounds more. No model was trained.
 """
 
 import contextlib
@@ -129,6 +133,16 @@ def expert_balance(figures: Figures) -> Iterator[Row]:
         )
 
 
+def gossip_rounds(figures: Figures) -> Iterator[Row]:
+    for run in figures:
+        yield Row(
+            f"rounds to a squared error of 1e-6, {run['network']} on {run['ranks']} ranks",
+            str(run["predicted"]),
+            str(run["measured"]),
+            f"{run['metropolis']} with Metropolis weights",
+        )
+
+
 def _listed(figures: Figures, plans: tuple[str, ...], key: str, unit: float = 1) -> str:
     by_plan = {each["plan"]: each for each in figures}
     return " / ".join(f"{by_plan[plan][key] / unit:.0f}" for plan in plans)
@@ -157,7 +171,7 @@ CHECKS: dict[str, list[Check]] = {
         Check("vLLM", "vllm", "vllm_replay", expert_balance),
         Check("SGLang", "sglang", "sglang_replay", expert_balance),
     ],
-    "gossip_rates": [],
+    "gossip_rates": [Check("PyTorch over gloo", "torch", "gossip_loop", gossip_rounds)],
     "entanglement_scheduling": [],
 }
 UNMEASURED = {"heterogeneous_training": Row("step time", "", "not run: needs GPUs")}
