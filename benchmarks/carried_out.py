@@ -26,8 +26,7 @@ over the seven rebalances, each scored on the following recording: predicted fro
 splitting, and measured from the engine's dispatch tables. No server ran.
 
 For `gossip_rates`, one process per worker runs the manual's `torch.distributed` function with the
-weights of `fdla`, starting from unit vectors. The prediction uses all eigenvalues of the exported
-matrix; a result states the worst case, which is a few rounds more. No model was trained.
+weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
 """
 
 import contextlib
@@ -136,7 +135,7 @@ def expert_balance(figures: Figures) -> Iterator[Row]:
 def gossip_rounds(figures: Figures) -> Iterator[Row]:
     for run in figures:
         yield Row(
-            f"rounds to a squared error of 1e-6, {run['network']} on {run['ranks']} ranks",
+            f"rounds to a mean squared error of 1e-6, {run['network']} on {run['ranks']} ranks",
             str(run["predicted"]),
             str(run["measured"]),
             f"{run['metropolis']} with Metropolis weights",

@@ -77,7 +77,7 @@ def over_gloo(run_worker, tmp_path):
 def test_six_ranks_have_the_stated_errors(over_gloo, tmp_path):
     fdla = solve(FILES["workers.yaml"])
     weights = schedule_of(fdla, tmp_path)
-    rates = schedule_of(solve(FILES["workers.yaml"], objective="fewest_messages"), tmp_path)
+    rates = schedule_of(solve(FILES["workers.yaml"], algorithm="a2cid2"), tmp_path)
     assert len(weights["nodes"]) == 6
     assert min(map(len, rates["slots"])) < 3, "some ranks must be idle"
     of_weights, of_rates = over_gloo(weights, rates)
@@ -90,20 +90,21 @@ def test_six_ranks_have_the_stated_errors(over_gloo, tmp_path):
 
 
 def test_geant_averages_in_fewer_rounds_than_with_metropolis(over_gloo, tmp_path, record_figures):
-    result = solve(GEANT, objective="fdla")
+    result = solve(GEANT, algorithm="dsgd")
     schedule = schedule_of(result, tmp_path)
     ours, metropolis = over_gloo(schedule, with_metropolis_weights(schedule, result))
-    predicted = errors_of_powers(matrix_of(result, tmp_path), 200)
-    assert ours == pytest.approx(predicted[: len(ours)], abs=1e-12, rel=0)
-    assert ours[-1] <= result.value ** (2 * len(ours))
+    predicted = errors_of_powers(matrix_of(result, tmp_path), len(ours))
+    assert ours == pytest.approx(predicted, abs=1e-12, rel=0)
+    assert rounds_to_target(ours) == result.metrics["rounds_to_1e-6"]
+    assert rounds_to_target(metropolis) == result.metrics["metropolis_rounds"]
     assert rounds_to_target(ours) < 0.65 * rounds_to_target(metropolis)
     record_figures(
         network="GEANT",
         ranks=len(schedule["nodes"]),
-        predicted=rounds_to_target(predicted),
+        predicted=result.metrics["rounds_to_1e-6"],
         measured=rounds_to_target(ours),
         metropolis=rounds_to_target(metropolis),
-        largest_difference=float(np.abs(np.subtract(ours, predicted[: len(ours)])).max()),
+        largest_difference=float(np.abs(np.subtract(ours, predicted)).max()),
     )
 
 
@@ -116,6 +117,8 @@ def matrices_under_mpi(folder, ranks, program, *arguments):
     programs = Path(variable("MPI_ENVIRONMENT")) / "bin"
     (folder / f"with_{program}.py").write_text(FILES[f"with_{program}.py"], encoding="utf-8")
     mpirun = [programs / "mpirun", "--allow-run-as-root", "--oversubscribe", "-n", str(ranks)]
+    # Ranks outnumber cores, so they must not spin.
+    mpirun += ["--mca", "mpi_yield_when_idle", "1"]
     local = ["--mca", "btl", "self,vader", "--mca", "oob_tcp_if_include", "lo"]
     worker = [programs / "python", Path(__file__).parent / "workers/gossip_mpi.py"]
     subprocess.run(
@@ -125,12 +128,12 @@ def matrices_under_mpi(folder, ranks, program, *arguments):
     return np.stack(rows, axis=1)
 
 
-@pytest.mark.parametrize("objective", ["fdla", "fewest_messages"])
-def test_bluefog_applies_the_matrix(objective, tmp_path):
-    result = solve(FILES["workers.yaml"], objective=objective)
+@pytest.mark.parametrize("algorithm", ["dsgd", "a2cid2"])
+def test_bluefog_applies_the_matrix(algorithm, tmp_path):
+    result = solve(FILES["workers.yaml"], algorithm=algorithm)
     pl.export(result, "bluefog", tmp_path / "bluefog.json")
     matrix = matrix_of(result, tmp_path)
-    assert (matrix.min() < -0.01) == (objective == "fdla")
+    assert (matrix.min() < -0.01) == (algorithm == "dsgd")
     from_topology, from_arguments = matrices_under_mpi(tmp_path, 6, "bluefog")
     assert from_topology == pytest.approx(matrix, abs=1e-12)
     assert from_arguments == pytest.approx(matrix, abs=1e-12)

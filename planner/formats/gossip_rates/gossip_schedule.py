@@ -4,8 +4,8 @@ Rates become one matching per slot; prefer that to random clocks if workers are 
 of the time. A fixed matrix is one slot, and its CSV form has the column `weight`.
 
 The JSON form has `nodes` (in rank order), `slots`, `weights` (parallel to `slots`) and, up to 2,000
-workers, `error_after`: the relative mean squared error after each slot. If each slot lasts as long
-as its slowest exchange, a period takes `lockstep_period`. For rates, `lockstep_lambda_2` is the
+workers, `error_after`: the relative mean squared error after each slot. A period takes
+`lockstep_period` if each slot waits for its busiest worker. For rates, `lockstep_lambda_2` is the
 algebraic connectivity in lockstep, and `largest_error` the rounding error of an edge's share.
 """
 
@@ -45,8 +45,9 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.formats.gossip_rates.gossip.slots import errors_after, periodic
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+    from planner.models.gossip_rates.laplacian.matrices import node_sums
 
-    found = planned(result, instance)
+    found, view = planned(result, instance), instance.view
     length = options.whole("length", 32, least=1, most=100_000)
     if found.is_synchronous:
         slots, weights = [found.used.tolist()], [found.rate.tolist()]
@@ -54,8 +55,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         slots = periodic(found, length)
         weights = [[0.5] * len(slot) for slot in slots]
     pairs = [
-        [[found.names[a], found.names[b]] for a, b in found.view.ends[slot].tolist()]
-        for slot in slots
+        [[found.names[a], found.names[b]] for a, b in view.ends[slot].tolist()] for slot in slots
     ]
     if path.suffix != ".json":
         rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
@@ -63,14 +63,14 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             return write_csv(path, ("slot", "a", "b"), rows)
         weighted = ((*row, weight) for row, weight in zip(rows, weights[0], strict=True))
         return write_csv(path, ("slot", "a", "b", "weight"), weighted)
-    counts = np.bincount([edge for slot in slots for edge in slot], minlength=found.view.edges)
-    period = sum(float(found.view.duration[slot].max(initial=0.0)) for slot in slots)
+    counts = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
+    period = sum(float(node_sums(view.nodes, view.ends[x], view.duration[x]).max()) for x in slots)
     values: dict[str, object] = {"nodes": found.names, "slots": pairs, "weights": weights}
     values |= {"times": counts.tolist(), "lockstep_period": period}
     if not found.is_synchronous:
         off = abs(counts / counts.sum() - found.every / found.every.sum())
-        mixing, _ = fiedler(found.view.nodes, found.ends, counts[found.used] / period)
+        mixing, _ = fiedler(view.nodes, found.ends, counts[found.used] / period)
         values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
-    if found.view.nodes <= ERROR_NODES:
+    if view.nodes <= ERROR_NODES:
         values["error_after"] = errors_after(found, slots, weights)
     return write_json(path, values)

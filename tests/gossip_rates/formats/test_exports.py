@@ -195,8 +195,8 @@ def test_matchas_bound_for_large_networks_holds(values, monkeypatch, total):
 def test_rates_as_weights_warn_with_both_convergence_factors(format, tmp_path, caplog):
     """On a ring of six, lambda_2 is the weight: 1/4 at the default step, 1/3 for Metropolis."""
     pl.export(result("cycle", 6), format, tmp_path / "out")
-    assert "factor 0.75 (a squared error of 1e-6 by round 25)" in caplog.text
-    assert "Metropolis weights have 0.666667 (a squared error of 1e-6 by round 18)" in caplog.text
+    assert "factor 0.75 (23 rounds to 1e-6 MSE)" in caplog.text
+    assert "Metropolis weights have 0.666667 (16 rounds to 1e-6 MSE)" in caplog.text
     assert "`algorithm`" in caplog.text
     pl.export(result("cycle", 6), format, tmp_path / "out", options={"step": 1})
     assert "factor 1 (no convergence)" in caplog.text
@@ -228,6 +228,7 @@ def test_a_fixed_matrix_is_one_slot(values, tmp_path):
     found = values(plan, "gossip-schedule")
     assert found["weights"] == [pytest.approx([1 / 3] * 4, abs=1e-5)]
     assert found["error_after"] == pytest.approx([1 / 9], abs=1e-5)
+    assert found["lockstep_period"] == 2
     pl.export(plan, "gossip-schedule", tmp_path / "slots.csv")
     rows = list(csv.DictReader((tmp_path / "slots.csv").read_text("utf-8").splitlines()))
     assert [[[row["a"], row["b"]] for row in rows]] == found["slots"]

@@ -4,6 +4,7 @@ Each argument is a schedule in the folder of `gossip.py`; the errors are written
 """
 
 import json
+import math
 import runpy
 import sys
 from pathlib import Path
@@ -13,19 +14,20 @@ from ranks import run_ranks
 from torch import distributed
 
 TARGET = 1e-6
-MOST_PERIODS = 300
+MOST_CHECKS = 20
 
 
 def errors_of(manual, path):
     """Return the squared error after each slot, for whole periods."""
     slots = manual["load_slots"](path)
+    slots *= math.ceil(25 / len(slots))
     ranks = distributed.get_world_size()
     # A transposed parameter is not contiguous, and may be changed in place only without autograd.
     value = torch.nn.Parameter(torch.zeros(2, ranks, dtype=torch.float64).T)
     value.data[distributed.get_rank()] = 1
     errors = []
-    for _ in range(MOST_PERIODS):
-        # Nothing synchronises the ranks within a period, so idle ones run ahead.
+    for _ in range(MOST_CHECKS):
+        # Nothing synchronises the ranks between two checks, so idle ones run ahead.
         squares = torch.zeros(len(slots), dtype=torch.float64)
         for slot, peers in enumerate(slots):
             manual["gossip"](value, peers)

@@ -7,6 +7,7 @@ import numpy as np
 from planner.formats.accounting import note
 from planner.formats.gossip_rates.gossip.planned import Planned
 from planner.formats.options import Options
+from planner.models.base.readable import counted
 from planner.models.gossip_rates.evaluation.second_opinion import mixing_step
 from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.laplacian.mixing import Spectrum, metropolis_spectrum, spectrum
@@ -38,7 +39,7 @@ def step_of(found: Planned, options: Options) -> float:
 def _convergence(found: Spectrum) -> str:
     if found.rounds is None:
         return "1 (no convergence)"
-    return f"{found.radius:.6g} (a squared error of 1e-6 by round {found.rounds:,})"
+    return f"{found.radius:.6g} ({counted(found.rounds, 'round')} to 1e-6 MSE)"
 
 
 def averaging(found: Planned, step: float) -> Any:
