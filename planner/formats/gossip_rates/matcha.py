@@ -1,7 +1,7 @@
 """Matchings and their activation probabilities, for MATCHA's runtime.
 
 Activating each matching independently with its `activation`, once per `round_duration`, gives the
-planned rates: on average `exchanges_per_round` in all, and `largest_load` at the busiest worker.
+planned rates: on average `exchanges_per_round`, and `largest_load` in the units of `budget.node`.
 With `neighbor_weight` (MATCHA's alpha), a round multiplies the expected squared error by at most
 `contraction`. The weight minimises that factor, or above 600 workers an upper bound on it.
 `share` sums to 1, for runtimes that draw one matching per round.
@@ -48,9 +48,10 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     activation = np.array(rates) * round_duration
     edges = np.concatenate(members)
     probability = np.repeat(activation, [len(matching) for matching in members])
-    mean = np.bincount(edges, probability, view.edges)[found.used]
-    variance = np.bincount(edges, probability * (1 - probability), view.edges)[found.used]
+    mean = np.bincount(edges, probability, view.edges)[found.used].astype(float)
+    variance = mean - np.bincount(edges, probability**2, view.edges)[found.used]
     alpha, contraction = mixing_weight(view.nodes, found.ends, mean, variance)
+    busy = mean * view.duration[found.used] / round_duration
     values = {
         "nodes": found.names,
         "matchings": [view.ends[matching].tolist() for matching in members],
@@ -60,6 +61,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         "neighbor_weight": alpha,
         "contraction": contraction,
         "exchanges_per_round": float(mean.sum()),
-        "largest_load": float(node_sums(view.nodes, found.ends, mean).max()),
+        "largest_load": float(node_sums(view.nodes, found.ends, busy).max()),
     }
     return write_json(path, values)

@@ -177,6 +177,7 @@ def test_matcha_rounds_give_the_planned_rates(values, budget, seconds):
     found = values(plan, "matcha")
     assert found["round_duration"] == pytest.approx(seconds)
     assert max(found["activation"]) <= 1
+    assert found["largest_load"] == pytest.approx(budget.get("node", 1))
     assert found["exchanges_per_round"] / seconds == pytest.approx(12 * budget.get("node", 1))
 
 
