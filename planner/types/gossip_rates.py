@@ -51,7 +51,9 @@ else:
             duplex: _typing.Literal["full", "half"] = ...,
             overlay: _typing.Literal["given", "complete"] = ...,
             budget: _Budget | _input.Fields = ...,
+            algorithm: _typing.Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"] | None = ...,
             objective: _typing.Literal["fastest_mixing", "fewest_messages", "gradient_rate", "total_resistance", "fdla", "fmmc", "edge_selection"] = ...,
+            min_eigenvalue: float | None = ...,
         ) -> None: ...
 
     class EdgeList(_EdgeList):
