@@ -1,0 +1,54 @@
+"""The spectrum of a mixing matrix W = I - L(w), and the Metropolis weights of a network."""
+
+import bisect
+import math
+from dataclasses import dataclass
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, laplacian
+
+DENSE_NODES = 1_500
+"""Size up to which all eigenvalues take less than half a second."""
+
+
+@dataclass(frozen=True, slots=True)
+class Spectrum:
+    """What the eigenvalues of W, without that of the constant vector, say about convergence."""
+
+    smallest: float
+    radius: float
+    """The convergence factor per round."""
+    rounds: int | None
+    """Rounds to a mean squared error of 1e-6 from random states; above `DENSE_NODES`, from the
+    worst state. `None` if the error does not fall."""
+
+
+def spectrum(nodes: int, ends: IntArray, weight: FloatArray, *, dense: bool = False) -> Spectrum:
+    """Return the spectrum of I - L(weight); by Lanczos iteration if large, unless `dense`."""
+    from scipy.linalg import eigvalsh
+    from scipy.sparse.linalg import eigsh
+
+    if dense or nodes <= DENSE_NODES or (weight < 0).any():
+        values = eigvalsh(np.eye(nodes) - dense_laplacian(nodes, ends, weight) - 1 / nodes)
+        values = np.delete(values, np.abs(values).argmin())
+    else:
+        # The largest eigenvalues of paths and grids are too clustered for a tight tolerance.
+        start = np.random.default_rng(0).standard_normal(nodes)
+        highest, _ = eigsh(laplacian(nodes, ends, weight), k=1, which="LA", v0=start, tol=1e-4)
+        values = 1 - np.array([highest[0], fiedler(nodes, ends, weight)[0]])
+    rounding = 4 * nodes * math.ulp(1.0)
+    values[np.abs(values) <= rounding] = 0.0
+    radius, rounds = float(np.abs(values).max()), None
+    if radius < 1 - rounding:
+        decay = values**2 if nodes <= DENSE_NODES else np.array([radius**2])
+        rounds = bisect.bisect(range(2**62), False, key=lambda t: np.mean(decay**t) <= 1e-6)
+    return Spectrum(float(values[0]), radius, rounds)
+
+
+def metropolis_spectrum(nodes: int, ends: IntArray) -> Spectrum:
+    """Return the spectrum of the weights 1 / (1 + max(d_i, d_j)) that training libraries use."""
+    degree = np.bincount(ends.ravel(), minlength=nodes)
+    return spectrum(nodes, ends, 1 / (1 + degree[ends].max(axis=1)))
