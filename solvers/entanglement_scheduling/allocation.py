@@ -19,7 +19,7 @@ from planner.models.entanglement_scheduling.shape import most_used
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.cpsat import solve_cpsat
-from planner.solvers.engines.outcome import CLOSED, Status
+from planner.solvers.engines.outcome import Status
 from planner.solvers.entanglement_scheduling import exact, large_neighbourhoods
 from planner.solvers.entanglement_scheduling.answers import serves, starts_of, worth_of
 from planner.solvers.entanglement_scheduling.bounds.prices import first_proof
@@ -51,7 +51,7 @@ class _Search:
     def is_open(self, bound: float) -> bool:
         """Return whether a bound and the certificate both leave room for a better schedule."""
         is_closed = self.best > -math.inf and self.board.is_closed()
-        return not (is_closed or bound <= self.best + CLOSED * abs(bound) or bound == -math.inf)
+        return not (is_closed or bound <= self.best or math.isclose(bound, self.best))
 
     def schedule(self, allocation: IntArray, run: Run) -> Answer:
         """Run the method on one allocation; its bounds hold for no other."""

@@ -89,14 +89,6 @@ def within_budget(offers: list[Offer], network: Network) -> list[Offer]:
     return [offer for offer in offers if network.affords(most_used(offer.shape, pools)[::2])]
 
 
-def within_budget(offers: list[Offer], network: Network) -> list[Offer]:
-    """Return the offers that some allocation of the qubit budget can run."""
-    if not network.spare:
-        return offers
-    pools = len(network.capacity)
-    return [offer for offer in offers if network.affords(most_used(offer.shape, pools)[::2])]
-
-
 def all_offers(
     network: Network,
     source: int,
