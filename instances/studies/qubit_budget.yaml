@@ -1,0 +1,7 @@
+study: 1
+name: How many qubits does the Chicago network need?
+description: Admitted demands by the total of communication qubits.
+instance: ../entanglement_scheduling/chicago.yaml
+axes:
+  topology.qubit_budget: [35, 70, 105]
+limits: {time: 10 s}
