@@ -43,9 +43,10 @@ class _Search:
 
     def keep(self, starts: Starts | None) -> None:
         """Make a schedule the incumbent if it is better."""
-        is_plan = starts is not None and serves(self.view, starts)
-        if is_plan and (worth := self.sign * worth_of(self.view, starts or {})) > self.best:
-            self.best, self.board.starts = worth, starts or {}
+        if starts is None or not serves(self.view, starts):
+            return
+        if (worth := self.sign * worth_of(self.view, starts)) > self.best:
+            self.best, self.board.starts = worth, starts
             self.board.tell("allocation")
 
     def is_open(self, bound: float) -> bool:

@@ -1,6 +1,7 @@
 """The optimum of a tiny instance: every set of demands, every protocol, every start is tried."""
 
 import itertools
+import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -62,18 +63,11 @@ def enumerate_all(instance: EntanglementScheduling) -> Found | None:
 
 
 def _few(view: View) -> bool:
+    if view.is_rigid:
+        return 1 << len(view.demands) <= CHOICES
     # Under a budget, protocols are offered for two allocations.
-    ways, most = 1, view.instance.protocols.most * (2 if view.network.spare else 1)
-    for want in view.demands:
-        if view.is_rigid:
-            ways *= 2
-        elif want.mandatory:
-            ways *= most
-        else:
-            ways *= 1 + most
-        if ways > CHOICES:
-            return False
-    return True
+    most = view.instance.protocols.most * (2 if view.network.spare else 1)
+    return math.prod(most + (not want.mandatory) for want in view.demands) <= CHOICES
 
 
 def _choices(view: View) -> Iterator[tuple[float, Choice]]:

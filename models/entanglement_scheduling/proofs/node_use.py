@@ -73,9 +73,7 @@ def chain_bound(view: View) -> float | None:
         return None
     total = 0
     for want in view.demands:
-        assert want.source is not None
-        assert want.target is not None
-        least = _least_length(view.network, want.source, want.target)
+        least = _least_length(view.network, *want.ends_and_fidelity[:2])
         if least is None:
             return None
         total += least
@@ -93,12 +91,8 @@ def _most(view: View) -> FloatArray:
 
 def _least_cost(view: View, demand: int, price: FloatArray) -> float:
     """Return the length of the cheapest route of a demand."""
-    network, want = view.network, view.demands[demand]
-    source, target = want.source, want.target
-    assert source is not None
-    assert target is not None
-    assert want.min_fidelity is not None
-    slots = [_spent(settings, want.min_fidelity) for settings in network.settings]
+    network, (source, target, fidelity) = view.network, view.demands[demand].ends_and_fidelity
+    slots = [_spent(settings, fidelity) for settings in network.settings]
     pay = [float(price[a] + price[b]) for a, b in network.ends.tolist()]
     around = _around(network)
     best, queue = {source: 0.0}, [(0.0, source)]
@@ -119,10 +113,7 @@ def _least_cost(view: View, demand: int, price: FloatArray) -> float:
 def _least_at_cuts(view: View, demand: int, price: FloatArray) -> float:
     """Return what the ends of a demand and the nodes that separate them cost at least."""
     want, kinds = view.demands[demand], view.instance.protocols.distillation
-    assert want.source is not None
-    assert want.target is not None
-    assert want.min_fidelity is not None
-    slots = least_use(view.network, want.source, want.target, want.min_fidelity, ("bbpssw", *kinds))
+    slots = least_use(view.network, *want.ends_and_fidelity, ("bbpssw", *kinds))
     return math.fsum(float(price[node]) * count for node, count in slots.items())
 
 

@@ -7,7 +7,6 @@ small as it gets, and believed only where the exhaustive search of the check exc
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 import numpy as np
 
@@ -136,12 +135,17 @@ def _solve(tree: Tree, case: Case) -> tuple[Leaf | None, dict[int, float]]:
     A demand that must be admitted may be missed at a price above everything, so that there is
     always a solution.
     """
+    from scipy import sparse
+
     view, table = tree.view, tree.table
     pools, count = len(view.pools), len(view.demands)
     must = np.array([want.mandatory for want in view.demands])
     must[list(case.admitted)] = True
     free = ~np.isin(table.demand, case.left_out)
-    matrix, most = _rows(tree)
+    ways = pool_matrix(view, table, (*tree.cliques, *tree.crowds))
+    matrix = sparse.hstack([ways, sparse.eye_array(ways.shape[0], count, k=-pools)], format="csc")
+    allowed = [1.0] * (count + len(tree.cliques)) + [len(crowd) - 1.0 for crowd in tree.crowds]
+    most = np.concatenate([view.capacity, allowed])
     least = np.full(len(most), -np.inf)
     least[pools : pools + count][must] = 1.0
     penalty = 2.0 * float(np.abs(table.value).sum()) + 1.0
@@ -155,18 +159,6 @@ def _solve(tree: Tree, case: Case) -> tuple[Leaf | None, dict[int, float]]:
     leaf = Leaf(case, paid[:pools], paid[pools + count : cliques], paid[cliques:])
     taken = np.bincount(table.demand, outcome.values[: len(table.demand)], minlength=count)
     return leaf, dict(enumerate(taken.tolist()))
-
-
-def _rows(tree: Tree) -> tuple[Any, FloatArray]:
-    """Return the programme's rows over alternatives and misses, and their limits."""
-    from scipy import sparse
-
-    view, table = tree.view, tree.table
-    left = pool_matrix(view, table, (*tree.cliques, *tree.crowds))
-    miss = sparse.eye_array(left.shape[0], len(view.demands), k=-len(view.pools))
-    most = [1.0] * len(tree.cliques) + [len(crowd) - 1.0 for crowd in tree.crowds]
-    limits = np.concatenate([view.capacity, np.ones(len(view.demands)), most])
-    return sparse.hstack([left, miss], format="csc"), limits
 
 
 def _crowd(tree: Tree, demands: Sequence[int]) -> tuple[int, ...] | None:
@@ -215,19 +207,10 @@ def _fits(tree: Tree, members: Sequence[int]) -> bool | None:
 
 
 def _certificate(tree: Tree) -> BranchingCertificate:
-    used = [
-        place
-        for place in range(len(tree.crowds))
-        if any(
-            place < len(leaf.crowd_price) and leaf.crowd_price[place] > 0 for leaf in tree.leaves
-        )
-    ]
-    crowd_price = np.zeros((len(tree.leaves), len(used)))
-    for row, leaf in enumerate(tree.leaves):
-        for column, place in enumerate(used):
-            if place < len(leaf.crowd_price):
-                crowd_price[row, column] = leaf.crowd_price[place]
-
+    crowd_price = np.zeros((len(tree.leaves), len(tree.crowds)))
+    for row, leaf in zip(crowd_price, tree.leaves, strict=True):
+        row[: len(leaf.crowd_price)] = leaf.crowd_price
+    used = np.flatnonzero(crowd_price.any(axis=0))
     certificate = BranchingCertificate(
         value=tree.target,
         admitted=tuple(leaf.case.admitted for leaf in tree.leaves),
@@ -236,6 +219,6 @@ def _certificate(tree: Tree) -> BranchingCertificate:
         cliques=tree.cliques,
         clique_price=np.stack([leaf.clique_price for leaf in tree.leaves]),
         crowds=tuple(tree.crowds[place] for place in used),
-        crowd_price=crowd_price,
+        crowd_price=crowd_price[:, used],
     )
     return certificate.model_copy(update={"value": cases_bound(tree.view, certificate)})

@@ -122,13 +122,10 @@ def cover(pairs: list[tuple[int, int]]) -> Cliques:
 
 def _unserved(view: View, table: Alternatives) -> UnservedCertificate | None:
     served = set(table.demand.tolist())
-    missing = (
-        place for place, want in enumerate(view.demands) if want.mandatory and place not in served
-    )
-    place = next(missing, None)
-    if place is None:
-        return None
-    return UnservedCertificate(demand=place, period=view.demands[place].period)
+    for place, want in enumerate(view.demands):
+        if want.mandatory and place not in served:
+            return UnservedCertificate(demand=place, period=want.period)
+    return None
 
 
 def pool_prices(
@@ -191,22 +188,15 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     """Return the rows of pools, demands and cliques over the alternatives, sparse."""
     from scipy import sparse
 
-    columns = np.arange(len(table.demand))
-    of: dict[int, list[int]] = {}
-    for way, demand in enumerate(table.demand.tolist()):
-        of.setdefault(demand, []).append(way)
-    member = [
-        (len(view.pools) + len(view.demands) + place, way)
-        for place, clique in enumerate(cliques)
-        for demand in clique
-        for way in of.get(demand, ())
-    ]
-    last = np.array(member, dtype=np.int64).reshape(-1, 2)
-    row = np.concatenate([table.pools, len(view.pools) + table.demand, last[:, 0]])
-    column = np.concatenate([table.owner, columns, last[:, 1]])
-    entry = np.concatenate([table.share, np.ones(len(columns) + len(last))])
-    shape = (len(view.pools) + len(view.demands) + len(cliques), len(columns))
-    return sparse.csc_array((entry, (row, column)), shape=shape)
+    columns, demands = np.arange(len(table.demand)), len(view.demands)
+    use = sparse.csr_array(
+        (table.share, (table.pools, table.owner)), (len(view.pools), len(columns))
+    )
+    of = sparse.csr_array((np.ones(len(columns)), (table.demand, columns)), (demands, len(columns)))
+    member = sparse.lil_array((len(cliques), demands))
+    for row, clique in enumerate(cliques):
+        member[row, list(clique)] = 1.0
+    return sparse.vstack([use, of, member.tocsr() @ of], format="csc")
 
 
 def _others(view: View, table: Alternatives, found: Any) -> Iterator[Any]:
@@ -222,10 +212,7 @@ def _others(view: View, table: Alternatives, found: Any) -> Iterator[Any]:
 
 def _node_prices(view: View, found: Any) -> Iterator[NodeUseCertificate]:
     """Yield bounds from the prices of communication qubits, and from multiples of them."""
-    price = np.zeros(len(view.network.names))
-    kept = np.arange(0, len(view.pools), 2)
-    if not view.is_rigid:
-        price[view.pool_node[kept]] = found.price[kept]
+    price = found.price[::2]
     for factor in FACTORS:
         value = node_use_bound(view, factor * price)
         if value is not None:
