@@ -217,3 +217,12 @@ def test_edges_that_the_optimum_avoids_are_not_counted(objective):
     used = (result.plan.rate > 1e-6 * result.plan.rate.max()).sum()
     assert used < 78
     assert f" {used} of 78 edges" in result.headline
+
+
+def test_decentralised_sgd_says_which_order_of_steps_is_stable():
+    """On a ring of 12, 1 + lambda_min is 2 - 8 / (4 + lambda_2), against 2 / 3 for Metropolis."""
+    ring = {"kind": "family", "family": "cycle", "size": [12]}
+    data = {"problem": "gossip_rates", "topology": ring, "algorithm": "dsgd"}
+    assert "stable only up to 0.19 times" in " ".join(pl.solve(data).provenance.notes)
+    limited = pl.solve(data | {"min_eigenvalue": -0.5})
+    assert "stable" not in " ".join(limited.provenance.notes)

@@ -52,7 +52,7 @@ def test_times_by_hand(data, ring, tree):
     "data",
     [
         sites(pairs=[(0, 1), (1, 2), (2, 3)]),
-        sites(edge=lambda a, b: {"max_rate": 0} if (a, b) == (0, 1) else {}),
+        sites(edge=lambda a, b: {"max_rate": 0} if a == 0 else {}),
         sites(message_size=None),
         sites(edge=lambda a, b: {"max_rate": 1}, objective="edge_selection", budget={"edges": 3}),
     ],
@@ -97,3 +97,13 @@ def test_no_warning_where_gossip_is_faster():
     assert result.metrics["seconds_to_1e-6"] < result.metrics["ring_all_reduce"]
     assert "all-reduce" not in result.headline
     assert "gossip-all-reduce-faster" not in [each.code for each in result.warnings]
+
+
+def test_all_reduces_avoid_a_forbidden_edge():
+    data = sites(edge=lambda a, b: {"max_rate": 0} if (a, b) == (0, 1) else {})
+    assert all_reduce_times(pl.load(data)) == pytest.approx(all_reduce_times(pl.load(sites())))
+
+
+def test_idle_workers_are_compared_at_capacity():
+    result = pl.solve(sites(objective="fastest_mixing", budget={"total": 0.01}))
+    assert "2.1 s against 22.8 s with the rates scaled to capacity" in result.headline

@@ -10,7 +10,7 @@ from planner.models.gossip_rates.view import NO_LIMIT, by_worker
 def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     """Return both times as metrics; none without a message size or unless all pairs have edges."""
     view, size, n = instance.view, instance.message_size, instance.view.nodes
-    if size is None or view.count is not None or view.usable.sum() < n * (n - 1) // 2:
+    if size is None or view.count is not None or view.edges < n * (n - 1) // 2:
         return {}
     nic = by_worker(instance.topology, "nic_rate", NO_LIMIT)[view.ends].min(axis=1)
     # In a ring a NIC sends and receives at once; a link does so only between two workers.
@@ -20,11 +20,16 @@ def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     i, j = view.ends.T
     chunk[i, j] = chunk[j, i] = view.latency + size / n / ring_bandwidth
     message[i, j] = message[j, i] = view.latency + size / np.minimum(view.bandwidth, nic)
+    # A forbidden edge takes longer than any all-reduce that avoids it.
+    too_long = 4 * n * float(max(chunk.max(), message.max()))
+    i, j = view.ends[~view.usable].T
+    chunk[i, j] = chunk[j, i] = message[i, j] = message[j, i] = too_long
     ring = _ring_order(chunk)
-    return {
+    times = {
         "ring_all_reduce": 2 * (n - 1) * float(chunk[ring, np.roll(ring, -1)].max()),
         "tree_all_reduce": 2 * _reduce_time(message),
     }
+    return {name: seconds for name, seconds in times.items() if seconds < too_long}
 
 
 def _ring_order(seconds: FloatArray) -> IntArray:

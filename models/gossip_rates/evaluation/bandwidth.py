@@ -34,14 +34,22 @@ WARNINGS = {
 
 FULL = 1 + 1e-6
 """Utilisation up to which a link or NIC counts as exactly full."""
+BUSY = 0.99
+"""Load from which a worker counts as always busy."""
 
 
 def faster_all_reduce(metrics: Mapping[str, Any]) -> str:
     """Return a sentence on the all-reduce that beats the plan's time to average, if one does."""
-    if "ring_all_reduce" not in metrics or (own := metrics.get("seconds_to_1e-6")) is None:
+    kinds = [kind for kind in ("ring", "tree") if f"{kind}_all_reduce" in metrics]
+    if not kinds or (own := metrics.get("seconds_to_1e-6")) is None:
         return ""
-    seconds, kind = min((metrics[f"{kind}_all_reduce"], kind) for kind in ("ring", "tree"))
+    seconds, kind = min((metrics[f"{kind}_all_reduce"], kind) for kind in kinds)
+    # A budget may leave all workers idle most of the time, as the default of one per second does.
+    load = min(1.0, metrics.get("busiest_worker_load", 1.0))
+    own *= load
     times = f"{readable(seconds, DURATION)} against {readable(own, DURATION)}"
+    if load < BUSY:
+        times += " with the rates scaled to capacity"
     return f"A {kind} all-reduce averages faster: {times}." if seconds * FULL < own else ""
 
 
@@ -56,7 +64,7 @@ def bandwidth_warnings(
     if is_synchronous and edge_columns(instance)[1]["bandwidth"].min() < NO_LIMIT:
         message = (
             f"`{instance.objective}` minimises rounds and ignores the bandwidths, but every round "
-            "waits for the slowest link. Remove slow links, or plan rates with `budget.node`."
+            "waits for the slowest link. Remove any slow links, or plan rates with `budget.node`."
         )
         yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
     if instance.message_size is None or is_synchronous:

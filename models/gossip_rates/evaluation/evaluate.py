@@ -28,7 +28,7 @@ from planner.models.gossip_rates.evaluation.violations import (
 from planner.models.gossip_rates.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
-from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum, spectrum
+from planner.models.gossip_rates.laplacian.mixing import Spectrum, metropolis_spectrum, spectrum
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import View
 
@@ -114,7 +114,22 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
         # As in the all-reduces, a worker has one exchange at a time.
         metrics["seconds_to_1e-6"] = found.rounds * float(busy_times(view, weight != 0).max())
     result = _result(view, found.radius, metrics, list(weight_faults(view, weight, found)))
-    return result.model_copy(update={"warnings": (*bandwidth_warnings(instance, weight, metrics),)})
+    warnings = tuple(bandwidth_warnings(instance, weight, metrics))
+    notes = _stability_notes(found, usual) if instance.algorithm == "dsgd" else ()
+    return result.model_copy(update={"warnings": warnings, "notes": notes})
+
+
+def _stability_notes(found: Spectrum, usual: Spectrum) -> tuple[str, ...]:
+    """Return a note if x <- W x - rate * gradient is stable for much smaller rates only."""
+    # On a quadratic of curvature L, that update is stable for rates below (1 + lambda_min) / L.
+    share = (1 + found.smallest) / (1 + usual.smallest)
+    if not 0 < share < 0.5:
+        return ()
+    return (
+        "Average after the gradient step, x <- W (x - lr g). The order x <- W x - lr g is stable "
+        f"only up to {share:.2g} times the learning rate of Metropolis weights; `min_eigenvalue` "
+        "raises that.",
+    )
 
 
 def _figures(view: View, rate: FloatArray, kept: np.ndarray, *, all_edges: bool) -> Figures:

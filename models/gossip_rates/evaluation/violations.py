@@ -157,7 +157,7 @@ def limit_faults(view: View, rate: FloatArray) -> Iterator[Violation]:
 def weight_faults(view: View, weight: FloatArray, found: Spectrum) -> Iterator[Violation]:
     """Yield an eigenvalue below the limit, and what keeps `fmmc` weights from being a chain."""
     if view.min_eigenvalue is not None and found.smallest < view.min_eigenvalue - COMBINATORIAL:
-        where, amount = "the smallest eigenvalue", view.min_eigenvalue - found.smallest
+        where, amount = "shortfall of the smallest eigenvalue", view.min_eigenvalue - found.smallest
         code = "eigenvalue-under-limit"
         yield Violation(code=code, constraint="min_eigenvalue", where=where, amount=amount)
     if view.objective != "fmmc":

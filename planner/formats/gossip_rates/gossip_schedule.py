@@ -12,6 +12,7 @@ algebraic connectivity in lockstep, and `largest_error` the rounding error of an
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format, Target
 from planner.formats.options import Options
@@ -36,6 +37,8 @@ FORMAT = Format(
 )
 ERROR_NODES = 2_000
 """`error_after` needs a dense matrix."""
+LOCKSTEP_SHARE = 0.9
+"""Share of the plan's algebraic connectivity below which the export warns."""
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
@@ -57,12 +60,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     pairs = [
         [[found.names[a], found.names[b]] for a, b in view.ends[slot].tolist()] for slot in slots
     ]
-    if path.suffix != ".json":
-        rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
-        if not found.is_synchronous:
-            return write_csv(path, ("slot", "a", "b"), rows)
-        weighted = ((*row, weight) for row, weight in zip(rows, weights[0], strict=True))
-        return write_csv(path, ("slot", "a", "b", "weight"), weighted)
     counts = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
     period = sum(float(node_sums(view.nodes, view.ends[x], view.duration[x]).max()) for x in slots)
     values: dict[str, object] = {"nodes": found.names, "slots": pairs, "weights": weights}
@@ -71,6 +68,18 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         off = abs(counts / counts.sum() - found.every / found.every.sum())
         mixing, _ = fiedler(view.nodes, found.ends, counts[found.used] / period)
         values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
+        if mixing < LOCKSTEP_SHARE * (stated := result.metrics["lambda_2"] or 0.0):
+            note(
+                f"In lockstep the algebraic connectivity is {mixing:.3g} instead of the plan's "
+                f"{stated:.3g}, as each slot waits for its slowest exchange. Solve with "
+                "`budget.matching: true` for rounds that run as planned."
+            )
+    if path.suffix != ".json":
+        rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
+        if not found.is_synchronous:
+            return write_csv(path, ("slot", "a", "b"), rows)
+        weighted = ((*row, weight) for row, weight in zip(rows, weights[0], strict=True))
+        return write_csv(path, ("slot", "a", "b", "weight"), weighted)
     if view.nodes <= ERROR_NODES:
         values["error_after"] = errors_after(found, slots, weights)
     return write_json(path, values)

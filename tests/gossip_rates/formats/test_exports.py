@@ -286,3 +286,20 @@ def test_nothing_to_export_without_a_plan(tmp_path):
     assert found.status == "infeasible"
     with pytest.raises(CapabilityError):
         pl.export(found, "gossip-rates", tmp_path / "x.csv")
+
+
+def test_a_schedule_warns_when_lockstep_slows_it_down(tmp_path, caplog):
+    """Fast edges can run many exchanges during a slow one, but not within its slot."""
+    edges = [
+        {"a": a, "b": b, "latency": "1 s" if a == "a" else "0.1 s"}
+        for a, b in ("ab", "bc", "cd", "de")
+    ]
+    topology = {"kind": "graph", "bandwidth": "1 GB/s", "edges": edges}
+    data = {"problem": "gossip_rates", "topology": topology, "message_size": "1 kB"}
+    rates = pl.solve(data | {"objective": "fastest_mixing", "budget": {"node": 1}})
+    pl.export(rates, "gossip-schedule", tmp_path / "out.csv")
+    assert "In lockstep the algebraic connectivity is" in caplog.text
+    caplog.clear()
+    rounds = pl.solve(data | {"objective": "fastest_mixing", "budget": {"matching": True}})
+    pl.export(rounds, "gossip-schedule", tmp_path / "out.csv")
+    assert not caplog.text
