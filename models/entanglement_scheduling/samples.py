@@ -38,7 +38,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         data |= _served(rng)
         if rng.random() < 0.5:
             data["hardware"] = {"capabilities": [{"fidelity": 0.95, "rate": "100 Hz"}]}
-            data["protocols"]["fidelity"], limits["hyperperiod"] = "decohered", 8
+            data["protocols"]["fidelity"] = "decohered"
+            limits |= {"rates": "delivered", "hyperperiod": 8}
         if rng.random() < 0.5 and not limits["wrap"]:
             data["topology"] |= {"communication_qubits": 1, "qubit_budget": int(rng.integers(4, 9))}
     return data

@@ -16,7 +16,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.shape import most_used
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
@@ -40,6 +40,7 @@ class _Search:
         self.jobs = jobs_of(self.view)
         self.sign, self.best = -1 if self.jobs.minimises else 1, -math.inf
         self.bounds: dict[tuple[int, ...], float] = {}
+        self.stopped_by: StopReason | None = None
 
     def keep(self, starts: Starts | None) -> None:
         """Make a schedule the incumbent if it is better."""
@@ -64,6 +65,7 @@ class _Search:
         known = (answer.solver_bound, getattr(answer.certificate, "value", None))
         bound = min((self.sign * each for each in known if each is not None), default=math.inf)
         self.bounds[tuple(allocation)] = -math.inf if answer.infeasible else bound
+        self.stopped_by = self.stopped_by or answer.stopped_by
         return answer
 
     def propose(self, run: Run, *, is_relaxed: bool) -> tuple[IntArray | None, float]:
@@ -94,7 +96,9 @@ class _Search:
         for tried in self.bounds:  # Only more qubits at a node that can use them may do better.
             extra = [size[2 * v] - int(tried[v]) for v in np.flatnonzero(usable[::2] > tried)]
             model.add_max_equality(model.new_int_var(1, budget, ""), [0, *extra])
-        model.maximize(sum(self.sign * way.value * literal for literal, _, way, *_ in choices))
+        worth = sum(self.sign * way.value * literal for literal, _, way, *_ in choices)
+        # Of equally good choices the first ILP, whose bound is not used, takes the fewest qubits.
+        model.maximize(worth if is_relaxed else worth * budget - sum(size[::2]))
         outcome = solve_cpsat(model, run=_part(run, *ILP), scale=self.jobs.scale)
         if (values := outcome.values) is None:
             return None, -math.inf if outcome.status is Status.INFEASIBLE else math.inf
@@ -126,23 +130,27 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if allocation is not None and search.is_open(bound):
         search.schedule(allocation, _part(run, *SCHEDULE))
     even = search.schedule(evenly.communication, _part(run, *EVEN))
+    baselines = (
+        {} if even.objective is None or run.stopping() else {"even_allocation": even.objective}
+    )
     rest = _part(run, *BENDERS)
     while search.is_open(bound) and not rest.stopping():
         allocation, proposed = search.propose(rest, is_relaxed=True)
         if search.is_open(bound := min(bound, proposed)) and allocation is not None:
             search.schedule(allocation, rest.part(*SCHEDULE))
     bound = max(bound, *search.bounds.values())
-    stopped_by = (rest.stopping() or even.stopped_by) if search.is_open(bound) else None
+    stopped_by = (rest.stopping() or search.stopped_by) if search.is_open(bound) else None
     end = exact.Found(None, search.sign * bound, False, stopped_by, dict(even.backends))
     if bound == -math.inf:
         return exact.no_schedule(instance, end, exact=True)
     answer = exact.finish(instance, search.board, search.jobs, [end], complete=bound < math.inf)
     notes = answer.notes
-    if even.plan is None:
-        notes += ("With an even allocation no schedule was found; `windows` searches for all.",)
+    if answer.plan is None and stopped_by is None:
+        notes += ("No schedule with all mandatory demands was found; `windows` may find one.",)
+    elif even.infeasible:
+        notes += ("An even allocation has no schedule with all mandatory demands.",)
     elif even.stopped_by == "time":
-        notes += ("The search for the even allocation's schedule ran out of time.",)
-    baselines = {} if even.objective is None else {"even_allocation": even.objective}
+        notes += ("With more time, an even allocation may do better than reported.",)
     return replace(answer, notes=notes, baselines=baselines, deterministic=False)
 
 

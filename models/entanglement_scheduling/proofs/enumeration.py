@@ -66,7 +66,7 @@ def _few(view: View) -> bool:
     if view.is_rigid:
         return 1 << len(view.demands) <= CHOICES
     # Under a budget, protocols are offered for two allocations.
-    most = view.instance.protocols.most * (2 if view.network.spare else 1)
+    most = view.instance.protocols.most * (2 if view.instance.topology.qubit_budget else 1)
     return math.prod(most + (not want.mandatory) for want in view.demands) <= CHOICES
 
 

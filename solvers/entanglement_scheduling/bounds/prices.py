@@ -188,11 +188,9 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     """Return the rows of pools, demands and cliques over the alternatives, sparse."""
     from scipy import sparse
 
-    columns, demands = np.arange(len(table.demand)), len(view.demands)
-    use = sparse.csr_array(
-        (table.share, (table.pools, table.owner)), (len(view.pools), len(columns))
-    )
-    of = sparse.csr_array((np.ones(len(columns)), (table.demand, columns)), (demands, len(columns)))
+    ways, demands = len(table.demand), len(view.demands)
+    use = sparse.csr_array((table.share, (table.pools, table.owner)), (len(view.pools), ways))
+    of = sparse.csr_array((np.ones(ways), (table.demand, np.arange(ways))), (demands, ways))
     member = sparse.lil_array((len(cliques), demands))
     for row, clique in enumerate(cliques):
         member[row, list(clique)] = 1.0
