@@ -14,7 +14,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
 
     A quarter has demands with protocols to choose from; of each kind some have a jitter bound, some
     a circle of time, and few a mandatory demand. Half of those with demands count delivered pairs,
-    in lanes, and half of those without a circle have a qubit budget.
+    in lanes, and most of those without a circle have a qubit budget.
     """
     is_task = bool(rng.random() < 0.75)
     jitter = _JITTERS[int(rng.integers(len(_JITTERS)))]
@@ -37,10 +37,12 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     else:
         data |= _served(rng)
         if rng.random() < 0.5:
-            data["hardware"] = {"capabilities": [{"fidelity": 0.95, "rate": "100 Hz"}]}
+            link = {"fidelity": 0.95, "rate": "20 Hz"}
+            data["hardware"] = {"slot": "50 ms", "capabilities": [link]}
+            data["topology"]["communication_qubits"] = 3
             data["protocols"]["fidelity"] = "decohered"
             limits |= {"rates": "delivered", "hyperperiod": 8}
-        if rng.random() < 0.5 and not limits["wrap"]:
+        if rng.random() < 0.75 and not limits["wrap"]:
             data["topology"] |= {"communication_qubits": 1, "qubit_budget": int(rng.integers(4, 9))}
     return data
 

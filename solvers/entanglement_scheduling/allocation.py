@@ -130,9 +130,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if allocation is not None and search.is_open(bound):
         search.schedule(allocation, _part(run, *SCHEDULE))
     even = search.schedule(evenly.communication, _part(run, *EVEN))
-    baselines = (
-        {} if even.objective is None or run.stopping() else {"even_allocation": even.objective}
-    )
+    reached = None if run.stopping() else even.objective
     rest = _part(run, *BENDERS)
     while search.is_open(bound) and not rest.stopping():
         allocation, proposed = search.propose(rest, is_relaxed=True)
@@ -151,6 +149,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
         notes += ("An even allocation has no schedule with all mandatory demands.",)
     elif even.stopped_by == "time":
         notes += ("With more time, an even allocation may do better than reported.",)
+    baselines = {} if reached is None else {"even_allocation": reached}
     return replace(answer, notes=notes, baselines=baselines, deterministic=False)
 
 
