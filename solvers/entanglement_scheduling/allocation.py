@@ -51,13 +51,13 @@ class _Search:
             self.board.tell("allocation")
 
     def is_open(self, bound: float) -> bool:
-        """Return whether a bound and the certificate both leave room for a better schedule."""
+        """Return whether a bound and the certificate both allow a better schedule."""
         is_closed = self.best > -math.inf and self.board.is_closed()
         return not (is_closed or bound <= self.best or math.isclose(bound, self.best))
 
     def schedule(self, allocation: IntArray, run: Run) -> Answer:
         """Run the method on one allocation; its bounds hold for no other."""
-        run.listener = lambda _, found: self.keep(starts_of(self.view, found and found.plan))
+        run.listener = lambda _, found: self.keep(starts_of(self.view, (found or Answer()).plan))
         run.options = {exact.UNCERTIFIED: True}
         view = self.view.with_qubits(allocation)
         answer = self.method(self.instance.model_copy(update={"view": view}), run)
@@ -135,7 +135,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     while search.is_open(bound) and not rest.stopping():
         allocation, proposed = search.propose(rest, is_relaxed=True)
         if search.is_open(bound := min(bound, proposed)) and allocation is not None:
-            search.schedule(allocation, rest.part(*SCHEDULE))
+            search.schedule(allocation, _part(rest, *SCHEDULE))
     bound = max(bound, *search.bounds.values())
     stopped_by = (rest.stopping() or search.stopped_by) if search.is_open(bound) else None
     end = exact.Found(None, search.sign * bound, False, stopped_by, dict(even.backends))

@@ -108,7 +108,7 @@ def price_bound(
 
     sum_q price_q C_q + sum_c z_c + sum_j max(0, g_j), with g_j = max_a (v_ja - sum_q price_q
     busy_jaq / p_j) less the z_c of the cliques of j; g_j itself for mandatory demands. Rounded down
-    to a value that the objective can have.
+    to a value that the objective can have. Under a qubit budget the first sum is `qubit_worth`.
 
     Parameters
     ----------
