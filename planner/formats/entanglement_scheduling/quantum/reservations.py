@@ -1,134 +1,134 @@
-"""Windows in which a schedule holds pairs, and the requests that reserve them."""
+"""Windows in which a schedule holds pairs, and the requests that reserve them in SeQUeNCe."""
 
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any
+from functools import cache
+from itertools import pairwise
+from typing import Any
 
-import numpy as np
-
-from planner.models.base.arrays import IntArray
+from planner.formats.entanglement_scheduling.quantum.planned import Planned
+from planner.formats.entanglement_scheduling.quantum.sequence_links import PICOSECONDS
+from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.base.errors import CapabilityError
+from planner.models.entanglement_scheduling.demands import Want
+from planner.models.entanglement_scheduling.plan import SchedulePlan
+from planner.models.entanglement_scheduling.protocols.validity import Trail, follow
 
-if TYPE_CHECKING:
-    from planner.formats.entanglement_scheduling.quantum.planned import Planned
-    from planner.models.entanglement_scheduling.view import View
-
-PICOSECONDS = 10**12
-ISSUE_GAP = PICOSECONDS // 100
-"""Between two requests, longer than signals need: each is decided before the next is made."""
+ISSUE_STEP = PICOSECONDS // 100
+"""Requests are issued at multiples of this."""
+FEWEST_PAIRS = 20
+MOST_PAIRS = 1_000
+"""A standing reservation lasts a second, unless its estimate is then outside these two limits."""
 
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """Slots [begin, end) in which two nodes hold one pair for a demand."""
+    """Picoseconds [begin, end) in which a route is reserved for a demand."""
 
-    a: int
-    b: int
     begin: int
     end: int
-    fidelity: float
-    demand: str
+    route: tuple[int, ...]
+    want: Want
     repetition: int
+    lanes: int
+    rate: float
+    """Estimated pairs per second."""
 
 
-def link_windows(found: "Planned") -> tuple[list[Window], IntArray]:
-    """Return a window per generated pair, and the memories of each node: its qubits.
+def demand_windows(
+    found: Planned, network: SimulatedNetwork, duration: float | None
+) -> Iterator[Window]:
+    """Yield one standing reservation per admitted demand, of `duration` seconds if given."""
+    for demand, lanes in zip(found.rows.demand.tolist(), found.rows.lanes.tolist(), strict=True):
+        want = found.view.demands[demand]
+        route = network.route(*_ends(want))
+        rate = lanes * network.rate(route)
+        seconds = duration or min(max(1.0, FEWEST_PAIRS / rate), MOST_PAIRS / rate)
+        yield Window(0, math.ceil(seconds * PICOSECONDS), route, want, 0, lanes, rate)
 
-    A pair counts while both its halves are held. Where every half is stored, communication qubits
-    hold none. Raises `CapabilityError` for schedules with pauses.
-    """
-    from planner.models.entanglement_scheduling.plan import Link, SchedulePlan
-    from planner.models.entanglement_scheduling.protocols.validity import Trail, follow
 
+def timetable_windows(
+    found: Planned, network: SimulatedNetwork, hyperperiods: int, *, per_link: bool
+) -> Iterator[Window]:
+    """Yield a window per repetition of a protocol, or per pair that its links generate."""
+    slot = Fraction(repr(found.view.slot)) * PICOSECONDS
+    route_of, rate_of = cache(network.route), cache(network.rate)
+    held = [_held_pairs(found, row) for row in range(len(found.protocols)) if per_link]
+    lanes = found.rows.lanes.tolist()
+    for row, want, repetition, start, end in found.repetitions():
+        spans = held[row] if per_link else [(*_ends(want), 0, end - start)]
+        for a, b, first, last in spans:
+            route = route_of(a, b)
+            rate = lanes[row] * rate_of(route)
+            for turn in range(hyperperiods):
+                origin = turn * found.view.hyperperiod + start
+                times = int((origin + first) * slot), int((origin + last) * slot)
+                yield Window(*times, route, want, repetition, lanes[row], rate)
+
+
+def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[str, Any]]:
+    """Return the requests in the order of their windows, each decided before the next is issued."""
+    hops = {hop for each in windows for hop in pairwise(each.route)}
+    round_trip = 2 * sum(network.delays[a][b] for a, b in hops) * PICOSECONDS
+    gap = ISSUE_STEP * (int(round_trip) // ISSUE_STEP + 1)
+    opening = gap * (len(windows) + 1)
+    copies: Counter[tuple[int, int, tuple[int, ...]]] = Counter()
+    listed = []
+    for number, each in enumerate(sorted(windows, key=lambda each: each.begin)):
+        # SeQUeNCe takes touching windows for a conflict, and equal reservations for the same one.
+        key = (each.begin, each.end, each.route)
+        copies[key] += 1
+        listed.append(
+            {
+                "issue_ps": gap * number,
+                "initiator": network.names[each.route[0]],
+                "responder": network.names[each.route[-1]],
+                "start_ps": opening + each.begin,
+                "end_ps": opening + each.end - copies[key],
+                "memory_size": each.lanes,
+                # Pairs below it are never delivered, so stay clear of rounding errors.
+                "fidelity": math.floor(network.fidelity(each.route) * 1e6 - 0.5) / 1e6,
+                "demand": each.want.name,
+                "repetition": each.repetition,
+                "estimated_rate_hz": each.rate,
+            }
+        )
+    return listed
+
+
+def peak_memories(routers: int, windows: Sequence[Window]) -> list[int]:
+    """Return the most memories that each router has reserved at once; a lane takes one per link."""
+    changes = [(each.begin, each.lanes, each.route) for each in windows]
+    changes += [(each.end, -each.lanes, each.route) for each in windows]
+    held, peak = [0] * routers, [0] * routers
+    for _, lanes, route in sorted(changes):
+        for node in (*route[:-1], *route[1:]):
+            held[node] += lanes
+            peak[node] = max(peak[node], held[node])
+    return peak
+
+
+def _ends(want: Want) -> tuple[int, int]:
+    if want.source is None or want.target is None:
+        raise CapabilityError(f"`{want.name}` does not say which nodes it joins")
+    return want.source, want.target
+
+
+def _held_pairs(found: Planned, row: int) -> list[tuple[int, int, int, int]]:
+    """Return the nodes of each pair that a protocol generates, and the slots when both hold it."""
     if not isinstance(found.plan, SchedulePlan):
         raise CapabilityError(
             "preempted protocols have no windows per link; use `reserve=protocols`"
         )
-    network = found.view.network
-    memories = network.storage.copy()
-    pairs: dict[int, list[tuple[int, int, int, int, float]]] = {}
-    for row, protocol in enumerate(found.protocols):
-        want = found.view.demands[int(found.rows.demand[row])]
-        assert want.source is not None
-        assert want.target is not None
-        trail = follow(network, protocol, want.source, want.target)
-        assert isinstance(trail, Trail)
-        pairs[row] = []
-        links = [each for each in protocol.operations if isinstance(each, Link)]
-        halves = iter(trail.halves)
-        for link, a, b in zip(links, halves, halves, strict=True):
-            assert a.end is not None
-            assert b.end is not None
-            for half in (a, b):
-                if not half.stored:
-                    qubits = network.storage[half.node] + network.communication[half.node]
-                    memories[half.node] = qubits
-            fidelity = network.settings[link.link][link.setting].fidelity
-            pairs[row].append((a.node, b.node, link.start, min(a.end, b.end), fidelity))
-    windows = [
-        Window(a, b, start + begin, start + end, fidelity, want.name, repetition)
-        for row, want, repetition, start, _ in found.repetitions()
-        for a, b, begin, end, fidelity in pairs[row]
-    ]
-    return windows, memories
-
-
-def protocol_windows(found: "Planned") -> tuple[list[Window], IntArray]:
-    """Return a window per repetition, from its start to its end, and the memories that needs.
-
-    Every node of a protocol is counted with two memories for the whole window, which is what
-    SeQUeNCe reserves at routers on the way. Raises `CapabilityError` for tasks without ends.
-    """
-    windows = []
-    for _, want, repetition, start, end in found.repetitions():
-        if want.source is None or want.target is None:
-            raise CapabilityError(f"`{want.name}` does not say which nodes it joins")
-        fidelity = want.min_fidelity or 0.5
-        pair = (want.source, want.target)
-        windows.append(Window(*pair, start, end, fidelity, want.name, repetition))
-    return windows, _peaks(found)
-
-
-def requests(view: "View", windows: list[Window], times: int) -> list[dict[str, Any]]:
-    """Return the requests in the order of their windows, each issued after the one before."""
-    slot = Fraction(repr(view.slot)) * PICOSECONDS
-    shifted = [
-        (time * view.hyperperiod + each.begin, time * view.hyperperiod + each.end, each)
-        for time in range(times)
-        for each in windows
-    ]
-    shifted.sort(key=lambda entry: (entry[0], entry[1], entry[2].a, entry[2].b))
-    opening = ISSUE_GAP * (len(shifted) + 1)
-    return [
-        {
-            "issue_ps": ISSUE_GAP * number,
-            "initiator": view.network.names[each.a],
-            "responder": view.network.names[each.b],
-            "start_ps": opening + int(begin * slot),
-            "end_ps": opening + int(end * slot) - 1,
-            "memory_size": 1,
-            "fidelity": each.fidelity,
-            "demand": each.demand,
-            "repetition": each.repetition,
-        }
-        for number, (begin, end, each) in enumerate(shifted)
-    ]
-
-
-def _peaks(found: "Planned") -> IntArray:
-    """Return twice the number of windows that pass through each node at once, at the most."""
-    hyperperiod = found.view.hyperperiod
-    turns = int(found.rows.end.max(initial=0)) // hyperperiod + 1
-    nodes = len(found.view.network.names)
-    change = np.zeros((nodes, turns * hyperperiod), dtype=np.int64)
-    for row, _, _, start, end in found.repetitions():
-        touched = found.nodes(row)
-        change[touched, start] += 2
-        change[touched, end] -= 2
-    # With `limits.wrap`, a window that runs over the end overlaps those of the next hyperperiod.
-    held = change.cumsum(axis=1).reshape(nodes, turns, hyperperiod).sum(axis=1)
-    peak: IntArray = held.max(axis=1)
-    memories: IntArray = np.maximum(
-        peak, found.view.network.storage + found.view.network.communication
-    )
-    return memories
+    protocol, want = found.protocols[row], found.view.demands[int(found.rows.demand[row])]
+    trail = follow(found.view.network, protocol, *_ends(want))
+    assert isinstance(trail, Trail)
+    pairs = []
+    for a, b in zip(trail.halves[::2], trail.halves[1::2], strict=True):
+        assert a.end is not None
+        assert b.end is not None
+        pairs.append((a.node, b.node, a.begin, min(a.end, b.end)))
+    return pairs

@@ -15,6 +15,9 @@ Distance = Annotated[float, Field(ge=0, le=1e8)]
 Attenuation = Annotated[float, Field(ge=0)]
 Memories = Annotated[int, Field(ge=0, le=10_000)]
 
+DEGRADATION = 0.95
+"""Default factor by which a swap multiplies the product of its fidelities; fixed in 0.8."""
+
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
 
 
@@ -57,6 +60,7 @@ class Swapping(_Part):
     """Entanglement swapping at a router."""
 
     swapping_success_prob: Probability = 1.0
+    swapping_degradation: Probability = DEGRADATION
 
 
 class Template(_Part):

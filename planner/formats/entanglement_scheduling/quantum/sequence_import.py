@@ -1,7 +1,8 @@
 """From a SeQUeNCe topology file to an instance of entanglement scheduling."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from statistics import median_low
@@ -34,6 +35,7 @@ ROUTERS = ("QuantumRouter", "DQCNode")
 NO_DECOHERENCE = 1e9
 """Seconds that stand for SeQUeNCe's unlimited coherence time."""
 LINK_SUCCESS = 0.99
+LARGEST_ERROR = 0.999999
 SLOWEST_LINK = 1e-4
 """Pairs per second below which a link is left out."""
 SHORTEST_SLOT = 1e-6
@@ -44,7 +46,7 @@ DEFAULT_FIDELITY = 0.6
 
 _COMMENTS = {
     "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
-    "hardware": "Slot and operation times are assumed. Gates and measurements count as noiseless.",
+    "hardware": "Slot and operation times are assumed. `swap_error` reproduces SeQUeNCe's swaps.",
     "workload": "The file has no demands: replace these random ones with your own.",
 }
 
@@ -86,7 +88,7 @@ def read(source: Path, options: Options) -> InstanceData:
             "nodes": nodes,
             "links": [{"a": name_of[e.a], "b": name_of[e.b], **_figures(e)} for e in links],
         },
-        "hardware": _hardware(list(templates.values()), slot),
+        "hardware": _hardware(templates, links, slot),
         "protocols": {"fidelity": "decohered"},
         "workload": random_workload(options, f"{DEFAULT_LOAD / slot:g} Hz", DEFAULT_FIDELITY),
     }
@@ -137,16 +139,31 @@ def _slot(links: Sequence[RouterLink]) -> float:
     return 10.0 ** math.ceil(math.log10(max(typical_wait / 3, signal, SHORTEST_SLOT)))
 
 
-def _hardware(templates: Sequence[Template], slot: float) -> dict[str, Any]:
+def _hardware(
+    templates: Mapping[str, Template], links: Sequence[RouterLink], slot: float
+) -> dict[str, Any]:
     """Return the hardware of the worst router: an instance has one set of figures for all."""
-    times = [each.memory.coherence_time for each in templates]
+    times = [each.memory.coherence_time for each in templates.values()]
     coherence = min((time for time in times if time > 0), default=NO_DECOHERENCE)
+    degree = Counter(end for link in links for end in (link.a, link.b))
+    repeaters = [name for name in templates if degree[name] > 1] or list(templates)
+    swaps = [templates[name].swapping for name in repeaters]
+    degradation = min(each.swapping_degradation for each in swaps)
     return {
         **dict.fromkeys(("slot", "swap", "distillation"), f"{slot * 1e3:g} ms"),
-        "swap_success": min(each.swapping.swapping_success_prob for each in templates),
+        "swap_success": min(each.swapping_success_prob for each in swaps),
+        "swap_error": _swap_error(min(link.fidelity for link in links), degradation),
         "communication_time": f"{coherence:.12g} s",
         "link_success": LINK_SUCCESS,
     }
+
+
+def _swap_error(fidelity: float, degradation: float) -> float:
+    """Return the error with which a swap of two equal Werner pairs gives SeQUeNCe's F * F * d."""
+    werner_before = (4 * fidelity - 1) / 3
+    werner_after = (4 * fidelity**2 * degradation - 1) / 3
+    kept = werner_after / werner_before**2 if werner_after > 0 else 0.0
+    return min(max(round(1 - kept, 6), 0.0), LARGEST_ERROR)
 
 
 def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int) -> Iterator[str]:
@@ -160,12 +177,13 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
     templates = [topology.template(router.template) for router in routers]
     yield (
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
-        "detector `efficiency` 0.9, `success_rate` 0.5, `swapping_success_prob` 1."
+        "detector `efficiency` 0.9, `success_rate` 0.5, `swapping_success_prob` 1, "
+        "`swapping_degradation` 0.95."
     )
     if any("fidelity" not in each.memory.model_fields_set for each in templates):
         yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."
     if all(each.memory.coherence_time <= 0 for each in templates):
         yield "No memory has a `coherence_time`: as in SeQUeNCe, pairs do not decohere."
-    figures = {(t.memory.coherence_time, t.swapping.swapping_success_prob) for t in templates}
+    figures = {(t.memory.coherence_time, *t.swapping.model_dump().values()) for t in templates}
     if len(figures) > 1:
-        yield "Routers differ in coherence time or swap success: all get the lowest."
+        yield "Routers differ in coherence time or swaps: all get the lowest."

@@ -1,5 +1,6 @@
 """The links of a SeQUeNCe topology, with the rate at which the simulator generates pairs."""
 
+import bisect
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -9,6 +10,7 @@ from statistics import fmean
 from planner.formats.entanglement_scheduling.quantum.sequence_file import (
     Classical,
     Detector,
+    Measurement,
     Memory,
     QuantumChannel,
     Template,
@@ -19,7 +21,7 @@ from planner.formats.source import Source
 STATION = "BSMNode"
 LIGHT_SPEED = 2e8
 """Metres per second in fibre, as SeQUeNCe has it."""
-PICOSECOND = 1e-12
+PICOSECONDS = 10**12
 SHORTEST_ROUND = 1 / 80e6
 """Seconds between two photons on a quantum channel of SeQUeNCe."""
 Delays = Mapping[frozenset[str], float]
@@ -75,6 +77,22 @@ def router_links(
     return [_link(arms, topology.template(name), memories, delays) for _, arms, name in links]
 
 
+def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:
+    """Return the detector efficiency, at most 1, for a rate on a lossless link, and its rate."""
+    arms = [
+        QuantumChannel(source=x, destination="", distance=length / 2, attenuation=0) for x in "ab"
+    ]
+    memories, delays = dict.fromkeys("ab", Memory()), {frozenset("ab"): delay}
+    steps = 10**6
+
+    def rate_at(step: int) -> float:
+        measurement = Measurement(detectors=(Detector(efficiency=step / steps),))
+        return _link(arms, Template(SingleAtomBSM=measurement), memories, delays).rate
+
+    step = bisect.bisect_left(range(steps), rate, lo=1, key=rate_at)
+    return step / steps, min(rate, rate_at(step))
+
+
 def _arms_by_station(file: Source, topology: TopologyFile) -> dict[str, list[QuantumChannel]]:
     stations = {node.name for node in topology.nodes if node.type == STATION}
     arms = defaultdict(list)
@@ -102,12 +120,12 @@ def _delays(file: Source, topology: TopologyFile) -> Delays:
         file.stop("import-count", message, fix, path="cchannels_table.table")
     for source, row in zip(trips.labels, trips.table, strict=True):
         for target, round_trip in zip(trips.labels, row, strict=True):
-            given[frozenset((source, target))].append(round_trip / 2 * PICOSECOND)
+            given[frozenset((source, target))].append(round_trip / 2 / PICOSECONDS)
     return {pair: fmean(seconds) for pair, seconds in given.items()}
 
 
 def _seconds(fibre: Classical) -> float:
-    return fibre.delay * PICOSECOND if fibre.delay > 0 else fibre.distance / LIGHT_SPEED
+    return fibre.delay / PICOSECONDS if fibre.delay > 0 else fibre.distance / LIGHT_SPEED
 
 
 def _link(
