@@ -59,6 +59,7 @@ nav:
           - docs/problems/gossip_rates.md
           - docs/gossip_in_pytorch.md
           - docs/problems/entanglement_scheduling.md
+          - docs/sequence.md
       - Scheduling:
           - docs/problems/rcpsp.md
           - docs/problems/rcpsp_modes.md

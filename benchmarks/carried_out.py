@@ -27,6 +27,10 @@ splitting, and measured from the engine's dispatch tables. No server ran.
 
 For `gossip_rates`, one process per worker runs the manual's `torch.distributed` function with the
 weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
+
+For `entanglement_scheduling`, SeQUeNCe runs the default export of a chain of three routers, with
+its default swap and no decoherence. It confirms link rates and the fidelity of swaps. It does not
+run the timetable or distillations, so the predicted rate is the estimate without a timetable.
 """
 
 import contextlib
@@ -142,6 +146,15 @@ def gossip_rounds(figures: Figures) -> Iterator[Row]:
         )
 
 
+def delivered_pairs(figures: Figures) -> Iterator[Row]:
+    for run in figures:
+        yield Row(
+            f"{run['case']}: pairs per second without a timetable; fidelity",
+            f"{run['estimated_rate']:.1f}; {run['predicted_fidelity']:.3f}",
+            f"{run['measured_rate']:.1f}; {run['measured_fidelity']:.3f}",
+        )
+
+
 def _listed(figures: Figures, plans: tuple[str, ...], key: str, unit: float = 1) -> str:
     by_plan = {each["plan"]: each for each in figures}
     return " / ".join(f"{by_plan[plan][key] / unit:.0f}" for plan in plans)
@@ -171,7 +184,10 @@ CHECKS: dict[str, list[Check]] = {
         Check("SGLang", "sglang", "sglang_replay", expert_balance),
     ],
     "gossip_rates": [Check("PyTorch over gloo", "torch", "gossip_loop", gossip_rounds)],
-    "entanglement_scheduling": [],
+    "entanglement_scheduling": [
+        Check("SeQUeNCe", "sequence", "sequence", delivered_pairs),
+        Check("SeQUeNCe", "sequence", "sequence_1", delivered_pairs),
+    ],
 }
 UNMEASURED = {"heterogeneous_training": Row("step time", "", "not run: needs GPUs")}
 

@@ -23,7 +23,7 @@ from planner.models.entanglement_scheduling.periods import (
     rate_of,
     slots_within,
 )
-from planner.models.entanglement_scheduling.protocols.offers import all_offers, published_length
+from planner.models.entanglement_scheduling.protocols import offers as search
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 
 RATES = 10
@@ -115,7 +115,7 @@ def delivered_periods(instance: Fields, network: Network) -> tuple[list[int], bo
     try:
         for place in search_order(network, ends, mandatory):
             demand, rules = demands[place], instance.protocols
-            offers = all_offers(network, *ends[place], demand.min_fidelity, rules)
+            offers = search.all_offers(network, *ends[place], demand.min_fidelity, rules)
             request = _request(demand, instance.hardware.slot)
             references[place] = reference_of(
                 request, offers, network.capacity, mandatory=mandatory[place]
@@ -219,11 +219,12 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
     rates = _random_rates(network.physics.slot)
     left, found, hopeless = workload.load, list[Demand](), set[tuple[int, int]]()
+    length_of = search.swapped_length if workload.served_by == "swaps" else search.published_length
     for _ in range(MOST_DRAWS):
         if len(hopeless) == len(ends) * (len(ends) - 1):
             break
         source, target = (ends[each] for each in rng.choice(len(ends), 2, replace=False))
-        length = published_length(network, source, target, workload.min_fidelity)
+        length = length_of(network, source, target, workload.min_fidelity)
         allowed = [rate for i, rate in enumerate(rates) if length is not None and length < 2**i]
         if not allowed:
             hopeless.add((source, target))

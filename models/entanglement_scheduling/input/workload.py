@@ -68,6 +68,9 @@ class Random(Record):
     """Required fidelity of every demand."""
     seed: Annotated[int, Field(strict=True, ge=0, le=2**32), WHOLE] = 0
     """Random seed."""
+    served_by: Literal["published", "swaps"] = "published"
+    """`swaps` samples what a protocol without distillation delivers under noise, instead. The
+    published protocols need storage qubits at repeaters, and ignore noise."""
 
 
 class Task(_Wanted):

@@ -130,6 +130,15 @@ def published_length(network: Network, source: int, target: int, min_fidelity: f
     return None if found is None else length_of(found)
 
 
+def swapped_length(network: Network, source: int, target: int, min_fidelity: float) -> float | None:
+    """Return the fewest slots per delivered pair without distillation, on the shortest path."""
+    for path in shortest_paths(network, source, target, 1):
+        chain = chain_of(network, list(path), source)
+        found = _protocols_on(chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False)
+        return min((one.shape.length / one.quality.success for one in found), default=None)
+    return None
+
+
 @dataclass(frozen=True, slots=True)
 class _ChainOffer:
     """An offer of a chain, in its own network."""

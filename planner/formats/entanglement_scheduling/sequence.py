@@ -9,8 +9,7 @@ The file has no demands, so random ones are written. Comments list what was assu
 
 In an export, `topology` is a configuration of `RouterNetTopo` with the plan's hardware. Each entry
 of `requests` is what `QuantumRouter.reserve_net_resource` takes, to be requested at `issue_ps`,
-with its `estimated_rate_hz`. `notes` says where the simulation differs from the plan. The manual's
-page on SeQUeNCe has a script that runs the file.
+with its `estimated_rate_hz`. `notes` says where the simulation differs from the plan.
 """
 
 import json
@@ -49,10 +48,7 @@ FORMAT = Format(
             "`protocols` one per repetition in the timetable, and `links` one per generated pair, "
             "without swaps (default: demands)"
         ),
-        "duration": (
-            "export: length of a standing reservation (default: 1 s, but long enough for 20 "
-            "pairs and for at most 1,000)"
-        ),
+        "duration": "export: length of a standing reservation (default: 1 s, for 20 to 1000 pairs)",
         "hyperperiods": "export: length in repetitions of the schedule (default: 1 for timetables)",
         "load": "import: total rate of the random demands (default: one pair per 20 slots)",
         "min_fidelity": "import: minimum fidelity of every demand (default: 0.6)",
@@ -67,7 +63,7 @@ FORMAT = Format(
         program="SeQUeNCe",
         loaded_in=("SeQUeNCe 0.8.5", "SeQUeNCe 1.3.1"),
         test="test_sequence.py::test_every_demand_gets_pairs",
-        note=f"Every admitted demand receives pairs. {SCOPE}",
+        note=f"Every admitted demand [receives pairs](sequence.md). {SCOPE}",
     ),
 )
 
@@ -95,24 +91,18 @@ def write(
         message = "it is for `reserve=demands` without `hyperperiods`"
         raise options.refuse("duration", message, "Give `hyperperiods` instead.")
     times = options.whole("hyperperiods", 1, least=1, most=1_000)
-    duration = options.quantity("duration", DURATION, "") if "duration" in options else None
-    if "hyperperiods" in options:
-        duration = times * found.view.hyperperiod * found.view.slot
+    span = times * found.view.hyperperiod * found.view.slot if "hyperperiods" in options else None
+    duration = options.quantity("duration", DURATION, "") if "duration" in options else span
 
     network = SimulatedNetwork(found)
     if by == "demands":
         windows = list(reservations.demand_windows(found, network, duration))
     else:
-        windows = list(
-            reservations.timetable_windows(found, network, times, per_link=by == "links")
-        )
+        windows = list(reservations.timetable_windows(found, network, times, by))
     memories = reservations.peak_memories(len(network.names), windows)
     warnings = list(deviations(found, network, windows, memories))
-    values = {
-        "notes": [SCOPE, *warnings],
-        "topology": network.topology(memories),
-        "requests": reservations.requests(network, windows),
-    }
+    topology, requests = network.topology(memories), reservations.requests(network, windows)
     for warning in warnings:
         log.warning("%s", warning)
+    values = {"notes": [SCOPE, *warnings], "topology": topology, "requests": requests}
     return write_file(path, json.dumps(values, indent=1) + "\n")

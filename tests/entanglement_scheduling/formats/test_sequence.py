@@ -1,10 +1,26 @@
-"""Schedules as reservations of SeQUeNCe; `tests/peers` replays them there."""
+"""Schedules as reservations of SeQUeNCe; `tests/peers` runs them there."""
 
+import itertools
 import json
 
 import pytest
 
 import planner as pl
+
+DEMAND = {"from": "0", "to": "2", "min_fidelity": 0.8, "rate": "5 Hz"}
+CHAIN = {
+    "problem": "entanglement_scheduling",
+    "schema_version": 1,
+    "name": "chain",
+    "topology": {"kind": "line", "size": 3, "communication_qubits": 2, "storage_qubits": 0},
+    "hardware": {
+        "communication_time": "2 s",
+        "link_success": 0.99,
+        "capabilities": [{"fidelity": 0.95, "rate": "100 Hz"}],
+    },
+    "protocols": {"fidelity": "decohered"},
+    "workload": {"kind": "demands", "demands": [DEMAND]},
+}
 
 
 @pytest.fixture
@@ -19,25 +35,116 @@ def exported(schedule, tmp_path):
     return export
 
 
+@pytest.fixture
+def export_of(tmp_path):
+    """Return a function that solves two hops of 100 Hz with overrides, and exports them."""
+
+    def export(overrides=None, **options):
+        path = tmp_path / "requests.json"
+        pl.export(pl.solve(pl.load(CHAIN, overrides=overrides)), "sequence", path, options=options)
+        return json.loads(path.read_text())
+
+    return export
+
+
+def seconds(request):
+    return (request["end_ps"] - request["start_ps"]) / 1e12
+
+
+def test_a_standing_request_per_demand(export_of):
+    """Four lanes; the later of two pairs of 100 Hz comes after 15 ms."""
+    data = export_of({"workload.demands[0].rate": "50 Hz", "topology.communication_qubits": 8})
+    (request,) = data["requests"]
+    assert (request["initiator"], request["responder"], request["memory_size"]) == ("0", "2", 4)
+    assert seconds(request) == pytest.approx(1)
+    assert request["estimated_rate_hz"] == pytest.approx(4 / 0.015, rel=1e-4)
+    assert 0.95**3 - 2e-6 < request["fidelity"] < 0.95**3
+    assert [node["memo_size"] for node in data["topology"]["nodes"]] == [4, 8, 4]
+    assert len(data["notes"]) == 1
+
+
+@pytest.mark.parametrize(("rate", "pairs"), [("10 Hz", 20), ("2000 Hz", 1000)])
+def test_the_default_duration_follows_the_rate(export_of, rate, pairs):
+    overrides = {"hardware.capabilities[0].rate": rate, "workload.demands[0].rate": "1 Hz"}
+    (request,) = export_of(overrides | {"hardware.communication_time": "100 s"})["requests"]
+    assert seconds(request) * request["estimated_rate_hz"] == pytest.approx(pairs)
+
+
+def test_the_duration_can_be_given(exported):
+    assert seconds(exported(duration="3 s")["requests"][0]) == pytest.approx(3)
+    assert seconds(exported(hyperperiods=2)["requests"][0]) == pytest.approx(0.64)
+    with pytest.raises(pl.InputError, match="it is for `reserve=demands`"):
+        exported(duration="3 s", reserve="links")
+
+
+def test_the_import_of_an_export_has_the_same_hardware(export_of, tmp_path):
+    export_of({"hardware.swap_error": 0.04, "hardware.swap_success": 0.9})
+    again = pl.load(pl.import_("sequence", tmp_path / "requests.json"))
+    assert again.hardware.swap_error == pytest.approx(0.04)
+    assert (again.hardware.swap_success, again.hardware.communication_time) == (0.9, 2)
+    for (setting,) in again.view.network.settings:
+        assert (setting.fidelity, setting.rate) == pytest.approx((0.95, 100))
+
+
+@pytest.mark.parametrize(
+    ("overrides", "options", "warning"),
+    [
+        ({"workload.demands": [DEMAND] * 2}, {}, "their qubits: 1 (4 for 2)."),
+        # Perfect detectors: 0.5 / (2 + 1.5 * 3) pairs per flight time of 0.97 ms.
+        ({"topology.length": "200 km"}, {}, "length: 0-1 (79 for 100 Hz), 1-2 (79 for 100 Hz)."),
+        (
+            {"workload.demands[0].min_fidelity": 0.86, "hardware.communication_time": "9 s"},
+            {},
+            "0.95): demand0 (0.857 for 0.86).",
+        ),
+        ({"hardware.swap_success": 0.9}, {}, "0.8 ignores `swap_success`"),
+        ({}, {"duration": "10 ms"}, "raise `duration` or `hyperperiods`: demand0."),
+        ({"hardware.communication_time": "10 ms", "protocols.fidelity": "ideal"}, {}, "expire"),
+    ],
+)
+def test_deviations_are_named(export_of, caplog, overrides, options, warning):
+    _, note = export_of(overrides, **options)["notes"]
+    assert warning in note
+    assert note in caplog.text
+
+
+def test_a_second_route_is_named(export_of):
+    """The direct link is too poor for the first demand, and left out unless the second uses it."""
+    topology = {"kind": "graph", "nodes": [{"name": x} for x in "012"], "communication_qubits": 2}
+    poor = {"a": "0", "b": "2", "capabilities": [{"fidelity": 0.7, "rate": "100 Hz"}]}
+    overrides = {
+        "topology": {**topology, "links": [["0", "1"], ["1", "2"], poor]},
+        "protocols.routes": 2,
+    }
+    assert len(export_of(overrides)["topology"]["qconnections"]) == 2
+    fast = {**DEMAND, "min_fidelity": 0.6, "rate": "15 Hz"}
+    notes = export_of(overrides | {"workload.demands": [DEMAND, fast]})["notes"]
+    assert any(note.endswith("not the planned one: demand0 (0-2).") for note in notes)
+
+
+def test_names_that_sequence_confuses_are_refused(export_of):
+    """It would call both stations `BSM.0.1.2`."""
+    names = ["0", "1.2", "0.1", "2"]
+    nodes, links = [{"name": x} for x in names], [list(x) for x in itertools.pairwise(names)]
+    topology = {"kind": "graph", "nodes": nodes, "links": links, "communication_qubits": 2}
+    with pytest.raises(pl.CapabilityError, match="rename the nodes"):
+        export_of({"topology": topology, "workload.demands[0].min_fidelity": 0.6})
+
+
 def test_windows_touch_without_meeting(exported):
     """A window ends a picosecond before its slot does, and requests come in order."""
-    data = exported()
-    assert all(request["end_ps"] % 10**10 == 10**10 - 1 for request in data["requests"])
-    starts = [request["start_ps"] for request in data["requests"]]
+    requests = exported(reserve="links")["requests"]
+    assert all((each["end_ps"] - each["start_ps"]) % 10**10 == 10**10 - 1 for each in requests)
+    starts = [request["start_ps"] for request in requests]
     assert starts == sorted(starts)
-    assert max(request["issue_ps"] for request in data["requests"]) < starts[0]
+    assert max(request["issue_ps"] for request in requests) < starts[0]
 
 
 def test_a_reservation_per_pair(exported):
     """Two links per repetition of two hops, one per repetition of a hop, in each hyperperiod."""
-    assert len(exported()["requests"]) == 2 * 1 + 1 * 2
-    assert len(exported(hyperperiods=3)["requests"]) == 3 * 4
+    assert len(exported(reserve="links")["requests"]) == 2 * 1 + 1 * 2
+    assert len(exported(reserve="links", hyperperiods=3)["requests"]) == 3 * 4
     assert len(exported(reserve="protocols")["requests"]) == 1 + 2
-
-
-def test_memories_are_the_storage_qubits(exported):
-    """Where every half is stored, a router has as many memories as storage qubits."""
-    assert {node["memo_size"] for node in exported()["topology"]["nodes"]} == {3}
 
 
 def test_rigid_tasks_have_no_links(rigid, tmp_path):
@@ -49,7 +156,7 @@ def test_rigid_tasks_have_no_links(rigid, tmp_path):
 
 
 def test_windows_that_wrap_around_get_their_memories(tmp_path):
-    """Slots 3 to 4 and 0 to 1 of a cycle of four overlap in slot 0: two windows of two memories."""
+    """Slots 3 to 4 and 0 to 1 of a cycle of four overlap in slot 0: two windows of one memory."""
     task = {"from": "0", "to": "1", "period": 4, "length": 2, "busy": {"0-C0": [[0, 1]]}}
     instance = {
         "problem": "entanglement_scheduling",
@@ -61,5 +168,5 @@ def test_windows_that_wrap_around_get_their_memories(tmp_path):
     }
     result = pl.evaluate(instance, {"kind": "schedule", "demand": [0, 1], "start": [3, 0]})
     path = tmp_path / "requests.json"
-    pl.export(result, "sequence", path)
-    assert json.loads(path.read_text())["topology"]["nodes"][0]["memo_size"] == 4
+    pl.export(result, "sequence", path, options={"reserve": "protocols", "hyperperiods": 2})
+    assert json.loads(path.read_text())["topology"]["nodes"][0]["memo_size"] == 2

@@ -1,6 +1,7 @@
 """Topology files of SeQUeNCe; `tests/peers` compares them with the simulator."""
 
 import json
+from itertools import pairwise
 
 import pytest
 
@@ -39,6 +40,39 @@ def test_routers_links_and_templates(imported):
     ((setting,),) = network.settings
     assert setting.fidelity == 0.8
     assert setting.rate == pytest.approx(0.00405 / 525.785e-6, rel=1e-5)
+
+
+def chain(routers, **template):
+    """Return the parts of a file with a chain of routers, whose repeaters have a template."""
+    names = [f"r{place}" for place in range(routers)]
+    nodes = [{"name": name, "type": "QuantumRouter", "template": "t"} for name in names]
+    nodes[0]["template"] = nodes[-1]["template"] = None
+    links = [{**LINK, "node1": a, "node2": b, "attenuation": 0} for a, b in pairwise(names)]
+    return {"nodes": nodes, "qconnections": links, "templates": {"t": template}}
+
+
+@pytest.mark.parametrize(
+    ("swapping", "fidelity"), [({}, 0.95**3), ({"swapping_degradation": 0.99}, 0.95**2 * 0.99)]
+)
+def test_a_swap_has_the_fidelity_of_sequences(imported, swapping, fidelity):
+    data = imported({"link_fidelity": 0.95}, **chain(3, EntanglementSwapping=swapping))
+    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.8, "rate": "1 Hz"}
+    result = pl.solve({**data, "workload": {"kind": "demands", "demands": [demand]}})
+    assert result.metrics["fidelity_decohered"] == pytest.approx([fidelity], abs=1e-6)
+
+
+def test_random_demands_cross_repeaters_and_can_be_served(imported):
+    """From 0.85, two hops give 0.686 and three less than the default minimum of 0.6."""
+    view = pl.load(imported({"load": "200 Hz"}, **chain(5))).view
+    assert {abs(want.source - want.target) for want in view.demands} == {1, 2}
+    assert all(view.offers)
+
+
+def test_generations_end_before_pairs_decohere(imported):
+    """A link of 10 Hz that tries for 5 % of a second succeeds with probability 1 - exp(-0.5)."""
+    data = imported({"link_rate": "10 Hz"}, **chain(3, MemoryArray={"coherence_time": 1}))
+    assert data["hardware"]["link_success"] == pytest.approx(0.393469)
+    assert all(pl.load(data).view.offers)
 
 
 def test_a_station_joins_its_arms(imported):

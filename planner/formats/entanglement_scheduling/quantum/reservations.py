@@ -6,19 +6,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache
-from itertools import pairwise
 from typing import Any
 
 from planner.formats.entanglement_scheduling.quantum.planned import Planned
-from planner.formats.entanglement_scheduling.quantum.sequence_links import PICOSECONDS
+from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.demands import Want
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.protocols.validity import Trail, follow
 
-ISSUE_STEP = PICOSECONDS // 100
-"""Requests are issued at multiples of this."""
 FEWEST_PAIRS = 20
 MOST_PAIRS = 1_000
 """A standing reservation lasts a second, unless its estimate is then outside these two limits."""
@@ -51,15 +48,15 @@ def demand_windows(
 
 
 def timetable_windows(
-    found: Planned, network: SimulatedNetwork, hyperperiods: int, *, per_link: bool
+    found: Planned, network: SimulatedNetwork, hyperperiods: int, reserve: str
 ) -> Iterator[Window]:
-    """Yield a window per repetition of a protocol, or per pair that its links generate."""
+    """Yield a window per repetition of a protocol or, for `links`, per generated pair."""
     slot = Fraction(repr(found.view.slot)) * PICOSECONDS
     route_of, rate_of = cache(network.route), cache(network.rate)
-    held = [_held_pairs(found, row) for row in range(len(found.protocols)) if per_link]
+    held = [_held_pairs(found, row) for row in range(len(found.protocols)) if reserve == "links"]
     lanes = found.rows.lanes.tolist()
     for row, want, repetition, start, end in found.repetitions():
-        spans = held[row] if per_link else [(*_ends(want), 0, end - start)]
+        spans = held[row] if held else [(*_ends(want), 0, end - start)]
         for a, b, first, last in spans:
             route = route_of(a, b)
             rate = lanes[row] * rate_of(route)
@@ -71,9 +68,8 @@ def timetable_windows(
 
 def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[str, Any]]:
     """Return the requests in the order of their windows, each decided before the next is issued."""
-    hops = {hop for each in windows for hop in pairwise(each.route)}
-    round_trip = 2 * sum(network.delays[a][b] for a, b in hops) * PICOSECONDS
-    gap = ISSUE_STEP * (int(round_trip) // ISSUE_STEP + 1)
+    # Longer than a round trip over all links.
+    gap = math.ceil(3 * network.graph.size(weight="delay") * PICOSECONDS)
     opening = gap * (len(windows) + 1)
     copies: Counter[tuple[int, int, tuple[int, ...]]] = Counter()
     listed = []
@@ -120,9 +116,7 @@ def _ends(want: Want) -> tuple[int, int]:
 def _held_pairs(found: Planned, row: int) -> list[tuple[int, int, int, int]]:
     """Return the nodes of each pair that a protocol generates, and the slots when both hold it."""
     if not isinstance(found.plan, SchedulePlan):
-        raise CapabilityError(
-            "preempted protocols have no windows per link; use `reserve=protocols`"
-        )
+        raise CapabilityError("preempted protocols have no link windows; use `reserve=protocols`")
     protocol, want = found.protocols[row], found.view.demands[int(found.rows.demand[row])]
     trail = follow(found.view.network, protocol, *_ends(want))
     assert isinstance(trail, Trail)

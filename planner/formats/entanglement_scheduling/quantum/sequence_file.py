@@ -15,6 +15,7 @@ Distance = Annotated[float, Field(ge=0, le=1e8)]
 Attenuation = Annotated[float, Field(ge=0)]
 Memories = Annotated[int, Field(ge=0, le=10_000)]
 
+PICOSECONDS = 10**12
 DEGRADATION = 0.95
 """Default factor by which a swap multiplies the product of its fidelities; fixed in 0.8."""
 

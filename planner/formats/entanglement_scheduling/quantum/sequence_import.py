@@ -1,8 +1,7 @@
 """From a SeQUeNCe topology file to an instance of entanglement scheduling."""
 
 import math
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from statistics import median_low
@@ -35,7 +34,8 @@ ROUTERS = ("QuantumRouter", "DQCNode")
 NO_DECOHERENCE = 1e9
 """Seconds that stand for SeQUeNCe's unlimited coherence time."""
 LINK_SUCCESS = 0.99
-LARGEST_ERROR = 0.999999
+LONGEST_GENERATION = 0.05
+"""Share of the coherence time; a pair decoheres until its generation ends."""
 SLOWEST_LINK = 1e-4
 """Pairs per second below which a link is left out."""
 SHORTEST_SLOT = 1e-6
@@ -74,7 +74,10 @@ def read(source: Path, options: Options) -> InstanceData:
         for router in routers
         if router.name not in empty
     ]
-    slot = _slot(links)
+    times = [each.coherence_time for each in memories.values() if each.coherence_time > 0]
+    coherence = min(times, default=NO_DECOHERENCE)
+    slot, link_success = _timing(links, coherence)
+    load = f"{DEFAULT_LOAD / slot:g} Hz"
     # A link that is slower than the longest period would make the whole instance invalid.
     links = [each for each in links if -math.expm1(-each.rate * slot * LONGEST) > LINK_SUCCESS]
     values = {
@@ -88,9 +91,14 @@ def read(source: Path, options: Options) -> InstanceData:
             "nodes": nodes,
             "links": [{"a": name_of[e.a], "b": name_of[e.b], **_figures(e)} for e in links],
         },
-        "hardware": _hardware(templates, links, slot),
+        "hardware": {
+            **dict.fromkeys(("slot", "swap", "distillation"), f"{slot * 1e3:g} ms"),
+            **_swaps(templates, links),
+            "communication_time": f"{coherence:.12g} s",
+            "link_success": link_success,
+        },
         "protocols": {"fidelity": "decohered"},
-        "workload": random_workload(options, f"{DEFAULT_LOAD / slot:g} Hz", DEFAULT_FIDELITY),
+        "workload": random_workload(options, load, DEFAULT_FIDELITY) | {"served_by": "swaps"},
     }
     notes = [
         *changed(list(name_of), list(name_of.values()), ()),
@@ -129,41 +137,29 @@ def _figures(link: RouterLink) -> dict[str, Any]:
     return {"length": f"{link.length / 1e3:.12g} km", "capabilities": [capability]}
 
 
-def _slot(links: Sequence[RouterLink]) -> float:
-    """Return a power of ten, in seconds, with which a typical generation takes 2 to 15 slots.
+def _timing(links: Sequence[RouterLink], coherence: float) -> tuple[float, float]:
+    """Return a slot, a power of ten in seconds, and `link_success` for generations of a few slots.
 
     A signal crosses any link within one slot, so that a swap or a distillation fits into one.
     """
-    typical_wait = median_low(1 / link.rate for link in links)
+    wait, longest = median_low(1 / link.rate for link in links), LONGEST_GENERATION * coherence
     signal = max(link.length for link in links) / FIBRE_SPEED
-    return 10.0 ** math.ceil(math.log10(max(typical_wait / 3, signal, SHORTEST_SLOT)))
+    slot = 10.0 ** math.ceil(math.log10(max(min(wait / 3, longest / 10), signal, SHORTEST_SLOT)))
+    return slot, min(LINK_SUCCESS, max(round(-math.expm1(-longest / wait), 6), 1e-6))
 
 
-def _hardware(
-    templates: Mapping[str, Template], links: Sequence[RouterLink], slot: float
-) -> dict[str, Any]:
-    """Return the hardware of the worst router: an instance has one set of figures for all."""
-    times = [each.memory.coherence_time for each in templates.values()]
-    coherence = min((time for time in times if time > 0), default=NO_DECOHERENCE)
-    degree = Counter(end for link in links for end in (link.a, link.b))
-    repeaters = [name for name in templates if degree[name] > 1] or list(templates)
-    swaps = [templates[name].swapping for name in repeaters]
-    degradation = min(each.swapping_degradation for each in swaps)
-    return {
-        **dict.fromkeys(("slot", "swap", "distillation"), f"{slot * 1e3:g} ms"),
-        "swap_success": min(each.swapping_success_prob for each in swaps),
-        "swap_error": _swap_error(min(link.fidelity for link in links), degradation),
-        "communication_time": f"{coherence:.12g} s",
-        "link_success": LINK_SUCCESS,
-    }
-
-
-def _swap_error(fidelity: float, degradation: float) -> float:
-    """Return the error with which a swap of two equal Werner pairs gives SeQUeNCe's F * F * d."""
-    werner_before = (4 * fidelity - 1) / 3
-    werner_after = (4 * fidelity**2 * degradation - 1) / 3
+def _swaps(routers: dict[str, Template], links: Sequence[RouterLink]) -> dict[str, float]:
+    """Return the worst repeater's swap, with the error that gives SeQUeNCe's F * F * d."""
+    repeaters = [name for name in routers if sum(name in (e.a, e.b) for e in links) > 1]
+    swaps = [routers[name].swapping for name in repeaters or routers]
+    fidelity = min(link.fidelity for link in links)
+    swapped = fidelity**2 * min(each.swapping_degradation for each in swaps)
+    werner_before, werner_after = (4 * fidelity - 1) / 3, (4 * swapped - 1) / 3
     kept = werner_after / werner_before**2 if werner_after > 0 else 0.0
-    return min(max(round(1 - kept, 6), 0.0), LARGEST_ERROR)
+    return {
+        "swap_success": min(each.swapping_success_prob for each in swaps),
+        "swap_error": round(1 - min(max(kept, 1e-6), 1.0), 6),
+    }
 
 
 def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int) -> Iterator[str]:
@@ -177,8 +173,7 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
     templates = [topology.template(router.template) for router in routers]
     yield (
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
-        "detector `efficiency` 0.9, `success_rate` 0.5, `swapping_success_prob` 1, "
-        "`swapping_degradation` 0.95."
+        "detector `efficiency` 0.9, `success_rate` 0.5, swap success 1 and degradation 0.95."
     )
     if any("fidelity" not in each.memory.model_fields_set for each in templates):
         yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."

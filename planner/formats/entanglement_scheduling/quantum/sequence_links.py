@@ -1,6 +1,5 @@
 """The links of a SeQUeNCe topology, with the rate at which the simulator generates pairs."""
 
-import bisect
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -8,9 +7,9 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from planner.formats.entanglement_scheduling.quantum.sequence_file import (
+    PICOSECONDS,
     Classical,
     Detector,
-    Measurement,
     Memory,
     QuantumChannel,
     Template,
@@ -21,7 +20,6 @@ from planner.formats.source import Source
 STATION = "BSMNode"
 LIGHT_SPEED = 2e8
 """Metres per second in fibre, as SeQUeNCe has it."""
-PICOSECONDS = 10**12
 SHORTEST_ROUND = 1 / 80e6
 """Seconds between two photons on a quantum channel of SeQUeNCe."""
 Delays = Mapping[frozenset[str], float]
@@ -75,22 +73,6 @@ def router_links(
     file.stop_if_faulty()
     delays = _delays(file, topology)
     return [_link(arms, topology.template(name), memories, delays) for _, arms, name in links]
-
-
-def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:
-    """Return the detector efficiency, at most 1, for a rate on a lossless link, and its rate."""
-    arms = [
-        QuantumChannel(source=x, destination="", distance=length / 2, attenuation=0) for x in "ab"
-    ]
-    memories, delays = dict.fromkeys("ab", Memory()), {frozenset("ab"): delay}
-    steps = 10**6
-
-    def rate_at(step: int) -> float:
-        measurement = Measurement(detectors=(Detector(efficiency=step / steps),))
-        return _link(arms, Template(SingleAtomBSM=measurement), memories, delays).rate
-
-    step = bisect.bisect_left(range(steps), rate, lo=1, key=rate_at)
-    return step / steps, min(rate, rate_at(step))
 
 
 def _arms_by_station(file: Source, topology: TopologyFile) -> dict[str, list[QuantumChannel]]:
@@ -160,3 +142,13 @@ def _link(
     attempt_time = max(signalling, rounds * max(recovery, SHORTEST_ROUND))
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
     return RouterLink(a, b, length, fidelity, rate=success / attempt_time)
+
+
+def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:
+    """Invert `_link` for lossless arms: return a detector efficiency and the rate that it gives."""
+    handshake = 2 * delay
+    one_round = handshake + length / 2 / LIGHT_SPEED + delay / 2
+    rate = min(rate, 0.5 / (handshake + 1.5 * one_round))
+    # rate * (handshake + (1 + x - x^2 / 2) * one_round) = x^2 / 2 is a quadratic equation in x.
+    a, b, c = (1 + rate * one_round) / 2, rate * one_round, rate * (handshake + one_round)
+    return min(1.0, (b + math.sqrt(b**2 + 4 * a * c)) / (2 * a)), rate

@@ -8,14 +8,11 @@ from typing import Any
 import networkx as nx
 
 from planner.formats.entanglement_scheduling.quantum.planned import Planned
-from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION
-from planner.formats.entanglement_scheduling.quantum.sequence_links import (
-    LIGHT_SPEED,
-    PICOSECONDS,
-    fit_detectors,
-)
+from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION, PICOSECONDS
+from planner.formats.entanglement_scheduling.quantum.sequence_links import fit_detectors
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.asynchronous import asynchronous_rate
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.plan import Link
 
 DELAY_SHARE = 0.02
@@ -24,7 +21,7 @@ SeQUeNCe simulates every attempt; this makes it about ten per pair, and leaves s
 
 
 class SimulatedNetwork:
-    """Routers by node index. Edges have the `setting`, and the `efficiency` and `rate` for it."""
+    """A graph of routers whose edges have a `setting`, `efficiency`, `rate` and `weight` (m)."""
 
     def __init__(self, found: Planned) -> None:
         network = found.view.network
@@ -36,15 +33,13 @@ class SimulatedNetwork:
         # Ties between routes depend on this order, which is the one that `topology` writes.
         for (a, b), (link, place) in sorted(_chosen_settings(found).items()):
             setting = network.settings[link][place]
-            # SeQUeNCe rounds each arm down to metres, and its routes can loop over zero lengths.
-            length = max(float(network.length[link]), 2.0)
-            delay = max(length / LIGHT_SPEED, DELAY_SHARE * min(1 / setting.rate, self.coherence))
-            self.graph.add_edge(
-                a, b, setting=setting, length=length, weight=length // 2, delay=delay
-            )
+            # SeQUeNCe rounds each arm to metres, and its routes can loop over zero lengths.
+            length = 2 * max(round(network.length[link] / 2), 1)
+            delay = max(length / FIBRE_SPEED, DELAY_SHARE * min(1 / setting.rate, self.coherence))
+            self.graph.add_edge(a, b, setting=setting, weight=length, delay=delay)
         self.delays = dict(nx.all_pairs_dijkstra_path_length(self.graph, weight="delay"))
         for a, b, edge in self.graph.edges(data=True):
-            fitted = fit_detectors(edge["length"], self.delays[a][b], edge["setting"].rate)
+            fitted = fit_detectors(edge["weight"], self.delays[a][b], edge["setting"].rate)
             edge["efficiency"], edge["rate"] = fitted
 
     def route(self, source: int, target: int) -> tuple[int, ...]:
@@ -55,10 +50,8 @@ class SimulatedNetwork:
         route = [source]
         # Each router finds its own next hop, by a search from the end with the earlier name.
         while (node := route[-1]) != target:
-            if self.names[node] < self.names[target]:
-                route.append(nx.dijkstra_path(self.graph, node, target)[1])
-            else:
-                route.append(nx.dijkstra_path(self.graph, target, node)[-2])
+            path = nx.dijkstra_path(self.graph, *sorted((node, target), key=self.names.__getitem__))
+            route.append(path[1] if path[0] == node else path[-2])
         return tuple(route)
 
     def rate(self, route: Sequence[int]) -> float:
@@ -81,13 +74,15 @@ class SimulatedNetwork:
             {"name": name, "type": "QuantumRouter", "seed": v, "memo_size": size, "template": name}
             for v, (name, size) in enumerate(zip(names, memories, strict=True))
         ]
+        if len({f"{names[a]}.{names[b]}" for a, b in self.graph.edges}) < len(self.graph.edges):
+            raise CapabilityError("SeQUeNCe would confuse two links; rename the nodes with dots")
         links = []
         for seed, (a, b, edge) in enumerate(self.graph.edges(data=True), len(names)):
             station = f"{names[a]} {names[b]}"
             detectors = [{"efficiency": edge["efficiency"]}] * 2
             templates[station] = {"SingleAtomBSM": {"detectors": detectors}}
             ends = {"node1": names[a], "node2": names[b], "type": "meet_in_the_middle"}
-            fibre = {"distance": edge["length"], "attenuation": 0}
+            fibre = {"distance": edge["weight"], "attenuation": 0}
             links.append({**ends, **fibre, "seed": seed, "template": station})
         channels = [
             {"node1": names[a], "node2": names[b], "delay": round(self.delays[a][b] * PICOSECONDS)}

@@ -4,11 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-import numpy as np
-
 from planner.formats.entanglement_scheduling.quantum.planned import Planned
 from planner.formats.entanglement_scheduling.quantum.reservations import Window
-from planner.formats.entanglement_scheduling.quantum.sequence_links import PICOSECONDS
+from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 
@@ -31,15 +29,17 @@ def deviations(
     """Yield a sentence per cause, with the first routers, links or demands that it affects."""
     names, affected = network.names, defaultdict[str, list[str]](list)
     qubits = found.view.network.communication + found.view.network.storage
-    for node in np.flatnonzero(qubits < memories):
-        affected[MEMORIES].append(f"{names[node]} ({memories[node]} for {qubits[node]})")
+    for name, needed, available in zip(names, memories, qubits, strict=True):
+        if needed > available:
+            affected[MEMORIES].append(f"{name} ({needed} for {available})")
     for a, b, edge in network.graph.edges(data=True):
         if edge["rate"] < (rate := edge["setting"].rate):
             affected[SLOW].append(f"{names[a]}-{names[b]} ({edge['rate']:.0f} for {rate:g} Hz)")
     for cause, demand in _of_demands(found, network, windows):
         affected[cause].append(demand)
     for cause, items in affected.items():
-        yield f"{cause}: {', '.join(items[:5])}{f' and {len(items) - 5} more' if items[5:] else ''}."
+        more = f" and {len(items) - 5} more" if items[5:] else ""
+        yield f"{cause}: {', '.join(items[:5])}{more}."
     if network.physics.swap_success < 1:
         yield "SeQUeNCe 0.8 ignores `swap_success`, so it exceeds the estimates; 1.3 reads it."
 
