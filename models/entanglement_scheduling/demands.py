@@ -23,7 +23,12 @@ from planner.models.entanglement_scheduling.periods import (
     rate_of,
     slots_within,
 )
-from planner.models.entanglement_scheduling.protocols import offers as search
+from planner.models.entanglement_scheduling.protocols.offers import (
+    all_offers,
+    published_length,
+    swapped_length,
+    within_budget,
+)
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 
 RATES = 10
@@ -115,11 +120,15 @@ def delivered_periods(instance: Fields, network: Network) -> tuple[list[int], bo
     try:
         for place in search_order(network, ends, mandatory):
             demand, rules = demands[place], instance.protocols
-            offers = search.all_offers(network, *ends[place], demand.min_fidelity, rules)
             request = _request(demand, instance.hardware.slot)
-            references[place] = reference_of(
-                request, offers, network.capacity, mandatory=mandatory[place]
-            )
+            # Periods suit the even allocation if they can, so that it is a fair baseline.
+            for each in filter(None, (network.even, network)):
+                references[place] = references[place] or reference_of(
+                    request,
+                    within_budget(all_offers(each, *ends[place], demand.min_fidelity, rules), each),
+                    each.capacity,
+                    mandatory=mandatory[place],
+                )
     except StoppedError:
         is_complete = False
     return choose_periods(references, instance.limits.hyperperiod), is_complete
@@ -219,7 +228,7 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
     rates = _random_rates(network.physics.slot)
     left, found, hopeless = workload.load, list[Demand](), set[tuple[int, int]]()
-    length_of = search.swapped_length if workload.served_by == "swaps" else search.published_length
+    length_of = swapped_length if workload.served_by == "swaps" else published_length
     for _ in range(MOST_DRAWS):
         if len(hopeless) == len(ends) * (len(ends) - 1):
             break

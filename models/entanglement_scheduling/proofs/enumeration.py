@@ -1,6 +1,7 @@
 """The optimum of a tiny instance: every set of demands, every protocol, every start is tried."""
 
 import itertools
+import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -9,10 +10,8 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.evaluation.objective import values
-from planner.models.entanglement_scheduling.evaluation.timetable import Held, occupied
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.scope import OFFERED, SHORTENED, WHOLE
-from planner.models.entanglement_scheduling.shape import Shape
 from planner.models.entanglement_scheduling.view import View
 
 SCOPES = (OFFERED, SHORTENED, WHOLE)
@@ -64,17 +63,11 @@ def enumerate_all(instance: EntanglementScheduling) -> Found | None:
 
 
 def _few(view: View) -> bool:
-    ways = 1
-    for want in view.demands:
-        if view.is_rigid:
-            ways *= 2
-        elif want.mandatory:
-            ways *= max(1, view.instance.protocols.most)
-        else:
-            ways *= 1 + view.instance.protocols.most
-        if ways > CHOICES:
-            return False
-    return True
+    if view.is_rigid:
+        return 1 << len(view.demands) <= CHOICES
+    # Under a budget, protocols are offered for two allocations.
+    most = view.instance.protocols.most * (2 if view.instance.topology.qubit_budget else 1)
+    return math.prod(most + (not want.mandatory) for want in view.demands) <= CHOICES
 
 
 def _choices(view: View) -> Iterator[tuple[float, Choice]]:
@@ -119,9 +112,9 @@ class _Search:
     def mask(self, way: tuple[int, int]) -> IntArray:
         """Return what an alternative holds if it starts in each slot, (H, P, H)."""
         if way not in self.masks:
-            view = self.view
-            self.masks[way] = _shifted(view.shapes[way[0]][way[1]], len(view.pools),
-                                       view.hyperperiod)  # fmt: skip
+            pools, slots = np.arange(len(self.view.pools)), self.view.hyperperiod
+            held = self.view.shapes[way[0]][way[1]].profile(pools, slots)
+            self.masks[way] = np.stack([np.roll(held, start, axis=1) for start in range(slots)])
         return self.masks[way]
 
     def _next(
@@ -150,7 +143,9 @@ class _Search:
             if self.steps > STEPS:
                 raise SpentError
             total = held + self.mask(way)[start % view.hyperperiod]
-            if (total <= view.capacity[:, None]).all():
+            peak = total.max(axis=1)
+            is_affordable = not view.network.spare or view.network.affords(peak[::2])
+            if is_affordable and (peak <= view.capacity).all():
                 yield from self._rows(way, is_first, [*starts, start], total)
 
     def _range(self, way: tuple[int, int], is_first: bool, starts: list[int]) -> range:
@@ -177,10 +172,3 @@ class _Search:
         want = self.view.demands[j]
         last = starts[-1] - (len(starts) - 1) * want.period
         return want.jitter is None or abs(starts[0] - last) <= want.jitter
-
-
-def _shifted(shape: Shape, pools: int, hyperperiod: int) -> IntArray:
-    zeros = np.zeros(len(shape.pool), dtype=np.int64)
-    held = Held(shape.pool, shape.begin, shape.end, zeros, zeros, zeros)
-    count = occupied(held, pools, hyperperiod)
-    return np.stack([np.roll(count, start, axis=1) for start in range(hyperperiod)])

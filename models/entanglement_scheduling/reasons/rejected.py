@@ -9,12 +9,14 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.demands import Want
+from planner.models.entanglement_scheduling.evaluation.allocation import allocated
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
 from planner.models.entanglement_scheduling.evaluation.timetable import occupation
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.lane_periods import cheapest_period, choose_periods
+from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.periods import rate_to_request
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.conflicts import Conflicts
@@ -161,6 +163,10 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rows = read(view, plan).rows
     if rows is None or len(view.capacity) * view.hyperperiod > FIGURES:
         return []
+    if budget := view.instance.topology.qubit_budget:
+        # As if the allocation were given, with the unused qubits shared out in proportion.
+        used = allocated(view, rows).network.communication
+        view = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
     free = view.capacity[:, None] - occupation(view, rows)
     admitted = set(rows.demand.tolist())
     known = Conflicts(view)

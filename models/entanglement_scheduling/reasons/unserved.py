@@ -81,6 +81,8 @@ def why_no_offer(view: View, want: Want, *, round_down: bool) -> str:
     if not is_connected(view.network, want.source, want.target):
         return f"No links lead from {names[0]} to {names[1]}. Add some to `topology.links`."
     between = f"from {names[0]} to {names[1]}"
+    if view.with_qubits(view.network.communication).offers_for(want, view.instance.protocols):
+        return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
     longer = _offers(view, want, want.min_fidelity)
     if longer and view.counts_pairs:
         return _why_no_lanes(view, want, longer, between)

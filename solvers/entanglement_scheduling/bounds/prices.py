@@ -5,7 +5,7 @@ at most one demand per clique. The duals are a certificate; an optimal solution 
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -34,6 +34,7 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 )
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
+from planner.solvers.engines.outcome import Outcome
 
 FACTORS = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
 """Multiples of the prices tried on nodes, where protocols need less than those on offer."""
@@ -121,21 +122,16 @@ def cover(pairs: list[tuple[int, int]]) -> Cliques:
 
 def _unserved(view: View, table: Alternatives) -> UnservedCertificate | None:
     served = set(table.demand.tolist())
-    missing = (
-        place for place, want in enumerate(view.demands) if want.mandatory and place not in served
-    )
-    place = next(missing, None)
-    if place is None:
-        return None
-    return UnservedCertificate(demand=place, period=view.demands[place].period)
+    for place, want in enumerate(view.demands):
+        if want.mandatory and place not in served:
+            return UnservedCertificate(demand=place, period=want.period)
+    return None
 
 
 def pool_prices(
     view: View, table: Alternatives, cliques: Cliques, run: Run
 ) -> tuple[UtilisationCertificate, dict[tuple[int, int], float]]:
     """Return the certificate of the programme's duals and its solution; all prices 0 failing it."""
-    from planner.solvers.engines.highs import solve_lp
-
     pools, rows = len(view.pools), len(view.demands)
     mandatory = np.array([1.0 if want.mandatory else -np.inf for want in view.demands])
     price, clique_price = np.zeros(pools), np.zeros(len(cliques))
@@ -143,10 +139,8 @@ def pool_prices(
     if len(table.demand):
         least = np.concatenate([np.full(pools, -np.inf), mandatory, np.full(len(cliques), -np.inf)])
         most: FloatArray = np.concatenate([view.capacity, np.ones(rows + len(cliques))])
-        zeros, ones = np.zeros(len(table.demand)), np.ones(len(table.demand))
-        outcome = solve_lp(
-            -table.value, _matrix(view, table, cliques), least, most, zeros, ones, run=run
-        )
+        matrix, ones = pool_matrix(view, table, cliques), np.ones(len(table.demand))
+        outcome = solve_pool_lp(view, -table.value, matrix, (least, most), ones, run)
         if outcome.duals is not None:
             price = np.maximum(0.0, -outcome.duals[:pools])
             clique_price = np.maximum(0.0, -outcome.duals[pools + rows :])
@@ -158,6 +152,30 @@ def pool_prices(
     return _priced(view, table, price, cliques, clique_price), fractional
 
 
+def solve_pool_lp(
+    view: View, cost: FloatArray, matrix: Any, rows: tuple[Any, Any], high: FloatArray, run: Run
+) -> Outcome:
+    """Minimise over 0 <= x <= `high` an LP whose first rows are the pools, within the budget.
+
+    Each node's capacity counts all spare qubits, so a further column takes away those that it does
+    not get. The outcome has neither these columns nor the row of their sum.
+    """
+    from scipy import sparse
+
+    from planner.solvers.engines.highs import solve_lp
+
+    spare, nodes = view.network.spare, len(view.network.names)
+    if not spare:
+        return solve_lp(cost, matrix, *rows, np.zeros(len(cost)), high, run=run)
+    withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, ::2]
+    matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
+    rows = np.append(rows[0], (nodes - 1) * spare), np.append(rows[1], np.inf)
+    cost, high = np.append(cost, np.zeros(nodes)), np.append(high, np.full(nodes, spare))
+    found = solve_lp(cost, matrix, *rows, np.zeros(len(cost)), high, run=run)
+    values = None if found.values is None else found.values[:-nodes]
+    return replace(found, values=values, duals=None if found.duals is None else found.duals[:-1])
+
+
 def _priced(view: View, table: Alternatives, price: Any, cliques: Cliques, each: Any) -> Any:
     """Return the certificate with the cliques that cost something, if these help at all."""
     used = np.flatnonzero(each > 0).tolist()
@@ -166,26 +184,17 @@ def _priced(view: View, table: Alternatives, price: Any, cliques: Cliques, each:
     return UtilisationCertificate(value=value, price=price, cliques=kept, clique_price=each[used])
 
 
-def _matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
+def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     """Return the rows of pools, demands and cliques over the alternatives, sparse."""
     from scipy import sparse
 
-    columns = np.arange(len(table.demand))
-    of: dict[int, list[int]] = {}
-    for way, demand in enumerate(table.demand.tolist()):
-        of.setdefault(demand, []).append(way)
-    member = [
-        (len(view.pools) + len(view.demands) + place, way)
-        for place, clique in enumerate(cliques)
-        for demand in clique
-        for way in of.get(demand, ())
-    ]
-    last = np.array(member, dtype=np.int64).reshape(-1, 2)
-    row = np.concatenate([table.pools, len(view.pools) + table.demand, last[:, 0]])
-    column = np.concatenate([table.owner, columns, last[:, 1]])
-    entry = np.concatenate([table.share, np.ones(len(columns) + len(last))])
-    shape = (len(view.pools) + len(view.demands) + len(cliques), len(columns))
-    return sparse.csc_array((entry, (row, column)), shape=shape)
+    ways, demands = len(table.demand), len(view.demands)
+    use = sparse.csr_array((table.share, (table.pools, table.owner)), (len(view.pools), ways))
+    of = sparse.csr_array((np.ones(ways), (table.demand, np.arange(ways))), (demands, ways))
+    member = sparse.lil_array((len(cliques), demands))
+    for row, clique in enumerate(cliques):
+        member[row, list(clique)] = 1.0
+    return sparse.vstack([use, of, member.tocsr() @ of], format="csc")
 
 
 def _others(view: View, table: Alternatives, found: Any) -> Iterator[Any]:
@@ -201,10 +210,7 @@ def _others(view: View, table: Alternatives, found: Any) -> Iterator[Any]:
 
 def _node_prices(view: View, found: Any) -> Iterator[NodeUseCertificate]:
     """Yield bounds from the prices of communication qubits, and from multiples of them."""
-    price = np.zeros(len(view.network.names))
-    kept = np.arange(0, len(view.pools), 2)
-    if not view.is_rigid:
-        price[view.pool_node[kept]] = found.price[kept]
+    price = found.price[::2]
     for factor in FACTORS:
         value = node_use_bound(view, factor * price)
         if value is not None:
@@ -218,11 +224,9 @@ def _overload(view: View, table: Alternatives, run: Run) -> OverloadCertificate 
     """
     from scipy import sparse
 
-    from planner.solvers.engines.highs import solve_lp
-
     must = np.array([want.mandatory for want in view.demands])
     columns = np.flatnonzero(must[table.demand])
-    full = _matrix(view, table, ())
+    full = pool_matrix(view, table, ())
     pools = len(view.pools)
     used = full[:, columns].tocsc()
     grow = sparse.csc_array(
@@ -233,7 +237,7 @@ def _overload(view: View, table: Alternatives, run: Run) -> OverloadCertificate 
     most = np.concatenate([np.zeros(pools), np.ones(len(view.demands))])
     cost = np.append(np.zeros(len(columns)), 1.0)
     high = np.append(np.ones(len(columns)), np.inf)
-    outcome = solve_lp(cost, matrix, least, most, np.zeros(len(cost)), high, run=run)
+    outcome = solve_pool_lp(view, cost, matrix, (least, most), high, run)
     if outcome.duals is None or outcome.objective is None or outcome.objective <= 1.0:
         return None
     price = np.maximum(0.0, -outcome.duals[:pools])
