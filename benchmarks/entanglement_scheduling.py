@@ -37,7 +37,9 @@ def cases(*, quick: bool) -> Iterator[Case]:
     if folder and not quick:
         for path in sorted(Path(folder).rglob("*")):
             if form := {".json": "rigid-tasks", ".gml": "gml"}.get(path.suffix):
-                yield _case("task set", path.stem, dict(import_file(form, path)), limit)
+                # The paper's model, without the importer's decoherence.
+                data = {**import_file(form, path), "protocols": {"fidelity": "ideal"}}
+                yield _case("task set", path.stem, data, limit)
         return
     drawn = [("h", 60, 0.55), ("line", 60, 0.60), ("symmetric", 20, 0.65)]
     for kind, load, fidelity in drawn[:1] if quick else drawn:

@@ -117,6 +117,13 @@ def test_quantum_gml(tmp_path):
     assert {want.source for want in instance.view.demands} <= {0, 2}
 
 
+def test_the_default_demands_of_a_graph_are_served_under_decoherence(tmp_path):
+    (tmp_path / "net.gml").write_text(GML)
+    view = pl.load(import_file("gml", tmp_path / "net.gml")).view
+    assert view.counts_pairs
+    assert all(view.offers)
+
+
 def test_graphml_by_request(tmp_path):
     """A plain graph is a quantum network where the user says so, otherwise one of workers."""
     (tmp_path / "net.graphml").write_text(

@@ -16,7 +16,7 @@ _LIST_MARK = "_networkx_list_start"
 """What networkx writes before the values of a list."""
 _FALSE = ("0", "false", "False")
 _COMMENTS = {
-    "hardware": "The file has no link capabilities: all links get the same one.",
+    "hardware": "The file has no hardware: replace these assumed links and coherence times.",
     "workload": "The file has no demands: random pairs of end nodes are sampled up to the load.",
 }
 
@@ -32,17 +32,16 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
     nodes = [{"name": name, **_node(row)} for name, row in zip(names, graph.nodes, strict=True)]
     links = [{"a": names[a], "b": names[b], **_length(row)} for a, b, row in graph.edges if a != b]
     rate = options.quantity("link_rate", FREQUENCY, "1400 Hz")
-    capability = {
-        "fidelity": fidelity_option(options, "link_fidelity", 0.999),
-        "rate": f"{rate:g} Hz",
-    }
+    fidelity = fidelity_option(options, "link_fidelity", 0.999)
+    coherence = {"storage_time": "100 s", "communication_time": "100 s"}
     values = {
         "problem": "entanglement_scheduling",
         "schema_version": 1,
         "name": graph.name,
         "source": graph.origin,
         "topology": {"kind": "graph", "nodes": nodes, "links": links},
-        "hardware": {"capabilities": [capability]},
+        "hardware": {"capabilities": [{"fidelity": fidelity, "rate": f"{rate:g} Hz"}], **coherence},
+        "protocols": {"fidelity": "decohered"},
         "workload": random_workload(options, "100 Hz", 0.98),
     }
     notes = changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])
