@@ -26,6 +26,7 @@ from planner.models.entanglement_scheduling.periods import (
 from planner.models.entanglement_scheduling.protocols.offers import (
     all_offers,
     published_length,
+    swapped_length,
     within_budget,
 )
 from planner.models.entanglement_scheduling.protocols.routes import search_order
@@ -227,11 +228,12 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
     rates = _random_rates(network.physics.slot)
     left, found, hopeless = workload.load, list[Demand](), set[tuple[int, int]]()
+    length_of = swapped_length if workload.served_by == "swaps" else published_length
     for _ in range(MOST_DRAWS):
         if len(hopeless) == len(ends) * (len(ends) - 1):
             break
         source, target = (ends[each] for each in rng.choice(len(ends), 2, replace=False))
-        length = published_length(network, source, target, workload.min_fidelity)
+        length = length_of(network, source, target, workload.min_fidelity)
         allowed = [rate for i, rate in enumerate(rates) if length is not None and length < 2**i]
         if not allowed:
             hopeless.add((source, target))

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from planner.formats.entanglement_scheduling.quantum.sequence_file import (
+    PICOSECONDS,
     Classical,
     Detector,
     Memory,
@@ -19,7 +20,6 @@ from planner.formats.source import Source
 STATION = "BSMNode"
 LIGHT_SPEED = 2e8
 """Metres per second in fibre, as SeQUeNCe has it."""
-PICOSECOND = 1e-12
 SHORTEST_ROUND = 1 / 80e6
 """Seconds between two photons on a quantum channel of SeQUeNCe."""
 Delays = Mapping[frozenset[str], float]
@@ -102,12 +102,12 @@ def _delays(file: Source, topology: TopologyFile) -> Delays:
         file.stop("import-count", message, fix, path="cchannels_table.table")
     for source, row in zip(trips.labels, trips.table, strict=True):
         for target, round_trip in zip(trips.labels, row, strict=True):
-            given[frozenset((source, target))].append(round_trip / 2 * PICOSECOND)
+            given[frozenset((source, target))].append(round_trip / 2 / PICOSECONDS)
     return {pair: fmean(seconds) for pair, seconds in given.items()}
 
 
 def _seconds(fibre: Classical) -> float:
-    return fibre.delay * PICOSECOND if fibre.delay > 0 else fibre.distance / LIGHT_SPEED
+    return fibre.delay / PICOSECONDS if fibre.delay > 0 else fibre.distance / LIGHT_SPEED
 
 
 def _link(
@@ -142,3 +142,13 @@ def _link(
     attempt_time = max(signalling, rounds * max(recovery, SHORTEST_ROUND))
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
     return RouterLink(a, b, length, fidelity, rate=success / attempt_time)
+
+
+def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:
+    """Invert `_link` for lossless arms: return a detector efficiency and the rate that it gives."""
+    handshake = 2 * delay
+    one_round = handshake + length / 2 / LIGHT_SPEED + delay / 2
+    rate = min(rate, 0.5 / (handshake + 1.5 * one_round))
+    # rate * (handshake + (1 + x - x^2 / 2) * one_round) = x^2 / 2 is a quadratic equation in x.
+    a, b, c = (1 + rate * one_round) / 2, rate * one_round, rate * (handshake + one_round)
+    return min(1.0, (b + math.sqrt(b**2 + 4 * a * c)) / (2 * a)), rate
