@@ -77,6 +77,7 @@ else:
             self,
             *,
             communication_qubits: int = ...,
+            qubit_budget: int | None = ...,
             storage_qubits: int = ...,
             length: _input.Quantity = ...,
             kind: _typing.Literal["graph"] = ...,
@@ -128,6 +129,7 @@ else:
             self,
             *,
             communication_qubits: int = ...,
+            qubit_budget: int | None = ...,
             storage_qubits: int = ...,
             length: _input.Quantity = ...,
             kind: _typing.Literal["star", "h", "line", "symmetric"],
@@ -240,6 +242,7 @@ else:
             load: _input.Quantity,
             min_fidelity: float | str,
             seed: int = ...,
+            served_by: _typing.Literal["published", "swaps"] = ...,
         ) -> None: ...
 
     class Tasks(_Tasks):

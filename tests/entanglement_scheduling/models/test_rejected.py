@@ -1,6 +1,7 @@
 """Rejected demands are told their bottleneck, and relaxations that do admit them."""
 
 import json
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -19,7 +20,6 @@ from planner.models.entanglement_scheduling.proofs.check import check_certificat
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.protocols.offers import published_length
 from planner.models.entanglement_scheduling.reasons.rejected import rejections
-from planner.models.entanglement_scheduling.reasons.relaxations import offers_for
 from planner.models.entanglement_scheduling.reasons.unserved import best_served, why_unserved
 from planner.models.entanglement_scheduling.report import quality_table, report
 from planner.models.entanglement_scheduling.samples import draw
@@ -123,7 +123,7 @@ def test_best_fidelity_counts_every_search(demands):
     instance = demands(("0", "3", 0.97, 0.01))
     view, want = instance.view, instance.view.demands[0]
     best = best_served(view, want)
-    assert offers_for(view, want, 1_000_000, best)
+    assert view.offers_for(replace(want, period=10**6, min_fidelity=best), view.instance.protocols)
     assert f"a protocol reaches {best:g}" in why_unserved(view, 0)
     steps = [f / 100 for f in range(50, 97, 5) if published_length(view.network, 0, 3, f / 100)]
     assert best >= max(steps) - 0.01
