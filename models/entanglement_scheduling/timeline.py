@@ -2,6 +2,7 @@
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.timeline import Timeline
 from planner.models.entanglement_scheduling.evaluation.qubit_names import name_qubits
@@ -26,6 +27,10 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
     lanes = np.lexsort((np.array([len(name) for name in names]), held.pool[first]))
     start = held.begin % view.hyperperiod
     order = np.lexsort((qubit, start))
+    attempt = attempt_numbers(rows)
+    details = {"repetition": attempt[order]}
+    if view.counts_pairs:
+        details["lane"] = (attempt % rows.lanes[held.row])[order]
     return Timeline(
         lanes=names[lanes].tolist(),
         groups=[view.demands[each].name for each in rows.demand],
@@ -37,8 +42,15 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
         group_kind="demand",
         unit="slots",
         seconds=view.slot,
-        details={"repetition": held.repetition[order]},
+        details=details,
     )
+
+
+def attempt_numbers(rows: Rows) -> IntArray:
+    """Return k m + l for each held interval, which is in lane l of m in repetition k."""
+    held, lanes = rows.held, rows.lanes
+    per_lane = np.array([len(shape.pool) // shape.lanes for shape in rows.shapes], dtype=np.int64)
+    return held.repetition * lanes[held.row] + held.segment // per_lane[held.row]
 
 
 def qubit_names(view: View, rows: Rows) -> list[str]:

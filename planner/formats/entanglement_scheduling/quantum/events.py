@@ -1,19 +1,22 @@
 """What nodes do when: every operation of a schedule at every node that takes part, with qubits."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Any
 
 from planner.formats.entanglement_scheduling.quantum.planned import Planned
-from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.link_settings import Setting
 
 if TYPE_CHECKING:
-    from planner.models.entanglement_scheduling.plan import Operation, Protocol
-    from planner.models.entanglement_scheduling.protocols.validity import Half, Step
+    from planner.models.entanglement_scheduling.network import Network
+    from planner.models.entanglement_scheduling.protocols.validity import Step, Trail
+
+HalfQubits = dict[int, list[str]]
+"""By the `id` of a half: its communication qubit, then its storage qubit if it moves to one."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
     """One node's part in an operation, or a qubit that it holds for a rigid task."""
 
@@ -23,19 +26,32 @@ class Event:
     node: str
     operation: str
     """`link`, `swap`, `distil` or, where the operations are not known, `hold`."""
-    partner: str | None
+    partner: str | None = None
     """The other node of a link or distillation."""
-    qubits: tuple[str, ...]
+    qubits: tuple[str, ...] = ()
     demand: str
     repetition: int
+    """Lane l of repetition k is number k m + l of a demand with m lanes."""
     offset: int
     """Slots from the start of the repetition."""
+    delivery: int
+    """Slot at which the repetition ends; like `end`, it may lie beyond the hyperperiod."""
+    delivery_qubit: str | None = None
+    """At an end node, the qubit that then holds the pair."""
+    partner_qubits: tuple[str, ...] = ()
+    link: int | None = None
+    """Index of a generation's link in the topology."""
     setting: Setting | None = None
     """How a generation drives its link."""
+    scheme: str | None = None
+    kept: str | None = None
+    """The qubit that holds the pair after a generation or distillation."""
+    measured: str | None = None
+    """The qubit that a distillation measures."""
 
 
 def events(found: Planned) -> list[Event]:
-    """Return all events in order of start, node and qubits.
+    """Return all events in order of start and node; both nodes list joint operations in one order.
 
     Raises `CapabilityError` where the qubits of a circular schedule could not be told apart.
     """
@@ -43,7 +59,8 @@ def events(found: Planned) -> list[Event]:
 
     names = qubit_names(found.view, found.rows)
     listed = _operations(found, names) if _is_told(found) else _holds(found, names)
-    return sorted(listed, key=lambda each: (each.start, each.node, each.qubits, each.demand))
+    wrapped = (_wrapped(event, found.view.hyperperiod) for event in listed)
+    return sorted(wrapped, key=lambda each: (each.start, each.node))
 
 
 def _is_told(found: Planned) -> bool:
@@ -53,99 +70,89 @@ def _is_told(found: Planned) -> bool:
     return bool(found.protocols) and isinstance(found.plan, SchedulePlan)
 
 
+def _wrapped(event: Event, hyperperiod: int) -> Event:
+    shift = event.start // hyperperiod * hyperperiod
+    return replace(
+        event, start=event.start - shift, end=event.end - shift, delivery=event.delivery - shift
+    )
+
+
 def _holds(found: Planned, names: list[str]) -> Iterator[Event]:
+    from planner.models.entanglement_scheduling.timeline import attempt_numbers
+
     view, rows, held = found.view, found.rows, found.rows.held
-    first = rows.count.cumsum() - rows.count
-    for place, name in enumerate(names):
-        row, repetition = int(held.row[place]), int(held.repetition[place])
-        begin, end = int(held.begin[place]), int(held.end[place])
-        node = view.network.names[int(view.pool_node[int(held.pool[place])])]
-        demand = view.demands[int(rows.demand[row])].name
-        offset = begin - int(rows.start[int(first[row]) + repetition])
-        yield _event(found, begin, end, node, "hold", None, (name,), demand, repetition, offset)
+    repetition = (rows.count.cumsum() - rows.count)[held.row] + held.repetition
+    offset, delivery = held.begin - rows.start[repetition], rows.end[repetition]
+    for place, attempt in enumerate(attempt_numbers(rows).tolist()):
+        yield Event(
+            start=int(held.begin[place]),
+            end=int(held.end[place]),
+            node=view.network.names[view.pool_node[held.pool[place]]],
+            operation="hold",
+            qubits=(names[place],),
+            demand=view.demands[rows.demand[held.row[place]]].name,
+            repetition=attempt,
+            offset=int(offset[place]),
+            delivery=int(delivery[place]),
+        )
 
 
 def _operations(found: Planned, names: list[str]) -> Iterator[Event]:
-    place = _first_intervals(found)
-    for row, protocol in enumerate(found.protocols):
-        parts = list(_parts(found, row, protocol))
-        want = found.view.demands[int(found.rows.demand[row])]
-        for repetition, start in enumerate(found.rows.starts(row).tolist()):
-            base = int(place[row]) + repetition * len(found.rows.shapes[row].pool)
-            for operation, node, partner, segments in parts:
-                qubits = tuple(sorted({names[base + segment] for segment in segments}))
-                begin = start + operation.start
-                yield _event(
-                    found, begin, begin + operation.duration, node, operation.kind, partner,
-                    qubits, want.name, repetition, operation.start, _setting(found, operation),
-                )  # fmt: skip
-
-
-def _first_intervals(found: Planned) -> IntArray:
-    """Return where the held intervals of each row begin; repetitions follow one another."""
-    segments = [len(shape.pool) for shape in found.rows.shapes]
-    sizes = found.rows.count * segments
-    place: IntArray = sizes.cumsum() - sizes
-    return place
-
-
-def _parts(
-    found: Planned, row: int, protocol: "Protocol"
-) -> "Iterator[tuple[Operation, str, str | None, list[int]]]":
-    """Yield operation, node, partner and segments of everything one repetition does."""
     from planner.models.entanglement_scheduling.protocols.occupation import half_segments
     from planner.models.entanglement_scheduling.protocols.validity import Trail, follow
 
-    want, names = found.view.demands[int(found.rows.demand[row])], found.view.network.names
-    assert want.source is not None
-    assert want.target is not None
-    trail = follow(found.view.network, protocol, want.source, want.target)
-    assert isinstance(trail, Trail)
-    segments = half_segments(trail)
-    held = {id(half): segments[place] for place, half in enumerate(trail.halves)}
-    for step in trail.steps:
-        if step.operation.kind == "swap":
-            acted = _measured(trail.steps, step)
-            used = [held[id(half)][-1] for half in acted]
-            yield step.operation, names[acted[0].node], None, used
-            continue
-        pairs = [step.pair]
-        if step.operation.kind == "distil":
-            pairs = [trail.steps[source].pair for source in step.operation.inputs]
-        for end in (0, 1):
-            near, far = step.pair[end], step.pair[1 - end]
-            acted = [half for pair in pairs for half in pair if half.node == near.node]
-            fresh = step.operation.kind == "link"
-            used = [s for half in acted for s in (held[id(half)] if fresh else held[id(half)][-1:])]
-            yield step.operation, names[near.node], names[far.node], used
+    network, rows = found.view.network, found.rows
+    unused = iter(names)  # Held intervals are ordered by row, repetition, lane and segment.
+    for row, (protocol, shape) in enumerate(zip(found.protocols, rows.shapes, strict=True)):
+        want = found.view.demands[int(rows.demand[row])]
+        source, target, _ = want.ends_and_fidelity
+        trail = follow(network, protocol, source, target)
+        assert isinstance(trail, Trail)
+        segments = dict(zip(map(id, trail.halves), half_segments(trail), strict=True))
+        for attempt, start in enumerate(rows.starts(row).repeat(shape.lanes).tolist()):
+            lane = list(islice(unused, len(shape.pool) // shape.lanes))
+            qubits = {half: [lane[each] for each in own] for half, own in segments.items()}
+            delivered = {half.node: qubits[id(half)][-1] for half in trail.steps[-1].pair}
+            for step in trail.steps:
+                for node, details in _parts(network, trail, step, qubits):
+                    yield Event(
+                        start=start + step.operation.start,
+                        end=start + step.operation.start + step.operation.duration,
+                        node=network.names[node],
+                        operation=step.operation.kind,
+                        demand=want.name,
+                        repetition=attempt,
+                        offset=step.operation.start,
+                        delivery=start + trail.length,
+                        delivery_qubit=delivered.get(node),
+                        **details,
+                    )
 
 
-def _setting(found: Planned, operation: "Operation") -> Setting | None:
-    if operation.kind != "link":
-        return None
-    return found.view.network.settings[operation.link][operation.setting]
-
-
-def _measured(steps: "list[Step]", step: "Step") -> "list[Half]":
-    """Return the two halves that a swap measures: those it does not leave behind."""
-    assert step.operation.kind == "swap"
-    inputs = [half for source in step.operation.inputs for half in steps[source].pair]
-    return [half for half in inputs if all(half is not kept for kept in step.pair)]
-
-
-def _event(
-    found: Planned,
-    begin: int,
-    end: int,
-    node: str,
-    operation: str,
-    partner: str | None,
-    qubits: tuple[str, ...],
-    demand: str,
-    repetition: int,
-    offset: int,
-    setting: Setting | None = None,
-) -> Event:
-    shift = begin // found.view.hyperperiod * found.view.hyperperiod
-    return Event(begin - shift, end - shift, node, operation, partner, qubits, demand, repetition,
-                 offset, setting)  # fmt: skip
+def _parts(
+    network: "Network", trail: "Trail", step: "Step", qubits: HalfQubits
+) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield each node of an operation, with the fields of its event that depend on the kind."""
+    operation = step.operation
+    if operation.kind == "link":
+        acted = {half.node: qubits[id(half)] for half in step.pair}
+    else:
+        acted = {}
+        for half in (half for source in operation.inputs for half in trail.steps[source].pair):
+            acted.setdefault(half.node, []).append(qubits[id(half)][-1])
+    if operation.kind == "swap":
+        (node,) = acted.keys() - {half.node for half in step.pair}
+        yield node, {"qubits": tuple(sorted(acted[node]))}
+        return
+    for near, far in (step.pair, step.pair[::-1]):
+        details: dict[str, Any] = {
+            "partner": network.names[far.node],
+            "qubits": tuple(sorted(acted[near.node])),
+            "partner_qubits": tuple(sorted(acted[far.node])),
+            "kept": qubits[id(near)][-1],
+        }
+        if operation.kind == "link":
+            setting = network.settings[operation.link][operation.setting]
+            yield near.node, details | {"link": operation.link, "setting": setting}
+        else:
+            yield near.node, details | {"scheme": operation.scheme, "measured": acted[near.node][1]}
