@@ -4,7 +4,7 @@ import math
 from dataclasses import asdict
 from typing import Any
 
-from planner.models.entanglement_scheduling.evaluation.delivery import delivered
+from planner.models.entanglement_scheduling.evaluation.delivery import confidences, delivered
 from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.read_plan import Reading, read
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
@@ -44,7 +44,8 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
     and, where protocols are known, `fidelity`, `fidelity_decohered`, `margin` (what the latter is
     above `min_fidelity`), `success`, `delivered_rate` (pairs/s) and `repetitions_for_90_percent`,
     how many bring a pair with that probability. What is unknown is `None`. Of a plan that cannot be
-    read no demand is admitted. `rate` is the request; `scheduled_rate` is counted from the plan.
+    read no demand is admitted. `rate` is the request; `scheduled_rate` counts attempts, of which
+    a repetition makes `lanes`. `confidence` is the probability that a `window` brings its pairs.
     """
     reading = read(view, plan)
     rows = {} if reading.rows is None else _admitted(view, plan, reading)
@@ -66,15 +67,16 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
 _COLUMNS = (
     "protocol_slots", "repetitions", "start_jitter", "delivery_jitter", "response_time",
     "fidelity", "fidelity_decohered", "margin", "success", "delivered_rate",
-    "repetitions_for_90_percent", "scheduled_rate",
+    "repetitions_for_90_percent", "scheduled_rate", "lanes", "confidence",
 )  # fmt: skip
 
 
 def _admitted(view: View, plan: EntanglementPlan, reading: Reading) -> dict[int, dict[str, Cell]]:
     assert reading.rows is not None
     rows, found = reading.rows, regularity(view, reading.rows)
-    qualities = delivered(view, plan, reading) or (None,) * len(rows.demand)
-    rates = scheduled_rates(view, rows).tolist()
+    qualities, unknown = delivered(view, plan, reading), (None,) * len(rows.demand)
+    confidence = confidences(view, rows, qualities) if qualities else unknown
+    rates, lanes = scheduled_rates(view, rows).tolist(), rows.lanes.tolist()
     return {
         demand: {
             "protocol_slots": int(rows.shapes[row].length),
@@ -82,25 +84,29 @@ def _admitted(view: View, plan: EntanglementPlan, reading: Reading) -> dict[int,
             "start_jitter": float(found.start_jitter[row] * view.slot),
             "delivery_jitter": float(found.delivery_jitter[row] * view.slot),
             "response_time": float(found.response[row] * view.slot),
-            **_pairs(view, demand, rates[row], quality),
+            **_pairs(view, demand, rates[row], lanes[row], (qualities or unknown)[row]),
             "scheduled_rate": rates[row],
+            "lanes": lanes[row],
+            "confidence": confidence[row],
         }
-        for row, (demand, quality) in enumerate(zip(rows.demand.tolist(), qualities, strict=True))
+        for row, demand in enumerate(rows.demand.tolist())
     }
 
 
-def _pairs(view: View, demand: int, rate: float, quality: Quality | None) -> dict[str, Cell]:
+def _pairs(
+    view: View, demand: int, rate: float, lanes: int, quality: Quality | None
+) -> dict[str, Cell]:
     want = view.demands[demand]
     if quality is None:
         return dict.fromkeys(_COLUMNS[5:])
-    least = want.min_fidelity
+    least, attempts = want.min_fidelity, repetitions_for(quality.success)
     return {
         "fidelity": quality.fidelity,
         "fidelity_decohered": quality.decohered,
         "margin": None if least is None else quality.decohered - least,
         "success": quality.success,
         "delivered_rate": rate * quality.success,
-        "repetitions_for_90_percent": repetitions_for(quality.success),
+        "repetitions_for_90_percent": None if attempts is None else math.ceil(attempts / lanes),
     }
 
 

@@ -10,14 +10,16 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
+_HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}
 
 
 def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     """Return one row per repetition of an admitted demand, in the order of starts.
 
     Slots count from 0 and repeat with the hyperperiod; `end` is the slot behind the last one.
-    Where protocols are known, `fidelity` is that of a pair that waits for nothing, `after waiting`
-    that at delivery, and `success` the chance that a repetition brings a pair.
+    Where protocols are known, `fidelity` is without decoherence and gate noise, `after waiting`
+    that at delivery, and `success` the chance that an attempt brings a pair. Where rates count
+    delivered pairs, a repetition makes `lanes` attempts at once.
     """
     view = instance.view
     reading = read(view, plan)
@@ -42,10 +44,11 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
             if all(node is not None for node in nodes):
                 columns.append(Column(name, pick(named, nodes.astype(np.int64))))
         if qualities:
-            columns += [
-                Column(name, np.array([getattr(quality, field) for quality in qualities])[row])
-                for name, field in _QUALITIES.items()
-            ]
+            for name, field in _QUALITIES.items():
+                values = np.array([getattr(quality, field) for quality in qualities])
+                columns.append(Column(name, values[row], label=_HEADINGS.get(name, "")))
+        if view.counts_pairs:
+            columns.append(Column("lanes", rows.lanes[row]))
         return columns
 
     return Table("repetitions", len(rows.start), make)
