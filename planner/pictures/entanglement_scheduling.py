@@ -100,7 +100,13 @@ def _wrapped(bars: Timeline, slots: int) -> Timeline:
     at = np.r_[np.arange(len(bars)), np.flatnonzero(bars.end > slots)]
     shift = slots * (np.arange(len(at)) >= len(bars))
     start, end = bars.start[at] - shift, bars.end[at] - shift
-    return replace(bars, lane=bars.lane[at], group=bars.group[at], start=start, end=end, details={})
+    group, labels = bars.group[at], None
+    if "lane" in bars.details and bars.details["lane"].any():
+        named = zip(group, bars.details["lane"][at], strict=True)
+        labels = [f"{bars.groups[demand]}, lane {lane}" for demand, lane in named]
+    return replace(
+        bars, lane=bars.lane[at], group=group, start=start, end=end, labels=labels, details={}
+    )
 
 
 def _nodes(axes: Axes, view: View, share: FloatArray, window: range, lanes: int) -> None:
@@ -124,13 +130,14 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     admitted, asked, achieved, *fidelities = np.array(
         [[r[k] for r in records] for k in keys], float
     )
-    promised = np.array([each["scheduled_rate"] for each in records], float)
+    attempts = np.array([each["scheduled_rate"] for each in records], float)
     is_known = bool(np.isfinite(achieved).any())
     count, at = len(records), np.arange(len(records))
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
     size = 1 if count <= MOST_LANES else 0.5
-    marks = (("requested", "|", INK, 13), ("scheduled", "o", BLUE, 8), ("expected", "D", ORANGE, 4))
-    for axes, columns in zip(panels, ((asked, promised, achieved), fidelities), strict=False):
+    attempted = "attempts; ideal fidelity" if is_known else "attempts"
+    marks = (("requested", "|", INK, 13), (attempted, "o", BLUE, 8), ("delivered", "D", ORANGE, 5))
+    for axes, columns in zip(panels, ((asked, attempts, achieved), fidelities), strict=False):
         for values, (label, marker, paint, points) in zip(columns, marks, strict=True):
             if np.isfinite(values).any():
                 axes.plot(values, at, marker, color=paint, markersize=size * points, label=label)
@@ -141,34 +148,40 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         rates.plot(
             asked[admitted == 0], at[admitted == 0], "X", c=RED, ms=8 * size, label="rejected"
         )
-    both = np.r_[asked, promised, achieved]
+    both = np.r_[asked, attempts, achieved]
     right = 1.08 * np.nanmax(both)
     rates.set(**({"xscale": "log"} if charts.is_wide(both) else {"xlim": (0, right)}))
     rates.set_ylim(count - 0.5 + count / 100, -0.5 - count / 100)
-    measure_axis(rates.xaxis, "rate", "pairs/s", both)
+    measure_axis(rates.xaxis, "attempts or pairs per second", "1", both)
     if count <= MOST_LANES:
-        name_axis(rates.yaxis, [each["demand"] for each in records])
+        name_axis(rates.yaxis, [_with_lanes(each) for each in records])
     else:
         measure_axis(rates.yaxis, "demands", "1", at)
     caption = (
         f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')} and schedules "
-        f"{text(np.nansum(promised))} pairs/s, with {text(asked.sum())} requested in all"
+        f"{text(np.nansum(attempts))} attempts/s, with {text(asked.sum())} pairs/s requested in all"
     )
     table = [
         {
-            "demand": r["demand"],
+            "demand": _with_lanes(r),
             "admitted": "yes" if r["admitted"] else "no",
             "requested pairs/s": text(r["rate"]),
+            "attempts/s": text(r["scheduled_rate"]),
         }
         for r in records[:MOST_ROWS]
     ]
     if is_known:
         measure_axis(panels[1].xaxis, "fidelity", "1", fidelities)
-        caption += f"; after failed attempts, {text(np.nansum(achieved))} are expected"
+        caption += f"; on average {text(np.nansum(achieved))} pairs/s are delivered"
         if below := int((fidelities[2] < fidelities[0] - 1e-9).sum()):
             caption += (
                 f", and decoherence takes {counted(below, 'demand')} below the requested fidelity"
             )
         for row, rate, fidelity in zip(table, achieved, fidelities[2], strict=False):
-            row |= {"expected pairs/s": text(rate), "fidelity": text(fidelity)}
+            row |= {"delivered pairs/s": text(rate), "fidelity": text(fidelity)}
     return Picture("demands", "Rate and fidelity of each demand", f"{caption}.", figure, table)
+
+
+def _with_lanes(record: dict[str, Any]) -> str:
+    name: str = record["demand"]
+    return f"{name} ({record['lanes']} lanes)" if (record["lanes"] or 1) > 1 else name
