@@ -1,6 +1,5 @@
 """Random instances are solved, exported and executed by a Monte Carlo simulation."""
 
-import copy
 import json
 import math
 import random
@@ -15,7 +14,8 @@ import planner as pl
 METHODS = ("auto", "strict", "windows", "lns", "operations")
 SIGMAS = 5
 """Standard errors allowed; one of a thousand comparisons exceeds them with probability 0.0006."""
-QUICK = (0, 1, 2, 3, 4)
+QUICK = (35, 59, 78, 86, 107)
+"""One seed per method, with lanes, all three distillation schemes and a repetition that wraps."""
 
 
 def method_of(seed):

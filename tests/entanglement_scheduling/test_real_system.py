@@ -1,12 +1,13 @@
-"""Exported schedules are replayed without the evaluator: rates, qubits, fidelity and success."""
+"""Schedules whose rates count attempts are replayed without the evaluator."""
 
 import copy
 import json
 import math
 import random
-from collections import Counter, defaultdict
 
+import numpy as np
 import pytest
+from timetable_replay import replay
 
 import planner as pl
 
@@ -39,29 +40,12 @@ def draw(seed, limits=(60, 120, 400)):
             **dict.fromkeys(("slot", "swap", "distillation"), f"{slot} s"),
             **dict.fromkeys(("storage_time", "communication_time"), f"{COHERENCE} s"),
             "swap_success": 0.9,
-            "herald_wait": False,
             "capabilities": [{"fidelity": 0.97, "rate": f"{rng.choice([0.6, 3]) / slot} Hz"}],
         },
         "protocols": {"fidelity": "decohered", "distillation": [], "most": 2},
         "workload": {"kind": "demands", "demands": demands},
         "limits": {"hyperperiod": rng.choice(limits), "rates": "scheduled"},
     }
-
-
-def replay(operations, slot):
-    """Return fidelity and success of one repetition, from its lines of the timetable."""
-    finish = max(each["end"] for each in operations)
-    measured = {each["node"]: each["start"] for each in operations if each["operation"] == "swap"}
-    werner = 1.0
-    success = 0.9 ** len(measured)
-    for half in (each for each in operations if each["operation"] == "link"):
-        waited = measured.get(half["node"], finish) - half["end"]
-        assert waited >= 0
-        werner *= math.exp(-waited * slot / COHERENCE)
-        if half["node"] < half["partner"]:
-            werner *= (4 * half["fidelity"] - 1) / 3
-            success *= 1 - math.exp(-half["rate_hz"] * (half["end"] - half["start"]) * slot)
-    return (3 * werner + 1) / 4, success
 
 
 @pytest.mark.parametrize("seed", seeds(4, 500))
@@ -73,31 +57,27 @@ def test_the_timetable_delivers_what_the_result_says(seed, tmp_path):
     )
     pl.export(result, "node-timetable", tmp_path / "timetable.json")
     timetable = json.loads((tmp_path / "timetable.json").read_text())
-    seconds = timetable["slot_s"] * timetable["hyperperiod_slots"]
-    pairs = defaultdict(lambda: defaultdict(list))
-    busy = Counter()
-    for each in timetable["operations"]:
-        pairs[each["demand"]][each["repetition"]].append(each)
-        assert each["end"] <= timetable["hyperperiod_slots"]
-        busy.update((q, t) for q in each["qubits"] for t in range(each["start"], each["end"]))
-    assert set(busy.values()) <= {1}
-    assert sorted(pairs) == result.metrics["demands"]
-    arrivals = 0.0
-    for demand in (each for each in data["workload"]["demands"] if each["name"] in pairs):
-        repetitions = pairs[demand["name"]].values()
-        assert len(repetitions) / seconds >= float(demand["rate"].split()[0]) * (1 - 1e-9)
-        for operations in repetitions:
-            fidelity, success = replay(operations, timetable["slot_s"])
-            assert fidelity >= demand["min_fidelity"]
-            arrivals += success
-    assert result.value == pytest.approx(sum(map(len, pairs.values())) / seconds)
-    assert result.metrics["goodput"] == pytest.approx(arrivals / seconds)
+    assert all(each["end"] <= timetable["hyperperiod_slots"] for each in timetable["operations"])
+    outcomes, metrics = replay(timetable, seed=seed), result.metrics
+    assert list(outcomes) == metrics["demands"]
+    demands = {each["name"]: each for each in data["workload"]["demands"]}
+    for (name, outcome), success in zip(outcomes.items(), metrics["success"], strict=True):
+        assert outcome.attempt_rate >= float(demands[name]["rate"].split()[0]) * (1 - 1e-9)
+        fidelity_error = outcome.fidelities.std() / math.sqrt(len(outcome.fidelities))
+        assert outcome.fidelities.mean() + 5 * fidelity_error >= demands[name]["min_fidelity"]
+        success_error = math.sqrt(success * (1 - success) / outcome.runs)
+        assert outcome.success == pytest.approx(success, abs=5 * success_error)
+    attempts = np.array([outcome.attempt_rate for outcome in outcomes.values()])
+    assert result.value == pytest.approx(attempts.sum())
+    assert metrics["goodput"] == pytest.approx(attempts @ metrics["success"])
 
 
 @pytest.mark.parametrize("seed", seeds(1, 25))
 def test_better_hardware_never_lowers_the_optimum(seed):
     """More qubits, longer coherence, or a faster link."""
     data = draw(seed, limits=(60,))
+    # With the herald wait, a faster link makes its pair wait longer for the end of the slot.
+    data["hardware"]["herald_wait"] = False
     before = pl.solve(data, "windows").value
     for section, field, value in (
         ("topology", "communication_qubits", 3),

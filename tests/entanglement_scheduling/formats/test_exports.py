@@ -96,3 +96,7 @@ def test_rigid_tasks_hold_their_own_qubits(rigid, tmp_path):
     pl.export(rigid, "node-timetable", tmp_path / "t.csv")
     (row,) = rows(tmp_path / "t.csv")
     assert (row["operation"], row["qubits"], row["start_slot"]) == ("hold", "m-C0", "0")
+    assert row["delivery"] == "2"
+    pl.export(rigid, "node-timetable", tmp_path / "t.json")
+    demands = json.loads((tmp_path / "t.json").read_text())["demands"]
+    assert demands == {"a": {"from": None, "to": None, "lanes": 1}}
