@@ -75,7 +75,8 @@ class Request:
     def _whole_periods(self, period: int | IntArray) -> IntArray:
         """Return how many periods lie wholly in a window, wherever it begins."""
         assert self.window is not None
-        return np.maximum(0, slots_within(self.window, self.slot) // np.asarray(period) - 1)
+        fitting: IntArray = slots_within(self.window, self.slot) // np.asarray(period)
+        return np.maximum(0, fitting - 1)
 
 
 def _binomial_tail(attempts: int, success: float, pairs: int) -> float:

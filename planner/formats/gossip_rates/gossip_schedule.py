@@ -68,7 +68,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         off = abs(counts / counts.sum() - found.every / found.every.sum())
         mixing, _ = fiedler(view.nodes, found.ends, counts[found.used] / period)
         values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
-        if mixing < LOCKSTEP_SHARE * (stated := result.metrics["lambda_2"] or 0.0):
+        stated = result.metrics.get("lambda_2")
+        if isinstance(stated, float) and mixing < LOCKSTEP_SHARE * stated:
             note(
                 f"In lockstep the algebraic connectivity is {mixing:.3g} instead of the plan's "
                 f"{stated:.3g}, as each slot waits for its slowest exchange. Solve with "
