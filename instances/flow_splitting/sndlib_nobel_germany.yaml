@@ -1,5 +1,5 @@
-# SNDlib: Germany. Every edge is two arcs of capacity 1, so that the objective
-# is the load of the busiest arc in the unit of the demands.
+# SNDlib: Germany. Every edge is two arcs of capacity 1, so that the
+# objective is the load of the busiest arc in the unit of the demands.
 
 problem: flow_splitting
 schema_version: 1

@@ -35,8 +35,8 @@ def main(folder: Path) -> None:
         data["name"] = f"sndlib_{name.replace('-', '_')}"
         data["source"] = SOURCE.format(name=name)
         data.header = (
-            f"SNDlib: {where}. Every edge is two arcs of capacity 1, so that the objective",
-            "is the load of the busiest arc in the unit of the demands.",
+            f"SNDlib: {where}. Every edge is two arcs of capacity 1, so that the",
+            "objective is the load of the busiest arc in the unit of the demands.",
         )
         data.comments.clear()
         place_of = {node: place for place, node in enumerate(data["topology"]["nodes"])}

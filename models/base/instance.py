@@ -108,6 +108,10 @@ class Instance(Record):
         """
         return self
 
+    def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
+        """Return the instance with those fields as in a result's data, on which its plan rests."""
+        return self
+
     def __eq__(self, other: object) -> bool:
         """Return whether two instances say the same, whatever has been computed from them."""
         return isinstance(other, Instance) and self.fingerprint == other.fingerprint

@@ -5,14 +5,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Demand, Random, Task, Tasks
-from planner.models.entanglement_scheduling.lane_periods import (
-    Reference,
-    choose_periods,
-    reference_of,
-)
 from planner.models.entanglement_scheduling.lanes import Request
 from planner.models.entanglement_scheduling.link_settings import period_slots
 from planner.models.entanglement_scheduling.network import Network, compile_network
@@ -24,12 +18,9 @@ from planner.models.entanglement_scheduling.periods import (
     slots_within,
 )
 from planner.models.entanglement_scheduling.protocols.offers import (
-    all_offers,
     published_length,
     swapped_length,
-    within_budget,
 )
-from planner.models.entanglement_scheduling.protocols.routes import search_order
 
 RATES = 10
 """Rates are 1 / (slot 2^i) for i below this."""
@@ -84,7 +75,7 @@ def wants_of(instance: Fields, network: Network) -> tuple[Want, ...]:
     kind, entries = _entries(instance, network)
     node = {name: place for place, name in enumerate(network.names)}
     field = "workload" if isinstance(instance.workload, Random) else f"workload.{kind}s"
-    periods = _periods(instance, network, entries)
+    periods = _periods(instance, entries)
     return tuple(
         _want(instance, each, periods[place], f"{kind}{place}", f"{field}[{place}]", node)
         for place, each in enumerate(entries)
@@ -106,49 +97,17 @@ def has_fractional_periods(instance: Fields) -> bool:
     )
 
 
-def delivered_periods(instance: Fields, network: Network) -> tuple[list[int], bool]:
-    """Return periods for delivered rates, and whether there was time to search for all demands.
-
-    The search for protocols ends as `protocols.time_limit` says, so quick demands come first.
-    """
-    demands = [each for each in _entries(instance, network)[1] if isinstance(each, Demand)]
-    node = {name: place for place, name in enumerate(network.names)}
-    ends = [(node[each.source], node[each.target]) for each in demands]
-    mandatory = [each.mandatory or instance.objective == "latency" for each in demands]
-    references: list[Reference | None] = [None] * len(demands)
-    is_complete = True
-    try:
-        for place in search_order(network, ends, mandatory):
-            demand, rules = demands[place], instance.protocols
-            request = _request(demand, instance.hardware.slot)
-            # Periods suit the even allocation if they can, so that it is a fair baseline.
-            for each in filter(None, (network.even, network)):
-                references[place] = references[place] or reference_of(
-                    request,
-                    within_budget(all_offers(each, *ends[place], demand.min_fidelity, rules), each),
-                    each.capacity,
-                    mandatory=mandatory[place],
-                )
-    except StoppedError:
-        is_complete = False
-    return choose_periods(references, instance.limits.hyperperiod), is_complete
-
-
 def count_demands(instance: Fields) -> int:
     """Return the number of demands or tasks, without a search for their periods."""
     return len(_entries(instance, compile_network(instance))[1])
 
 
-def _request(demand: Demand, slot: float) -> Request:
-    return Request(demand.rate, slot, demand.window, demand.confidence)
-
-
-def _periods(instance: Fields, network: Network, entries: tuple[Demand | Task, ...]) -> list[int]:
+def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
     """Return the period of each entry of the workload, in slots."""
     if isinstance(instance.workload, Tasks):
         return [task.period for task in instance.workload.tasks]
-    if instance.limits.rates == "delivered":
-        return list(instance.limits.periods or delivered_periods(instance, network)[0])
+    if instance.limits.periods is not None:
+        return list(instance.limits.periods)
     rounded = longest_period if instance.limits.rates == "scheduled" else period_slots
     rates = [each.rate for each in entries if isinstance(each, Demand)]
     periods = [rounded(rate, instance.hardware.slot) for rate in rates]
@@ -179,7 +138,7 @@ def _want(
         request = Request(1 / (period * slot) if entry.rate is None else entry.rate, slot)
     else:
         longest = longest_period(entry.rate, slot)
-        request = _request(entry, slot)
+        request = Request(entry.rate, slot, entry.window, entry.confidence)
     rates = instance.limits.rates
     is_counted = rates == "scheduled" or (rates is None and period < longest)
     bounds = [each for each in (_limit(instance), entry.max_jitter) if each is not None]

@@ -1,7 +1,8 @@
 """The instance of entanglement scheduling: its fields, with what is computed from them."""
 
 import functools
-from collections.abc import Callable, Iterator, Mapping
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Self
 
 from pydantic import PrivateAttr
@@ -9,15 +10,18 @@ from pydantic import PrivateAttr
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.demands import (
     count_demands,
-    delivered_periods,
     has_fractional_periods,
 )
 from planner.models.entanglement_scheduling.faults import find_faults
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.workload import Tasks
-from planner.models.entanglement_scheduling.network import compile_network
+from planner.models.entanglement_scheduling.link_settings import whole_slots
+from planner.models.entanglement_scheduling.period_search import search_periods
 from planner.models.entanglement_scheduling.protocols.time_limit import patient_until
 from planner.models.entanglement_scheduling.view import View, compile_view
+
+SLOW_SWAP = 10
+"""Slots of the default swap time from which it was probably overlooked."""
 
 
 class EntanglementScheduling(Fields):
@@ -33,7 +37,7 @@ class EntanglementScheduling(Fields):
     @functools.cached_property
     def view(self) -> View:
         """Everything as arrays; offers of protocols are computed on first use."""
-        return compile_view(self)
+        return compile_view(self._prepared())
 
     def _named_figures(self) -> dict[str, Any]:
         if (profile := self.hardware.profile) is None:
@@ -71,18 +75,35 @@ class EntanglementScheduling(Fields):
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         if given.get("objective") == "goodput" and self.objective == "throughput":
             yield "Rates count delivered pairs, so `objective: goodput` is `throughput`."
+        hardware = self.hardware
+        is_assumed = "swap" not in hardware.model_fields_set and self.workload.kind != "tasks"
+        if is_assumed and hardware.swap >= SLOW_SWAP * hardware.slot:
+            yield (
+                f"`hardware.swap` is not given, so a swap takes {hardware.swap * 1e3:g} ms, or "
+                f"{whole_slots(hardware.swap, hardware.slot):,} slots. Set it and `distillation`."
+            )
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Return the instance with `limits.periods`, so that no later search can change them."""
         if self.limits.rates != "delivered" or self.limits.periods is not None:
             return self
         with patient_until(is_over):
-            periods, is_complete = delivered_periods(self, compile_network(self))
-        limits = self.limits.model_copy(update={"periods": tuple(periods)})
-        prepared = self.model_copy(update={"limits": limits})
-        prepared._written = self._written or self.data()
+            periods, is_complete = search_periods(self)
+        prepared = self._with_periods(periods)
         prepared._has_partial_periods = not is_complete
         return prepared
+
+    def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
+        periods = stored.get("limits", {}).get("periods", ())
+        is_open = self.limits.rates == "delivered" and self.limits.periods is None
+        fits = len(periods) == count_demands(self) and math.lcm(*periods) <= self.limits.hyperperiod
+        return self._with_periods(periods) if is_open and fits else self._prepared()
+
+    def _with_periods(self, periods: Sequence[int]) -> Self:
+        limits = self.limits.model_copy(update={"periods": tuple(periods)})
+        changed = self.model_copy(update={"limits": limits})
+        changed._written = self._written or self.data()
+        return changed
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield faults that concern several entities; see `faults`."""

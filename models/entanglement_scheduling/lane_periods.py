@@ -17,6 +17,8 @@ from planner.models.entanglement_scheduling.shape import most_lanes
 
 HYPERPERIODS = 4096
 """Hyperperiods up to this many slots are always tried."""
+LARGEST_BASE = 127
+"""Odd bases up to this give harmonic periods a resolution of under 2 %."""
 EXTRA_COST = 0.05
 """Rise in the mean cost that is accepted in return for a shorter hyperperiod."""
 
@@ -74,6 +76,19 @@ def choose_periods(references: Sequence[Reference | None], limit: int) -> list[i
     periods = divisors[first[hyperperiod - 1] : first[hyperperiod]]
     chosen = {reference: cheapest_period(reference, periods) for reference in demands}
     return [hyperperiod if each is None else chosen[each] or hyperperiod for each in references]
+
+
+def harmonic_periods(references: Sequence[Reference | None], limit: int) -> list[list[int]]:
+    """Return sets of periods that are powers of two times one base, the cheapest sets first."""
+    rank: dict[tuple[int, ...], tuple[int, float]] = {}
+    for base in range(1, min(limit, LARGEST_BASE) + 1, 2):
+        allowed = base * 2 ** np.arange((limit // base).bit_length())
+        chosen = [None if each is None else cheapest_period(each, allowed) for each in references]
+        served = [(each, p) for each, p in zip(references, chosen, strict=True) if each and p]
+        cost = sum(float(_costs(each, np.array([period]))[0]) for each, period in served)
+        longest = max((period for _, period in served), default=1)
+        rank[tuple(period or longest for period in chosen)] = -len(served), cost
+    return [list(periods) for periods in sorted(rank, key=rank.__getitem__)]
 
 
 def cheapest_period(reference: Reference, periods: IntArray) -> int | None:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 import numpy as np
-from scipy.special import betainc, betaincinv
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.periods import RATE_SLACK, slots_within
@@ -50,6 +49,8 @@ class Request:
 
     def least_success(self, period: int) -> float:
         """Return the success probability at which one lane suffices; above 1 if it never does."""
+        from scipy.special import betaincinv
+
         least = self._pairs_per_slot() * period
         if self.confidence is None:
             return least
@@ -81,6 +82,8 @@ class Request:
 
 def _binomial_tail(attempts: int, success: float, pairs: int) -> float:
     """Return the probability that the attempts bring at least that many pairs."""
+    from scipy.special import betainc
+
     if attempts < pairs:
         return 0.0
     return float(betainc(float(pairs), float(attempts - pairs + 1), success))

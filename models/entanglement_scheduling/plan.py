@@ -114,9 +114,9 @@ def changes(old: EntanglementPlan, new: EntanglementPlan) -> int | None:
     if not isinstance(old, SchedulePlan) or not isinstance(new, SchedulePlan):
         return None
     before, after = set(old.demand.tolist()), set(new.demand.tolist())
-    if before != after or len(old.start) != len(new.start):
+    if before != after:
         return len(after - before)
-    if len(old.demand) != len(new.demand):
+    if len(old.demand) != len(new.demand) or len(old.start) != len(new.start):
         return None
     served = sum(a != b for a, b in zip(_protocols(old), _protocols(new), strict=True))
     return served + int((old.start != new.start).sum())

@@ -1,12 +1,15 @@
 """`evaluate`: what a plan is worth, whoever made it."""
 
+import os
 import time
+from pathlib import Path
 
 from planner.api.sources import (
     InstanceSource,
     PlanSource,
     instance_of,
     plan_of,
+    stored_result,
 )
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.instance import Instance
@@ -46,6 +49,10 @@ def evaluate(instance: InstanceSource, plan: PlanSource, *, overrides: Overrides
     start = time.perf_counter()
     loaded = instance_of(instance, overrides)
     load = None if isinstance(instance, Instance) else time.perf_counter() - start
+    if isinstance(plan, str | os.PathLike) and (stored := stored_result(Path(plan))) is not None:
+        plan = stored.result()
+    if isinstance(plan, Result) and plan.problem == loaded.problem:
+        loaded = loaded._prepared_as(plan.instance.data)
     answer = Answer(plan=plan_of(plan, loaded))
     about = Circumstances(method=GIVEN, may_break_limits=True, timing=Timing(load=load))
     return judge(loaded, answer, about)

@@ -114,13 +114,14 @@ def recertify(
         When instance and result are of different problems.
 
     """
-    changed = instance_of(instance, overrides)._prepared()
+    changed = instance_of(instance, overrides)
     old = result_of(result)
     if old.problem != changed.problem:
         raise CapabilityError(
             f"the result is for `{old.problem}`, but the instance is for `{changed.problem}`; "
             "give a result of the same problem."
         )
+    changed = changed._prepared_as(old.instance.data)
     answer = _carried(changed, old)
     evaluation, checked = recompute(problem_of(changed), changed, answer)
     restated = _restated(checked)

@@ -156,9 +156,9 @@ def check_backend(method: Method, options: Mapping[str, Any]) -> None:
         raise CapabilityError(f"the back end `{backend}` is missing: {error} {elsewhere}") from None
 
 
-def prepared(instance: Instance, time_limit: float | None) -> Instance:
+def prepared(instance: Instance, time_limit: float | None, elapsed: float = 0.0) -> Instance:
     """Return the instance as it is solved and stored; any search takes a share of the limit."""
-    run = Run(Budget(time_limit=time_limit)).part(PREPARATION_SHARE)
+    run = Run(Budget(time_limit=time_limit), elapsed=elapsed).part(PREPARATION_SHARE)
     return instance._prepared(lambda: run.stopping() is not None)
 
 

@@ -123,7 +123,9 @@ def solve_loaded(
     """
     start = time.perf_counter() - (load or 0.0)
     problem, limit = problem_of(instance), asked.budget.time_limit
-    instance = prepared(instance, limit)
+    begun = time.perf_counter()
+    instance = prepared(instance, limit, load or 0.0)
+    preparing = time.perf_counter() - begun
     chosen, choice = picked or choose_method(problem, instance, method)
     check_options(problem, chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
@@ -137,7 +139,8 @@ def solve_loaded(
     rest = Run(Budget(time_limit=last), elapsed=time.perf_counter() - start)
     with held(rest.stop) as presses:
         answer, findings, metrics = best.answer, best.findings, dict[str, Metric]()
-        timing = Timing(load=load, build=best.build, solve=best.solving, evaluate=best.verifying)
+        solving = preparing + best.solving
+        timing = Timing(load=load, build=best.build, solve=solving, evaluate=best.verifying)
         if old is not None:
             lists = limit is None or (chosen.replans and rest.stopping() is None)
             revision = prefer_previous(

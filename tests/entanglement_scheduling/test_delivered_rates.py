@@ -162,6 +162,41 @@ def test_a_result_keeps_its_periods_and_an_override_chooses_new_ones():
     assert slower.instance.data["limits"]["periods"] == [19, 19]
 
 
+def test_a_result_is_evaluated_with_its_own_periods():
+    result, slower = pl.solve(repeater(0.98)), {"workload.demands[1].rate": "7 Hz"}
+    assert pl.evaluate(repeater(0.98), result, overrides=slower).value == 12
+    assert pl.recertify(repeater(0.98), result, overrides=slower).violations == ()
+
+
+@pytest.mark.parametrize("rate", ["48 Hz", "43.2 Hz", "37 Hz"])
+def test_strictly_periodic_demands_get_periods_that_can_share_a_qubit(rate):
+    """Periods of 52 and 20 slots waste least at 43.2 Hz, but meet every 4 slots."""
+    demands = [{"from": "2", "to": "0", "min_fidelity": 0.8, "rate": r} for r in ("17 Hz", rate)]
+    data = HEAD | {
+        "topology": {"kind": "star", "size": 4, "communication_qubits": 2, "storage_qubits": 0},
+        "hardware": {"slot": "1 ms", "swap": "1 ms", "communication_time": "1 s",
+                     "link_success": 0.95, "capabilities": [{"fidelity": 0.97, "rate": "400 Hz"}]},
+        "protocols": {"fidelity": "decohered"},
+        "workload": {"kind": "demands", "demands": demands},
+        "limits": {"jitter": "zero"},
+    }  # fmt: skip
+    assert pl.solve(data).metrics["admitted"] == 2
+
+
+def test_a_default_swap_of_many_slots_is_noted():
+    assert "500 slots" in pl.load(routers(hardware={"slot": "20 us"})).origin.notes[0]
+    assert not pl.load(routers(hardware={"slot": "20 us", "swap": "10 ms"})).origin.notes
+
+
+def test_explain_names_a_budget_that_admits_the_demand():
+    near = {"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "60 Hz", "mandatory": True}
+    data = routers(others=[near], min_fidelity=0.7, rate="40 Hz")
+    result = pl.solve(data, overrides={"topology.qubit_budget": 14})
+    assert result.metrics["admitted"] == 1
+    budget = int(reasons(result).partition("`topology.qubit_budget` ")[2].split()[0])
+    assert pl.solve(data, overrides={"topology.qubit_budget": budget}).metrics["admitted"] == 2
+
+
 def test_given_periods_are_used():
     result = pl.solve(routers(20) | {"limits": {"periods": [16]}})
     assert result.metrics["lanes"] == [8]

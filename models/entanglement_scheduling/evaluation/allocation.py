@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.entanglement_scheduling.evaluation.pool_limits import occupations
 from planner.models.entanglement_scheduling.evaluation.timetable import Rows
@@ -15,6 +16,8 @@ VIOLATIONS = {
         "7 of 6 qubits",
     ),
 }
+PHASES = 64
+"""Most starts within a period that are tried for a rejected demand."""
 
 
 def allocated(view: View, rows: Rows) -> View:
@@ -38,3 +41,21 @@ def budget_violations(view: View, rows: Rows) -> Iterator[Violation]:
             amount=float(total - budget),
             unit="qubits",
         )
+
+
+def budget_to_admit(view: View, held: IntArray, demand: int) -> int | None:
+    """Return a budget with which one more demand fits, strictly periodic, beside a schedule.
+
+    `held` is the qubits in use, (P, H). `None` if it has no protocol, or storage qubits lack.
+    """
+    period, pools = view.demands[demand].period, np.arange(len(view.pools))
+    busiest = held.reshape(len(pools), -1, period).max(axis=1)
+    allocation = np.maximum(held[::2].max(axis=1), view.network.minimum)
+    budgets = []
+    for shape in view.shapes[demand]:
+        profile, last = shape.profile(pools, shape.length), period - shape.length
+        for start in range(0, last + 1, 1 + last // PHASES):
+            peak = (busiest[:, start : start + shape.length] + profile).max(axis=1)
+            if (peak[1::2] <= view.network.storage).all():
+                budgets.append(int(np.maximum(peak[::2], allocation).sum()))
+    return min(budgets, default=None)

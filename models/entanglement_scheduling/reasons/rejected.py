@@ -9,7 +9,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.demands import Want
-from planner.models.entanglement_scheduling.evaluation.allocation import allocated
+from planner.models.entanglement_scheduling.evaluation.allocation import allocated, budget_to_admit
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field
 from planner.models.entanglement_scheduling.evaluation.read_plan import read
@@ -163,14 +163,27 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     rows = read(view, plan).rows
     if rows is None or len(view.capacity) * view.hyperperiod > FIGURES:
         return []
+    held, fixed = occupation(view, rows), view
     if budget := view.instance.topology.qubit_budget:
         # As if the allocation were given, with the unused qubits shared out in proportion.
         used = allocated(view, rows).network.communication
-        view = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
-    free = view.capacity[:, None] - occupation(view, rows)
-    admitted = set(rows.demand.tolist())
-    known = Conflicts(view)
-    return [_reject(view, known, free, j) for j in range(len(view.demands)) if j not in admitted]
+        fixed = replace(view).with_qubits(apportion(used, budget, used.astype(np.float64)))
+    free, known = fixed.capacity[:, None] - held, Conflicts(fixed)
+    rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
+    found = [_reject(fixed, known, free, demand) for demand in rejected]
+    return [_with_budget(view, held, each) for each in found] if budget else found
+
+
+def _with_budget(view: View, held: IntArray, found: Rejection) -> Rejection:
+    """Return a rejection under the plan's allocation, with what holds for any allocation."""
+    if not view.shapes[found.demand]:
+        return replace(found, message=why_unserved(view, found.demand))
+    if found.fits or (needed := budget_to_admit(view, held, found.demand)) is None:
+        return found
+    rule = f"`topology.qubit_budget` {needed}"
+    found = replace(found, rules=(*found.rules, rule))
+    ways = _ways(view, view.demands[found.demand], found)
+    return replace(found, message=f"The budget has too few qubits for it.{ways}")
 
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
@@ -260,5 +273,6 @@ def _ways(view: View, want: Want, found: Rejection) -> str:
     ways += [f"with {text}" for text in found.rules]
     if not ways:
         return ""
-    tried = "strictly periodic starts" if want.jitter else "all starts"
+    is_periodic = want.jitter or view.network.spare
+    tried = "strictly periodic starts" if is_periodic else "all starts"
     return f" With the other demands unchanged, it fits {' or '.join(ways)} ({tried} were tried)."

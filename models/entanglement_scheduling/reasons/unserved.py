@@ -121,8 +121,8 @@ def _why_no_lanes(view: View, want: Want, offers: list[Offer], between: str) -> 
         told = "Almost every attempt fails. Lower `min_fidelity`, add qubits"
     else:
         told = (
-            f"With these qubits, a timetable of the candidate protocols delivers at most {rate:g} "
-            f"pairs per second {between} at this quality. Ask for that rate, add qubits"
+            f"Even without other demands, a timetable on these qubits delivers at most {rate:g} "
+            f"pairs per second {between} at this quality. Ask for no more, add qubits"
         )
     best = max(offers, key=lambda offer: offer.quality.success / offer.shape.length)
     return told + _settings_hint(view, want) + _asynchronous_hint(view, want, best)
