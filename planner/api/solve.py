@@ -123,9 +123,9 @@ def solve_loaded(
     """
     start = time.perf_counter() - (load or 0.0)
     problem, limit = problem_of(instance), asked.budget.time_limit
-    begun = time.perf_counter()
-    instance = prepared(instance, limit, load or 0.0)
-    preparing = time.perf_counter() - begun
+    given, begun = instance, time.perf_counter()
+    instance = prepared(given, limit, load or 0.0)
+    preparing = 0.0 if instance is given else time.perf_counter() - begun
     chosen, choice = picked or choose_method(problem, instance, method)
     check_options(problem, chosen, asked.options)
     old = revisit(previous, problem, instance) if previous is not None else None
