@@ -1,22 +1,29 @@
 """Field descriptions from attribute docstrings, read when a schema or a message needs them.
 
-pydantic's `use_attribute_docstrings` would parse every class on import: a fifth of start-up.
+pydantic's `use_attribute_docstrings` parses every class on import: a fifth of start-up.
 """
 
 import ast
 import functools
 import inspect
 import sys
+import threading
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
-from pydantic import BaseModel
+if TYPE_CHECKING:
+    from pydantic import BaseModel
+
+deferred = threading.Event()
+"""Set by the command line. A program that imports us may read `FieldInfo.description` itself."""
 
 
-def field_descriptions(model: type[BaseModel]) -> dict[str, str]:
+def field_descriptions(model: "type[BaseModel]") -> dict[str, str]:
     """Return the description of each field that has one, by the key that users write."""
     docstrings: dict[str, str] = {}
-    for base in reversed(model.__mro__[: model.__mro__.index(BaseModel)]):
-        docstrings |= _attribute_docstrings(base.__module__).get(base.__name__, {})
+    for base in reversed(model.__mro__):
+        if getattr(base, "model_fields", None):
+            docstrings |= _attribute_docstrings(base.__module__).get(base.__name__, {})
     return {
         info.alias or name: text
         for name, info in model.model_fields.items()

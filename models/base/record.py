@@ -6,7 +6,7 @@ from typing import Annotated, Any, Self, get_args
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
 
-from planner.models.base.docstrings import field_descriptions
+from planner.models.base.docstrings import deferred, field_descriptions
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 
 
@@ -17,6 +17,7 @@ class Record(BaseModel):
         frozen=True,
         # A command uses few of the records that it imports; this saves a quarter of its start-up.
         defer_build=True,
+        use_attribute_docstrings=not deferred.is_set(),
         extra="forbid",
         allow_inf_nan=False,
         arbitrary_types_allowed=True,

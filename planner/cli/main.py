@@ -101,15 +101,20 @@ class VerbGroup(click.Group):
 
 def _own_process(words: list[str]) -> None:
     """Spare a short command what only a library must do, a good part of its processor time."""
+    from planner.models.base import docstrings
+
     # Imports make many objects and no garbage, and at the end none needs to be looked for.
     gc.set_threshold(500_000 if words[:1] == ["train"] else 50_000)
     atexit.register(gc.freeze)
     # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
+    docstrings.deferred.set()
     if words[:1] in (["solve"], ["train"]):
         from planner.solvers import forked
 
         forked.allowed.set()
+        # pydantic would read the entry points of every installed package.
+        os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")
 
 
 def _version(ctx: click.Context, option: click.Parameter, asked: bool) -> None:
