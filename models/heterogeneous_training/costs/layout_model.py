@@ -79,7 +79,7 @@ class LayoutCosts:
         layout = iteration.layouts[index]
         rings = part_costs.rings(layout, place, iteration.sharing[index])
         members = [
-            part_costs.costs(part.cluster, layout, rings or NO_RINGS) for part in place.parts
+            part_costs.scalar_costs(part.cluster, layout, rings or NO_RINGS) for part in place.parts
         ]
         replicas = [self._member_stage(iteration, index, costs) for costs in members]
         return StageCosts(

@@ -20,6 +20,9 @@ from planner.models.base.arrays import FloatArray
 _MAX_SCALAR_PLANS = 4
 """Up to this many plans are simulated one by one, on Python floats."""
 _PASSES_PER_TICK, _TURNS_PER_TICK = 8_192, 256
+_TURNS_PER_CHECK = 8
+_SAME_PERIOD = 1e-13
+"""Relative difference between the periods of two stages that is only rounding."""
 
 
 def usual_depth(stage: Any, stages: int, interleave: int) -> Any:
@@ -106,7 +109,8 @@ def _simulate_blocking(
 
     In turn k a stage makes forward pass k, exchanges with the next stage, and makes backward pass
     k minus the stages behind it. The exchanges of a turn follow each other down the pipeline, so
-    their ends are a running maximum.
+    their ends are a running maximum. Once a turn advances all clocks equally, so does every turn
+    until the pipeline drains, and those are skipped.
     """
     stages = len(forward)
     is_disconnected = ~np.isfinite(exchange).all(axis=0)
@@ -114,7 +118,8 @@ def _simulate_blocking(
     later_stages = np.arange(stages)[::-1, None]
     next_stage = np.minimum(np.arange(1, stages + 1), stages - 1)
     clock, finish = np.zeros((2, *forward.shape))
-    for turn in range(batches + stages - 1):
+    turn = 0
+    while turn < batches + stages - 1:
         if turn % _TURNS_PER_TICK == 0:
             tick()
         if turn < stages or turn >= batches:
@@ -125,11 +130,17 @@ def _simulate_blocking(
         ready = clock.take(next_stage, axis=0) + lead
         ready[0] = np.maximum(ready[0], clock[0])
         exchanged = np.maximum.accumulate(ready, axis=0) + reached
-        clock = exchanged + returning
+        before, clock = clock, exchanged + returning
+        if stages <= turn < batches - 2 and turn % _TURNS_PER_CHECK == 0:
+            period = clock - before
+            if (np.abs(period - period[0]) <= _SAME_PERIOD * period[0]).all():
+                clock += (batches - 2 - turn) * period
+                turn = batches - 2
         if (done := stages - 1 - (turn - batches + 1)) < stages:
             finish[done] = clock[done]
             if done < stages - 1:
                 finish[done + 1] = exchanged[done]  # It has waited for its last send.
+        turn += 1
     return np.where(is_disconnected, np.inf, finish)
 
 

@@ -4,6 +4,7 @@ The formulas are in `models/costs`. This module supplies their inputs: the devic
 cluster, and the latency and bandwidth of the ring collectives over a stage's data-parallel groups.
 """
 
+import functools
 import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
@@ -54,6 +55,8 @@ class PartCostModel:
             Device.of(cluster.gpu, fit)
             for cluster, fit in zip(view.clusters, view.constants, strict=True)
         ]
+        self.scalar_costs = functools.lru_cache(maxsize=256)(self.costs)
+        """`costs` of a layout without arrays; most stages of a plan have the same."""
 
     def links(self, cluster_index: int, rings: Rings) -> Links:
         """Return how the GPUs of a stage in a cluster reach each other."""

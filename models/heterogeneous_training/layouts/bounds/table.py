@@ -53,6 +53,8 @@ _ENTRIES_AT_ONCE = 50_000
 """Configurations times clusters times positions, so that the arrays stay small."""
 _FIRST_GROWTH = 1.2
 """Factor on a bound in the first probe; it is squared after each."""
+_FREE_PROBES = 32
+"""Testing this many times at once costs little more than testing one."""
 _ROUNDING = 1 - 1e-12
 
 
@@ -221,16 +223,18 @@ class FamilyTable:
 def _bisect_bounds(
     relaxation: Relaxation, low: FloatArray, cutoff: float, precision: float, tick: Tick
 ) -> FloatArray:
-    """Return period bounds between `low` and `cutoff`, by galloping and geometric bisection."""
+    """Return period bounds between `low` and `cutoff`, by galloping and geometric multisection."""
     low, high = low.copy(), np.full(len(low), min(cutoff, NEVER))
-    index = np.arange(len(low))
     growth = _FIRST_GROWTH
-    while (is_active := high[index] > low[index] * (1 + precision)).any():
-        relaxation, index = relaxation.take(is_active), index[is_active]
-        middle = np.minimum(np.sqrt(low[index] * high[index]), growth * low[index])
-        survives = is_open(relaxation, middle, tick, precision)
-        high[index[survives]] = middle[survives]
-        low[index[~survives]] = middle[~survives]
+    while len(index := np.flatnonzero(high > low * (1 + precision))):
+        probes = max(_FREE_PROBES // len(index), 1)
+        span = np.minimum(high[index] / low[index], growth**2)
+        shares = np.arange(1, probes + 1)[:, None] / (probes + 1)
+        times = low[index] * span**shares  # [probe, configuration]
+        probed = relaxation.take(np.tile(index, probes))
+        survives = is_open(probed, times.ravel(), tick, precision).reshape(times.shape)
+        high[index] = np.where(survives, times, high[index]).min(axis=0)
+        low[index] = np.where(times < high[index], times, low[index]).max(axis=0)
         growth = min(growth**2, NEVER)
     return low
 
