@@ -72,6 +72,7 @@ def public_runs() -> list[Run]:
     for row in rows:
         # Trainer ran with the `foreach` AdamW, FSDP1 and dropout in the adapters.
         row["fused_optimizer"] = row["as_exported"] = str(row["framework"] != FRAMEWORK)
+        row["adapter_dropout"] = "0.1" if row["framework"] == FRAMEWORK else "0"
         row["nic_gbps"] = "400"  # As in a DGX H100; only one run has two nodes.
     return _read(rows)
 

@@ -95,18 +95,22 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
 
 
 def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
-    """Keep only the inputs of trained matrices; under autocast, each saves a copy of its own."""
+    """Keep only the inputs of trained matrices; autocast or dropout gives each its own copy."""
     layout, adapter = setting.layout, setting.layout.recipe.adapter
     sources = [each.source for each in (adapted if adapter else stored)(widths, layout.recipe)]
-    copies = Counter(sources if layout.uses_autocast else set(sources))
+    has_dropout = bool(adapter and adapter.dropout)
+    has_copies = layout.uses_autocast or has_dropout
+    copies = Counter(sources if has_copies else set(sources))
     per_norm = (copies["attention"] + copies["feed_forward"]) / widths.norms
     if adapter is None:
         return whole._replace(norm_outputs=max(per_norm, 1) * whole.norm_outputs)
     activated = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
     low_rank = ACTIVATION_BYTES * adapter.rank * len(sources) * setting.group_tokens
+    masked = has_dropout * sum(each.inputs for each in adapted(widths, layout.recipe))
     return whole._replace(
+        dropout_masks=whole.dropout_masks + masked * setting.own_tokens,
         norm_outputs=per_norm * whole.norm_outputs,
-        core_output=(1 + layout.uses_autocast * copies["core"]) * whole.core_output,
+        core_output=(1 + has_copies * copies["core"]) * whole.core_output,
         latents=whole.latents + low_rank,
         feed_forward=whole.feed_forward - (not copies["activation"]) * activated,
         expert_inputs=0.0,

@@ -42,10 +42,16 @@ def adapter_parameters(widths: Widths, recipe: Recipe) -> int:
     return recipe.adapter.rank * adapted_width(widths, recipe) if recipe.adapter else 0
 
 
+def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
+    """Return the parameters that are trained beside the frozen embedding and output layer."""
+    tables = recipe.adapter.also_trained if recipe.adapter else ()
+    return [(name in tables) * model.vocabulary * model.hidden for name in ("embedding", "output")]
+
+
 def trainable_parameters(model: Transformer, recipe: Recipe) -> int:
     """Return the parameters that the optimizer updates, without prediction layers."""
     if recipe.adapter is None:
         return model.parameters
     widths = widths_of(model)
     by_kind = [adapter_parameters(kind, recipe) for kind in widths.kinds]
-    return sum(by_kind[kind] for kind in widths.layers)
+    return sum(by_kind[kind] for kind in widths.layers) + sum(trained_copies(model, recipe))

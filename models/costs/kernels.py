@@ -20,7 +20,7 @@ EAGER_GATE_SHARE = 1 / 8
 BF16_ADAPTER_SHARE = 0.56
 """Share of `adapter_bytes` of a 16-bit adapter, which needs no casts."""
 NO_DROPOUT_SHARE = 0.75
-"""Share of either that remains without dropout, as in the exports."""
+"""Share of either that remains without dropout."""
 FUSED_SOFTMAX_SHARE = 1 / 6
 """Share of `logit_bytes` of a cross-entropy kernel that works in place on 16-bit logits."""
 WRAPPER_LAUNCH_SHARE = 5 / 38
@@ -121,12 +121,12 @@ def backward_seconds(setting: Setting, widths: Widths, forward: Kernels) -> Valu
 
 
 def _adapters(setting: Setting, widths: Widths) -> Values:
-    layout = setting.layout
-    recipe = layout.recipe
-    per_element = setting.fit.adapter_bytes * (NO_DROPOUT_SHARE if recipe.as_exported else 1.0)
+    recipe = setting.layout.recipe
+    has_dropout = recipe.adapter and recipe.adapter.dropout
+    per_element = setting.fit.adapter_bytes * (1.0 if has_dropout else NO_DROPOUT_SHARE)
     # Only peft has 32-bit adapters. TRL casts those of a quantised model. FSDP2 casts them too,
     # but gets no credit: its own work per parameter is not priced, and no run shows it beating DDP.
-    if recipe.frozen_precision == "nf4" or layout.framework != "transformers":
+    if recipe.parameter_bytes < 4:
         per_element = per_element * BF16_ADAPTER_SHARE
     traffic = per_element * setting.own_tokens * adapted_width(widths, recipe)
     products = product_seconds(setting, widths.hidden, adapter_parameters(widths, recipe))
@@ -272,5 +272,6 @@ def loss_seconds(setting: Setting, hidden: int, vocabulary: int) -> tuple[Values
     weight_traffic = setting.loss_chunks * fit.weight_bytes * vocabulary * hidden / tensor
     forward = product + (softmax_traffic + weight_traffic) / bandwidth
     # TRL's fused loss computes the logits again, and a frozen layer has no weight gradient.
-    further_products = (recipe.effective_loss == "fused") - (recipe.adapter is not None)
+    is_frozen = recipe.adapter is not None and "output" not in recipe.adapter.also_trained
+    further_products = (recipe.effective_loss == "fused") - is_frozen
     return forward, 2 * forward + further_products * (product + weight_traffic / bandwidth)

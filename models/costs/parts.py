@@ -5,10 +5,13 @@ A stage costs the sum of its parts, and no cost falls when a link gets slower. T
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from planner.models.costs.layout import Values
 from planner.models.descriptions.hardware import Package
+
+Moment = Literal["loading", "forward", "loss", "backward", "update"]
+"""When memory peaks: before the first step, or in a phase of each step."""
 
 
 class Ring(NamedTuple):
@@ -118,3 +121,4 @@ class ModelCosts(NamedTuple):
     peak: Memory | None = None
     """With `Layout.has_moving_peak`. The only stage has all parts, so `workspace` is the peak
     minus their sum, and may be negative."""
+    peak_moment: Moment | None = None

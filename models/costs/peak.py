@@ -6,14 +6,14 @@ layers, and peaks at an end of a pass or in the optimizer step. The buffers are 
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import chain
 
 import numpy as np
 
 from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
 from planner.models.costs.deepspeed import Buffers, zero_buffers
 from planner.models.costs.layout import Values
-from planner.models.costs.parts import Memory
+from planner.models.costs.parts import Memory, Moment
+from planner.models.costs.schedule import end_units
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import COMPUTED_BYTES, MASTER_BYTES, State
 from planner.models.costs.tensors import ACTIVATION_BYTES
@@ -45,34 +45,43 @@ class Step:
         self.unsharded = sum(part.gathered for part in parts)
         self.fresh_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
         """Per parameter of a gradient, as autograd makes it."""
-        self.table_gradient = self.fresh_bytes * self.table.trained
+        self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
+        self.head = self.table if self.is_tied else output
+        self.casts_tables = layout.uses_autocast and layout.recipe.adapter is None
+        width = MASTER_BYTES if self.casts_tables else COMPUTED_BYTES
+        self.table_gradient = width * self.table.trained
+        self.head_gradient = width * self.head.trained
         self.has_root_unit = layout.uses_fsdp and layout.recipe.as_exported is False
         """Whether FSDP wraps only the layers, so that both tables stay gathered in its root."""
-        tables = self.table.gathered + self.has_root_unit * output.gathered
-        self.gathered_table = layout.uses_fsdp * tables
-        self.shares_unit = model.tied or self.has_root_unit
+        self.shares_unit = self.is_tied or self.has_root_unit
         """Whether the output layer waits for the embedding's backward pass."""
+        tables = self.table.gathered + self.shares_unit * output.gathered
+        self.gathered_table = layout.uses_fsdp * tables
+        self.gathered_head = layout.uses_fsdp * (tables if self.shares_unit else output.gathered)
 
-    def peak(self) -> Memory:
-        """Return the memory at the fullest moment."""
+    def peak(self) -> tuple[Memory, Moment]:
+        """Return the memory at the fullest moment, and that moment; arrays for many layouts."""
         state, buffers = self.state, self._framework_buffers()
-        resident = Memory(state.weights, optimizer=state.optimizer, buffers=buffers.resident)
-        layers = map(self._in_layer, self.widths.kinds, self.layers)
-        moments = [
-            Memory.total([resident, Memory(buffers=buffers.backward), moment])
-            for moment in (*self._at_loss(), *chain(*layers), self._at_embedding())
-        ]
-        moments.append(state._replace(buffers=buffers.resident + buffers.update))
+        in_passes = buffers.resident + buffers.backward
+        resident = Memory(state.weights, optimizer=state.optimizer, buffers=in_passes)
+        moments: list[tuple[Moment, Memory]] = [("loss", each) for each in self._at_loss()]
+        for forward, last, first in map(self._in_layer, self.widths.kinds, self.layers):
+            moments += [("forward", forward), ("backward", last), ("backward", first)]
+        moments.append(("backward", self._at_embedding()))
+        moments = [(name, Memory.total([resident, each])) for name, each in moments]
+        moments.append(("update", state._replace(buffers=buffers.resident + buffers.update)))
         if self.layout.uses_trainer_fsdp and self.layout.recipe.frozen_precision == "nf4":
-            moments.append(Memory(weights=self.unsharded))  # It is quantised before it is sharded.
-        fullest = np.argmax(np.broadcast_arrays(*map(sum, moments)), axis=0)
-        return Memory._make(np.choose(fullest, sizes) for sizes in zip(*moments, strict=True))
+            moments.append(("loading", Memory(self.unsharded)))  # Quantised before it is sharded.
+        names, memories = zip(*moments, strict=True)
+        fullest = np.argmax(np.broadcast_arrays(*map(sum, memories)), axis=0)
+        peak = Memory._make(np.choose(fullest, sizes) for sizes in zip(*memories, strict=True))
+        return peak, np.array(names, dtype=object)[fullest]
 
     def _framework_buffers(self) -> Buffers:
         layout, recipe = self.layout, self.layout.recipe
         owned = (recipe.offload == "none") * self.trained / layout.optimizer_shards
         is_foreach = recipe.optimizer == "adamw" and not recipe.fused_optimizer
-        copy = is_foreach * owned * min(recipe.optimizer_bytes / 2, MASTER_BYTES)
+        copy = is_foreach * np.minimum(self.state.optimizer / 2, MASTER_BYTES * owned)
         if layout.framework != "deepspeed":
             # The buckets of DistributedDataParallel are a second copy of the gradients.
             has_buckets = (layout.sharding == "none") & (layout.replicas > 1)
@@ -98,12 +107,12 @@ class Step:
         layout = self.layout
         if layout.uses_fsdp:
             stay = layout.sharding == "gradients"
-            return self.unsharded - self.gathered_table if stay else in_use
+            return self.unsharded - self.gathered_head if stay else in_use
         return (layout.recompute != "full") * self._autocast_copies()
 
     def _autocast_copies(self) -> Values:
         """Return the 16-bit copies of the layers' weights, which last through the forward pass."""
-        tables = (1 if self.model.tied else 2) * self.table.trained
+        tables = self.table.trained + (not self.is_tied) * self.head.trained
         return self.layout.uses_autocast * COMPUTED_BYTES * (self.trained - tables)
 
     def _at_loss(self) -> Iterator[Memory]:
@@ -115,21 +124,21 @@ class Step:
             gradients=self._gradients(0.0),
             activations=self.kept + norm_bytes * setting.own_tokens * model.hidden,
             logits=logit_bytes(setting, model.vocabulary),
-            buffers=self.gathered_table + self._weight_copies(0.0),
+            buffers=self.gathered_head + self._weight_copies(0.0),
         )
         last = self.layout.uses_fsdp * self.layers[self.widths.layers[-1]].gathered
         yield loss._replace(buffers=loss.buffers + self.has_root_unit * last)  # It prefetches.
         # FSDP keeps the buffer of its last all-gather until the forward pass ends.
-        copies = loss.buffers + (last if self.shares_unit else self.gathered_table)
+        copies = loss.buffers + (last if self.shares_unit else self.gathered_head)
         copies = np.maximum(copies, self._autocast_copies())
         yield loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=copies)
-        gradient = self.table_gradient
-        if recipe.effective_loss == "fused" and not self.layout.uses_autocast:
-            gradient = gradient + MASTER_BYTES * self.table.trained  # Summed over the tiles.
+        gradient = self.head_gradient
+        if recipe.effective_loss == "fused" and not self.casts_tables:
+            gradient = gradient + MASTER_BYTES * self.head.trained  # Summed over the tiles.
         logit_gradient = ACTIVATION_BYTES * setting.group_tokens * model.vocabulary
         yield loss._replace(
             logits=np.minimum(loss.logits, logit_gradient),
-            buffers=self.gathered_table + self._weight_copies(last) + gradient,
+            buffers=self.gathered_head + self._weight_copies(last) + gradient,
         )
 
     def _in_layer(self, widths: Widths, layer: State) -> Iterator[Memory]:
@@ -150,13 +159,13 @@ class Step:
         gradient = self.fresh_bytes * layer.trained
         block = working - sum(whole) + whole.feed_forward
         fresh = np.maximum(MATRIX_SHARE * gradient, uses_fsdp * gradient - block)
-        fresh = fresh + shares_unit * (self.table_gradient + self.gathered_table)
+        fresh = fresh + shares_unit * (self.head_gradient + self.gathered_table)
         # FSDP still reduces the output layer or, one layer on, the last layer.
         freed = kept + (self.layout.sharding == "gradients") * gathered
-        reducing = uses_fsdp * np.maximum((not shares_unit) * self.table_gradient, gradient - freed)
+        reducing = uses_fsdp * np.maximum((not shares_unit) * self.head_gradient, gradient - freed)
         table_shard = self.table.memory.gradients
         yield Memory(
-            gradients=self._gradients((not shares_unit) * table_shard),
+            gradients=self._gradients((not shares_unit) * self.head.memory.gradients),
             activations=self.kept - kept + working,
             buffers=self._weight_copies(2 * gathered) + reducing + fresh,
         )
@@ -169,7 +178,7 @@ class Step:
 
     def _at_embedding(self) -> Memory:
         """Return the end of the backward pass, where a tied matrix adds up two gradients."""
-        fresh = (3 if self.model.tied else 1 + self.has_root_unit) * self.table_gradient
+        fresh = (3 if self.is_tied else 1 + self.has_root_unit) * self.table_gradient
         first_layer = self.fresh_bytes * self.layers[0].trained
         return Memory(
             gradients=self._gradients(self.state.gradients - self.table.memory.gradients),

@@ -11,6 +11,7 @@ import numpy as np
 
 from planner.models.costs import groups
 from planner.models.costs.activations import kept_bytes, logit_bytes, whole_layer
+from planner.models.costs.adapters import trained_copies
 from planner.models.costs.compute import Device
 from planner.models.costs.kernels import loss_seconds, muon_seconds, product_seconds
 from planner.models.costs.layout import Layout, Values
@@ -86,8 +87,10 @@ def model_costs(
         workspaces.append(recomputed + _weight_buffers(setting, kind, state))
     all_reduce = groups.tensor_seconds(setting, model.hidden)
     first, last = end_units(layout, is_tied=model.tied)
-    embedding = state_of(setting, model.vocabulary * model.hidden / layout.tensor, unit=first)
-    output = state_of(setting, output_parameters(model, layout), unit=last)
+    table = model.vocabulary * model.hidden / layout.tensor
+    first_copy, last_copy = trained_copies(model, layout.recipe)
+    embedding = state_of(setting, table, unit=first, adapters=first_copy)
+    output = state_of(setting, output_parameters(model, layout), unit=last, adapters=last_copy)
     costs = ModelCosts(
         layers=tuple(layers),
         embedding=_embedding(setting, embedding, all_reduce),
@@ -101,9 +104,9 @@ def model_costs(
         return costs
     parts = [*(layers[kind] for kind in widths.layers), costs.embedding, costs.output]
     kept = sum(part.kept for part in parts)
-    peak = Step(setting, model, [*states, embedding, output], kept).peak()
+    peak, moment = Step(setting, model, [*states, embedding, output], kept).peak()
     summed = kept + sum(part.state + part.buffers for part in parts)
-    return costs._replace(peak=peak, workspace=sum(peak) - summed)
+    return costs._replace(peak=peak, peak_moment=moment, workspace=sum(peak) - summed)
 
 
 def _part(

@@ -36,6 +36,8 @@ class Transfers(NamedTuple):
 
 def end_units(layout: Layout, *, is_tied: bool) -> tuple[Unit, Unit]:
     """Return the units of the embedding and of what follows the last layer."""
+    if layout.recipe.adapter and layout.recipe.adapter.also_trained:
+        is_tied = False
     return ("tied", "layer") if is_tied and layout.pipeline == 1 else ("embedding", "output")
 
 

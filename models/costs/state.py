@@ -110,6 +110,10 @@ def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") ->
     """Return the bytes of a trained parameter with `shards` GPUs to share them."""
     weight, gradient, _ = layout.byte_widths
     optimizer = _optimizer_bytes(layout, unit)
+    if unit != "layer" and layout.recipe.adapter and layout.uses_autocast:
+        # peft widens only the adapters: the trained copy of a table stays in 16 bits.
+        weight = gradient = COMPUTED_BYTES
+        optimizer /= 1 if layout.recipe.optimizer == "adamw_8bit" else 2
     stage = layout.zero_stage
     shards = shards if stage else 1
     if layout.recipe.offload == "optimizer":

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from planner.models.costs import groups
+from planner.models.costs.adapters import trained_copies
 from planner.models.costs.layout import Layout
 from planner.models.costs.passes import sent_in_passes
 from planner.models.costs.pricing import output_parameters
@@ -30,7 +31,10 @@ class Sent(NamedTuple):
 
 
 def state_traffic(
-    layout: Layout, dense: Mapping[Unit, float], routed: float = 0.0, adapters: float = 0.0
+    layout: Layout,
+    dense: Mapping[Unit, float],
+    routed: float = 0.0,
+    adapters: Mapping[Unit, float] = {},
 ) -> dict[str, Sent]:
     """Return the rings that move the `dense` and `routed` parameters and `adapters` of a GPU."""
 
@@ -48,8 +52,10 @@ def state_traffic(
 
     shard_gpus = layout.shards * layout.tensor
     expert_shards = shard_gpus // layout.expert_gpus
-    units = {unit: Weights.of(layout, size, is_quantisable=False) for unit, size in dense.items()}
-    units["layer"] = Weights.of(layout, dense.get("layer", 0.0), adapters, is_quantisable=True)
+    units = {
+        unit: Weights.of(layout, size, adapters.get(unit, 0), is_quantisable=unit == "layer")
+        for unit, size in dense.items()
+    }
     experts: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
     among_copies = buffers(units, is_outer=True) / layout.shards
     among_copies += buffers(experts, is_outer=True) / expert_shards
@@ -73,17 +79,18 @@ def stage_traffic(
     widths = widths_of(model)
     kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
     first, last = end_units(layout, is_tied=model.tied)
-    dense = defaultdict[Unit, float](float)
+    dense, adapters = defaultdict[Unit, float](float), defaultdict[Unit, float](float)
+    adapters[first], adapters[last] = trained_copies(model, layout.recipe)
     dense[first] = (-1 in layers) * model.vocabulary * model.hidden / layout.tensor
     if model.layers in layers:
         kinds += [widths.prediction_kind] * (model.prediction_layers or 0)
         dense[last] += output_parameters(model, layout)
     expert_nodes = max(layout.expert_gpus // node_gpus, 1)
-    routed = adapters = context = experts = 0.0
+    routed = context = experts = 0.0
     for kind in (widths.kinds[each] for each in kinds):
         dense["layer"] += setting.dense_parameters(kind)
         routed += setting.routed_parameters(kind)
-        adapters += setting.adapter_parameters(kind)
+        adapters["layer"] += setting.adapter_parameters(kind)
         context += sent_in_passes(setting, kind, groups.context_bytes(setting, kind), experts=0.0)
         if kind.experts:
             dispatch = groups.expert_bytes(setting, kind.experts, kind.experts.token, expert_nodes)

@@ -47,12 +47,17 @@ _FINE_TUNING = (
 
 
 class Adapter(Record):
-    """Low-rank adaptation (LoRA): only the adapters are trained, and the model is frozen."""
+    """Low-rank adaptation (LoRA): the adapters are trained, and the model is frozen."""
 
     rank: Annotated[Count, Field(le=4096)]
     """Rank of each adapter."""
     targets: Annotated[tuple[AdapterTarget, ...], Field(min_length=1)] = get_args(AdapterTarget)
     """The matrices of each layer that get an adapter; never those of routed experts."""
+    also_trained: tuple[Literal["embedding", "output"], ...] = ()
+    """Matrices that are trained in full (peft's `modules_to_save`). Each is a copy beside the
+    frozen one, even if the model ties them."""
+    dropout: Annotated[float, Field(ge=0, lt=1), NUMBER] = 0.0
+    """Dropout on the adapters' inputs; any value above 0 costs the same time and memory."""
 
 
 class Recipe(Record):

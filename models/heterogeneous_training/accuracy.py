@@ -6,16 +6,18 @@ those runs.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.costs.layout import FSDP
+from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.machines import Cluster
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 
@@ -71,10 +73,15 @@ _NEVER_MEASURED = (
 )
 
 
-def trains_in_fp16(view: View) -> bool:
-    """Return whether Trainer runs a job on GPUs that have neither bf16 nor FlashAttention."""
-    gpus = (view.clusters[index].gpu.name for index in view.alive)
-    return view.training.uses_trainer and any(map(lacks_bf16, gpus))
+def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
+    """Return whether Trainer runs in fp16 on the GPUs of a plan, or else on all GPUs."""
+    used = _used_clusters(iteration) if iteration else view.alive
+    return view.training.uses_trainer and needs_fp16(view.clusters[index] for index in used)
+
+
+def needs_fp16(pools: Iterable[Cluster | Pool]) -> bool:
+    """Return whether any GPU of the pools is too old for bf16 and FlashAttention 2."""
+    return any(pool.nodes and lacks_bf16(pool.gpu.name) for pool in pools)
 
 
 def lacks_bf16(gpu_name: str) -> bool:

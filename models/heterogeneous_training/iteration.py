@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-from planner.models.costs.parts import Memory
+from planner.models.costs.parts import Memory, Moment
 from planner.models.heterogeneous_training.costs.network import Part, Place, Ring, sharing_stages
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
@@ -64,6 +64,8 @@ class StageCosts:
     ring: Ring | None = None
     breakdown: Memory | None = None
     """Of `memory`, under cost model 2."""
+    peak_moment: Moment | None = None
+    """`None` where `memory` is the sum of all terms."""
     passes: list[Pass] = field(default_factory=list)
 
     @property

@@ -24,15 +24,8 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     elif recipe.frozen_precision == "nf4" and framework in ("megatron", "torchtitan"):
         fix = "Use the framework `transformers`, or LoRA on `bf16` weights."
         yield _conflict("frozen_precision", f"`{framework}` has no `nf4` weights", fix)
-    if recipe.offload != "none" and framework != "deepspeed":
-        fix = "Use the framework `deepspeed`, or remove `offload`."
-        yield _conflict("offload", f"offload is not planned for `{framework}`", fix)
-    if recipe.offload != "none" and recipe.optimizer != "adamw":
-        fix = "Use `adamw`, or remove `offload`."
-        yield _conflict("optimizer", f"`{recipe.optimizer}` does not run on the host", fix)
-    if recipe.offload != "none" and not (recipe.master_weights or recipe.adapter):
-        fix = "Remove it, or remove `offload`."
-        yield _conflict("master_weights", "the host keeps the optimizer state in 32 bits", fix)
+    if recipe.offload != "none":
+        yield from _offload_issues(recipe)
     for name in _NOT_IN_TRAINER if recipe.uses_trainer else ():
         if getattr(recipe, name) != Recipe.model_fields[name].default:
             fix = "Remove it, or use the framework `megatron` or `torchtitan`."
@@ -40,6 +33,21 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     if recipe.adapter and not trainable_parameters(model, recipe):
         fix = "Add `q` or `v` to `targets`; routed experts get no adapters."
         yield _conflict("adapter", "the model has none of the targeted matrices", fix)
+    if recipe.adapter and recipe.adapter.also_trained and not recipe.uses_trainer:
+        fix = "Remove it, or use the framework `transformers` or `deepspeed`."
+        yield _conflict("adapter", f"`also_trained` is not planned for `{framework}`", fix)
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
         yield _conflict("prediction_layers", message, "Set it to 0.", record="model")
+
+
+def _offload_issues(recipe: Recipe) -> Iterator[Issue]:
+    if (framework := recipe.effective_framework) != "deepspeed":
+        fix = "Use the framework `deepspeed`, or remove `offload`."
+        yield _conflict("offload", f"offload is not planned for `{framework}`", fix)
+    if recipe.optimizer != "adamw":
+        fix = "Use `adamw`, or remove `offload`."
+        yield _conflict("optimizer", f"`{recipe.optimizer}` does not run on the host", fix)
+    if not (recipe.master_weights or recipe.adapter):
+        fix = "Remove it, or remove `offload`."
+        yield _conflict("master_weights", "the host keeps the optimizer state in 32 bits", fix)

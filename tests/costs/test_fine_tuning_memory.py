@@ -123,8 +123,28 @@ def test_the_peak_moves_between_the_loss_and_the_optimizer_step():
 def test_qlora_is_loaded_whole_before_it_is_sharded():
     deep = MODEL.model_copy(update={"layers": 100})
     layout = layout_of(**QLORA, data=64, sharding="parameters", recompute="full")
-    found = model_costs(deep, 1, layout, DEVICE, LINKS).peak
-    assert sum(found) == approx(100 * (0.516 * 480 + 2 * 56) + 2 * 320)
+    found = model_costs(deep, 1, layout, DEVICE, LINKS)
+    assert found.peak_moment == "loading"
+    assert sum(found.peak) == approx(100 * (0.516 * 480 + 2 * 56) + 2 * 320)
+
+
+@pytest.mark.parametrize(("tied", "frozen"), [(False, 1280), (True, 1120)])
+@pytest.mark.parametrize("tables", [("embedding",), ("output",), ("embedding", "output")])
+def test_trained_tables_are_copies_that_only_fsdp_widens(tied, frozen, tables):
+    model, copies = MODEL.model_copy(update={"tied": tied}), 160 * len(tables)
+    adapter = Adapter(rank=2, targets=("q", "v"), also_trained=tables)
+    assert trainable_parameters(model, Recipe(adapter=adapter)) == 112 + copies
+    for sharding, gpus, width in ("none", 1, 2), ("parameters", 2, 4):
+        layout = layout_of(adapter=adapter, micro_batches=2, data=gpus, sharding=sharding)
+        found = model_costs(model, 16, layout, DEVICE, LINKS).peak
+        trained = (4 * 112 + width * copies) / gpus
+        assert found[:3] == (2 * frozen / gpus + trained, trained, 2 * trained)
+
+
+def test_dropout_keeps_a_mask_and_an_input_for_each_adapter():
+    dropout = {"adapter": Adapter(rank=2, targets=("q", "v"), dropout=0.1)}
+    plain, masked = (sum(whole_layer(setting(**x), LAYER)) for x in (QLORA, QLORA | dropout))
+    assert masked - plain == 16 * 8 * (2 * 1 + 2)
 
 
 def test_gathered_weights_at_the_loss():

@@ -21,8 +21,9 @@ from planner.models.descriptions.transformer import Transformer
 
 SHAPE = {"layers": 2, "hidden": 8, "heads": 4, "key_value_heads": 2, "feed_forward": 12}
 LINKS = Links(inside=50, is_mesh=False, domain=4, is_one_domain=True, outside=40, latency=0)
-LORA = {"adapter": Adapter(rank=2, targets=("q", "down"))}
+LORA = {"adapter": Adapter(rank=2, targets=("q", "down"), dropout=0.1)}
 """Inputs and outputs are 16 + 20 wide, and the products of 72 parameters take 2.304 s."""
+NO_DROPOUT = {"adapter": Adapter(rank=2, targets=("q", "down"))}
 QLORA = LORA | {"frozen_precision": "nf4"}
 
 
@@ -55,8 +56,8 @@ def test_routed_experts_are_frozen_too():
     [
         (QLORA, 5.6),
         ({"framework": "deepspeed"}, 5.6),
-        ({"as_exported": True}, 7.5),
-        ({"as_exported": True, "data": 2, "sharding": "parameters"}, 7.5),
+        (NO_DROPOUT, 7.5),
+        (NO_DROPOUT | {"data": 2, "sharding": "parameters"}, 7.5),
     ],
 )
 def test_adapters_move_less_in_16_bits_and_without_dropout(changes, bytes_per_element):

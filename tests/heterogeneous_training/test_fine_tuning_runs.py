@@ -45,6 +45,7 @@ def runs(tmp_path):
 def test_published_runs(runs, changes, speed, gib):
     """foundation-model-stack/fms-acceleration 876e2ed, scripts/benchmarks/refs/a100_80gb*.csv."""
     software = {"master_weights": 0, "loss": "full", "fused_optimizer": 0, "as_exported": 0}
+    software["lora_dropout"] = 0.1
     (run,) = runs(software | changes | {SPEED: speed})
     iteration = run.simulate()
     assert iteration.time == pytest.approx(run.seconds, rel=0.1)

@@ -82,6 +82,7 @@ class LayoutCosts:
             part_costs.costs(part.cluster, layout, rings or NO_RINGS) for part in place.parts
         ]
         replicas = [self._member_stage(iteration, index, costs) for costs in members]
+        fullest = max(replicas, key=lambda x: x.memory)
         return StageCosts(
             forward=np.max([replica.forward for replica in replicas], axis=0).tolist(),
             backward=np.max([replica.backward for replica in replicas], axis=0).tolist(),
@@ -91,11 +92,12 @@ class LayoutCosts:
             depth=replicas[0].depth,
             state=max(replica.state for replica in replicas),
             activations=max(replica.activations for replica in replicas),
-            memory=max(replica.memory for replica in replicas),
+            memory=fullest.memory,
             memory_limit=min(replica.memory_limit for replica in replicas),
             sync=max(replica.sync for replica in replicas) if rings else math.inf,
             ring=part_costs.gradient_ring(place, iteration.sharing[index]),
-            breakdown=max(replicas, key=lambda x: x.memory).breakdown,
+            breakdown=fullest.breakdown,
+            peak_moment=fullest.peak_moment,
         )
 
     def _member_stage(self, iteration: Iteration, index: int, costs: ModelCosts) -> StageCosts:
@@ -138,6 +140,7 @@ class LayoutCosts:
             ),
             sync=stage_total.sync + float(costs.sync_latency),
             breakdown=breakdown,
+            peak_moment=costs.peak_moment,
         )
 
     def embedding_exchange(self, places: Sequence[Place]) -> float:

@@ -10,9 +10,11 @@ FLAGS = ("master_weights", "fused_optimizer")
 COLUMNS = {
     "adapter_rank": ("lora_r", "lora_rank"),
     "adapter_targets": (),
+    "adapter_dropout": ("lora_dropout",),
     **dict.fromkeys((*WORDS, *FLAGS, "outcome"), ()),
 }
 EMPTY = {"adapter_rank": "full fine-tuning", "adapter_targets": "all", "frozen_precision": "bf16"}
+EMPTY |= {"adapter_dropout": "0"}
 SYNONYMS = {"compiled": "fused", "torchtune": "other", "litgpt": "other"}
 """Kernels and frameworks that are priced as others."""
 
@@ -35,7 +37,7 @@ def recipe(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fine-tuning fields of `training` that a row gives."""
     fields = {name: row[name] for name in (*WORDS, *FLAGS) if name in row}
     if adapter := {x: row[f"adapter_{x}"] for x in ("rank", "targets") if f"adapter_{x}" in row}:
-        fields["adapter"] = adapter
+        fields["adapter"] = adapter | {"dropout": row.get("adapter_dropout", 0)}
     if row.get("offload") == "optimizer":
         fields["offload"] = "optimizer"
     return fields
