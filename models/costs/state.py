@@ -27,10 +27,11 @@ NF4_BYTES = 0.516
 """Bytes of a 4-bit weight with its quantised scales (Dettmers et al. 2023, arXiv 2305.14314)."""
 ADAMW_BYTES = 16.0
 """Bytes of weight, gradient and optimizer state for which `update_bytes` was fitted."""
-HOST_LINK_BANDWIDTH = 20e9
-"""Assumed bytes per second between a GPU and pinned host memory: PCIe 4.0 x16."""
-HOST_UPDATE_RATE = 4e9
-"""Parameters per second of a node's CPU Adam (Ren et al. 2021, arXiv 2101.06840)."""
+HOST_LINK_BANDWIDTH = 5e9
+"""Bytes per second of DeepSpeed's copies between a GPU and its host; two runs imply 4 and 6 GB/s."""
+HOST_UPDATE_RATE = 1e9
+"""Parameters per second of a node's whole optimizer step, of which CPU Adam is only a part. Runs
+imply 0.5 to 1.8 billion (DeepSpeed issues 6695 and 6834, arXiv 2505.12242, our benchmark)."""
 HOST_GPUS = 8
 """The most GPUs that share the CPUs of a node."""
 MEGATRON_BUCKET_RING = 40

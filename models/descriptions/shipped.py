@@ -32,8 +32,10 @@ FASTEST_ATTENTION = 0.73 * 3 / 3.5
 _SCORE_FLOP = 4 * 128
 """Products for one score of a head of the usual size."""
 MATMUL_SHARES = {"RTX-3090": 1.08, "RTX-4090": 1.0, "RTX-5090": 1.12, "T4": 0.65, "L4": 0.59}
-"""Share of the peak that large products reach (zzc0721/torch-performance-test-data 9d82827).
-GeForce cards exceed their nominal clock, and cards of 70 W throttle."""
+MATMUL_SHARES |= {"RTX-A6000": 0.8, "L40S": 0.74, "RTX-6000-Ada": 0.74 * 300 / 350}
+"""Share of the peak that large products reach (zzc0721/torch-performance-test-data).
+GeForce cards exceed their nominal clock, and the others throttle. The RTX 6000 Ada is estimated
+as an L40S with less power."""
 A100_MATMUL_SHARE = 0.85
 """The same for the A100, whose factors these GPUs borrow."""
 PCIE_EFFICIENCY = 0.5
@@ -107,7 +109,7 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
     constants = shipped_table()
     of_gpu = _gpu_factors(gpu, constants)
     entry = constants["frameworks"].get(framework)
-    # DeepSpeed has no runs, but the kernels of Trainer.
+    # DeepSpeed has no fitted runs, but the kernels of Trainer.
     similar = constants["frameworks"].get("transformers") if framework == "deepspeed" else entry
     of_framework = similar["factors"] if similar else {}
     family = family_of(gpu, constants)
@@ -127,6 +129,10 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
         values["link_efficiency"] = 1.0  # The measurement includes the losses.
     elif gpu.link == "pcie":
         values["link_efficiency"] = PCIE_EFFICIENCY
+    if framework == "deepspeed" or (framework == "transformers" and gpu.link == "pcie"):
+        # ZeRO-3 prefetches about one matrix, not a layer. Published runs of it, and of FSDP over
+        # PCIe, hide little of their transfers.
+        values["sharding_exposed"] = 1.0
     return Calibration(name=SHIPPED).model_copy(update=values)
 
 

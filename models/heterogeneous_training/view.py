@@ -142,6 +142,9 @@ class View:
         if self.model and self.training.uses_trainer:
             largest = max(TRAINER_TOKENS // self.model.sequence, *sizes)
             sizes += (x for x in range(1, largest + 1) if self.training.global_batch % x == 0)
+        if self.model and (tokens := self.search.micro_batch_tokens):
+            largest = min(tokens // self.model.sequence, self.training.global_batch)
+            sizes += (2**power for power in range(largest.bit_length()))
         return sizes
 
     def with_fields(self, **changes: Any) -> "View":

@@ -158,7 +158,7 @@ def test_offload():
     options = {"offload": "optimizer", "data": 4, "sharding": "gradients", "micro_batches": 3}
     state = state_of(setting(**options), 4e9)
     assert state.memory == Memory(weights=8e9)
-    assert state.update == approx((2 * 2 * 2 + 4 + 2) / 20 + 1)
+    assert state.update == approx((2 * 2 * 2 + 4 + 2) / 5 + 4)
     assert peak(**options).buffers == approx(2 * 5e8, rel=1e-5)
 
 

@@ -135,14 +135,16 @@ def test_megatron_layouts(name):
         state = own["memory_parameters"] + own["memory_states"]
         expected = (model.parameters + second_embedding) * per_parameter
         assert state == pytest.approx(expected, rel=0.01 if model.positions else 0.002)
+        logits = 4096 * model.vocabulary / tensor
         if model.tied:
             # The second matrix and the working set of the head outweigh a small model's layers.
             assert any("two matrices" in note for note in instance.origin.notes)
-            logits = 4096 * model.vocabulary / tensor
             layers = other["peak_memory"] - model.parameters * per_parameter - 4 * logits
             assert own["memory_saved"] - 2 * logits == pytest.approx(layers, rel=0.1)
         else:
-            assert own["memory"] == pytest.approx(other["peak_memory"], rel=0.1)
+            # The head's working set repeats the saved logits, and its matrix with the gradient.
+            repeated = 2 * logits + 2 * 2 * model.vocabulary * model.hidden / tensor
+            assert own["memory"] - repeated == pytest.approx(other["peak_memory"], rel=0.03)
 
 
 @pytest.mark.parametrize("name", named(lambda _: True, ("gpt2", "mixtral-8x7b", "deepseek-v3")))
