@@ -25,6 +25,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import family_of, shipped_table
 from planner.models.descriptions.tables import forget_tables
+from planner.models.heterogeneous_training.accuracy import expected_error
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.solvers.heterogeneous_training.calibration import (
     Factor,
@@ -200,12 +201,15 @@ def report(*, quick: bool, repeats: int) -> str:
         [name, str(len(errors)), summary(shipped[name]), summary(errors)]
         for name, errors in log_errors(runs, iterations).items()
     ]
+    others = independent_runs()
     parts = [
         table(["mean (median) error", "runs", "shipped constants", "group left out"], rows),
         _memory_notes(runs, iterations),
-        f"Nothing is fitted to these runs of other sources. `{CHECKS.name}` cites them and lists "
-        "the settings that had to be assumed.",
-        _checks(),
+        f"`{CHECKS.name}` cites these runs of other sources, and lists the settings that had to be "
+        "assumed. The rates of offload, ZeRO-3 and PCIe cards were chosen with the first table in "
+        "view. The sources of the second were held out; they include neither offload nor FSDP over "
+        "PCIe.",
+        *(_checks([x for x in others if x.cells["held_out"] == flag]) for flag in "01"),
     ]
     return "\n\n".join(parts)
 
@@ -238,11 +242,15 @@ def independent_runs() -> list[Run]:
     return runs
 
 
-def _checks() -> str:
-    rows = []
-    for run, cells in independent_runs():
-        error = run.simulate().time / run.seconds - 1
+def _checks(runs: list[Run]) -> str:
+    rows, errors = [], []
+    for run, cells in runs:
+        iteration = run.simulate()
+        errors.append(iteration.time / run.seconds - 1)
         gpus = f"{cells['gpus']} {cells['gpu']}"
         tokens = f"{cells['micro_batch']} x {cells['sequence']}"
-        rows.append([cells["id"], gpus, tokens, f"{run.seconds:.3g}", f"{error:+.0%}"])
-    return table(["run", "GPUs", "micro-batch", "measured step, s", "error of the time"], rows)
+        figures = f"{run.seconds:.3g}", f"{errors[-1]:+.0%}", f"{expected_error(iteration):.0%}"
+        rows.append([cells["id"], gpus, tokens, *figures])
+    rows.append(["mean (median)", "", "", "", summary(np.log1p(errors)), ""])
+    headings = ["run", "GPUs", "micro-batch", "measured step, s", "error of the time", "expected"]
+    return table(headings, rows)

@@ -58,6 +58,8 @@ POOR_FIT = 0.25
 UNFITTED_ERROR = 0.25
 """Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
 GPU without runs. Stored results depend on it."""
+HOST_ERROR = 0.6
+"""The same for the part of a step that waits for PCIe or the host's CPUs, which vary widely."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -140,6 +142,15 @@ def _unfitted_options(view: View) -> list[str]:
     return [name for name, is_present in present.items() if is_present]
 
 
+def _host_share(iteration: Iteration) -> float:
+    """Return the share of a step of Trainer that waits for PCIe or an offloaded optimizer."""
+    view, stage = iteration.view, iteration.stages[0]
+    seconds = stage.update if view.training.offload != "none" else 0.0
+    if any(view.clusters[index].gpu.link == "pcie" for index in _used_clusters(iteration)):
+        seconds += iteration.batches * stage.collectives + stage.sync
+    return seconds / (iteration.batches * stage.work + stage.sync + stage.update)
+
+
 def expected_error(iteration: Iteration) -> float | None:
     """Return the mean relative error of the time of such plans, of the least certain cluster.
 
@@ -149,8 +160,9 @@ def expected_error(iteration: Iteration) -> float | None:
     field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
     constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
     errors = [getattr(each, field) for each in constants]
-    if _unfitted_options(iteration.view) and any(each.name == SHIPPED for each in constants):
-        errors.append(UNFITTED_ERROR)
+    on_host = _host_share(iteration) if iteration.view.training.uses_trainer else 0.0
+    if (on_host or _unfitted_options(iteration.view)) and any(x.name == SHIPPED for x in constants):
+        errors.append(on_host * HOST_ERROR + (1 - on_host) * UNFITTED_ERROR)
     return None if None in errors else float(max(errors))
 
 

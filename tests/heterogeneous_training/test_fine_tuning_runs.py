@@ -83,6 +83,7 @@ def test_rows_that_cannot_be_fitted_are_named(runs, caplog):
         ({"adapter_targets": "q"}, "rank"),
         (LORA | {"adapter_targets": "q lm_head"}, "lm_head"),
         ({"frozen_precision": "nf4"}, "adapter"),
+        (LORA | {"lora_dropout": "some"}, "`adapter_dropout`"),
         ({"optimizer": "lion"}, "`optimizer`"),
         ({"offload": "nvme"}, "`offload` is `nvme`"),
         ({"outcome": "failed"}, "no measured times"),
@@ -124,6 +125,22 @@ def test_what_no_run_had_gets_a_warning_and_a_wider_error(runs, changes, gap):
     assert not usual.warnings
     assert any(gap in warning.message for warning in other.warnings)
     assert other.metrics["expected_error"] > usual.metrics["expected_error"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "rate"), [({"gpu": "L40S"}, 31.5e9 / 2), ({"framework": "deepspeed"}, 244e9)]
+)
+def test_pcie_and_zero_3_hide_no_gathers(runs, changes, rate):
+    """Both passes gather three quarters of 14.5 GB."""
+    (stage,) = runs(LORA | FSDP | changes)[0].simulate().stages
+    assert stage.collectives == pytest.approx(2 * 0.75 * 14.5e9 / rate, rel=0.1)
+
+
+def test_the_error_grows_with_the_time_on_the_host(runs):
+    """An update of 7.24 billion parameters takes 1 ns for each, and 1.2 ns to copy 6 bytes."""
+    found = evaluate(*runs({"framework": "deepspeed", "offload": "optimizer"})[0][:2])
+    share = 7.24 * 2.2 / found.objective.value
+    assert found.metrics["expected_error"] == pytest.approx(0.25 + 0.35 * share, rel=1e-3)
 
 
 @pytest.mark.parametrize("name", ["eager_bytes", "adapter_bytes"])

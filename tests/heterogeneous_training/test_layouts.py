@@ -236,3 +236,19 @@ def test_the_reason_names_the_field_that_leaves_no_setting(shipped, changes, fie
     reason = pl.solve(shipped("ib_roce_7b5", *changes.split())).why[0]
     assert reason.constraint == field
     assert words in reason.message
+
+
+@pytest.mark.parametrize(
+    ("sequence", "search", "largest"),
+    [
+        (512, {}, 8),
+        (512, {"micro_batch_tokens": 32_768}, 64),
+        (8192, {"micro_batch_tokens": 32_768}, 8),
+        (512, {"micro_batch_tokens": 32_768, "micro_batch": 2}, 2),
+    ],
+)
+def test_short_sequences_may_have_larger_micro_batches(sequence, search, largest):
+    parts = {"cluster": {"base": "dgx_h100", "nodes": 1}, "model": "llama-3-8b", "search": search}
+    job = {"sequence": sequence, "global_batch": 512}
+    instance = pl.instance("heterogeneous_training", **parts, job=job)
+    assert instance.view.micro_batches[-1] == largest
