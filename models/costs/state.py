@@ -28,7 +28,7 @@ NF4_BYTES = 0.516
 ADAMW_BYTES = 16.0
 """Bytes of weight, gradient and optimizer state for which `update_bytes` was fitted."""
 HOST_LINK_BANDWIDTH = 5e9
-"""Bytes per second of DeepSpeed's copies between a GPU and its host; two runs imply 4 and 6 GB/s."""
+"""Bytes per second of DeepSpeed's copies between a GPU and its host; runs imply 4 to 6 GB/s."""
 HOST_UPDATE_RATE = 1e9
 """Parameters per second of a node's whole optimizer step, of which CPU Adam is only a part. Runs
 imply 0.5 to 1.8 billion (DeepSpeed issues 6695 and 6834, arXiv 2505.12242, our benchmark)."""

@@ -65,7 +65,7 @@ def broken_rules(model: Transformer, sequence: int, layout: Layout) -> Iterator[
         yield from _kernel_rules("TorchTitan", model, sequence, layout)
         yield from _torchtitan_rules(model, layout)
     if layout.recipe.uses_trainer:
-        yield from _trainer_rules(layout)
+        yield from _trainer_rules(model, layout)
 
 
 def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
@@ -211,7 +211,7 @@ def _megatron_hybrid_rules(model: Transformer, layout: Layout) -> Iterator[Rule]
         )
 
 
-def _trainer_rules(layout: Layout) -> Iterator[Rule]:
+def _trainer_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
     recipe, stage, field = layout.recipe, layout.zero_stage, "search.sharding"
     for degree in ("tensor", "pipeline", "context", "expert", "expert_tensor"):
         text = f"`{layout.framework}` is planned without {degree.replace('_', ' ')} parallelism"
@@ -221,6 +221,9 @@ def _trainer_rules(layout: Layout) -> Iterator[Rule]:
     if layout.framework == "transformers":
         yield Rule(stage == 1, field, "FSDP2 cannot shard the optimizer state alone")
         yield Rule((stage > 1) & (layout.shards == 1), field, "FSDP2 needs at least two GPUs")
+        if model.tied and recipe.as_exported and recipe.adapter and recipe.adapter.also_trained:
+            text = "`also_trained` with tied embeddings fails under FSDP2"
+            yield Rule(stage > 1, field, text)
         return
     text = "DeepSpeed shards over all GPUs"
     yield Rule(layout.shards != layout.replicas, "search.shard_group", text)

@@ -45,6 +45,12 @@ def test_frozen_matrices_have_one_backward_product(recompute, repeats):
     assert passes.backward == approx(15.36 + 2 * 4.096 + 2 * 2.304 + 57.6 + repeats * forward)
 
 
+def test_a_trained_output_layer_has_a_weight_gradient():
+    adapters = Adapter(rank=2), Adapter(rank=2, also_trained=("output",))
+    frozen, trained = (loss_seconds(setting(adapter=each), 8, 20)[1] for each in adapters)
+    assert trained - frozen == approx(2 * 16 * 160 / 1000)
+
+
 def test_routed_experts_are_frozen_too():
     passes = layer_passes(setting(**LORA), layer(experts=4, experts_per_token=2))
     adapter_of_queries = 2 * 16 * 32 / 1000

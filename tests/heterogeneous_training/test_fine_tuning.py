@@ -13,6 +13,7 @@ from planner.models.heterogeneous_training.layouts.least_memory import least_mem
 
 LORA = {"adapter": {"rank": 16}}
 QLORA = LORA | {"frozen_precision": "nf4"}
+TABLES = {"adapter": {"rank": 16, "also_trained": ["embedding", "output"]}}
 OFFLOAD = {"offload": "optimizer"}
 OPTIONS = (
     LORA,
@@ -124,6 +125,7 @@ def test_host_memory():
     [
         (LORA, {"tensor": 2}, "search.tensor"),
         (LORA, {"sharding": "optimizer"}, "search.sharding"),
+        (TABLES | {"model": "qwen3-4b"}, {"sharding": "parameters"}, "search.sharding"),
         (OFFLOAD, {"sharding": "none"}, "search.sharding"),
         (QLORA | {"framework": "deepspeed"}, {"sharding": "parameters"}, "search.sharding"),
     ],
@@ -138,6 +140,7 @@ def test_layouts_that_trainer_cannot_run(options, search, field):
     [
         (described(frozen_precision="nf4"), "frozen_precision"),
         (described(**QLORA, framework="megatron"), "frozen_precision"),
+        (described(**TABLES, framework="megatron"), "adapter"),
         (described(**OFFLOAD, framework="transformers"), "offload"),
         (described(**OFFLOAD, optimizer="muon"), "optimizer"),
         (described(**LORA, precision="fp8"), "precision"),
