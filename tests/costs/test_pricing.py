@@ -116,7 +116,7 @@ def test_a_released_calibration_keeps_its_meaning(name, layout):
 
 def figures(costs):
     parts = (*costs.layers, costs.embedding, costs.output)
-    return np.array(np.broadcast_arrays(*(x for part in parts for x in part), *costs[3:-1]), float)
+    return np.array(np.broadcast_arrays(*(x for part in parts for x in part), *costs[3:-2]), float)
 
 
 def random_case(seed):

@@ -91,8 +91,9 @@ RECORDED = {
 
 @pytest.mark.parametrize("name", RECORDED)
 def test_the_search_reaches_its_recorded_plan_and_bound(name, monkeypatch):
-    # The links of the L40S, as they were priced in the recording.
+    # The links and products of the L40S, as they were priced in the recording.
     monkeypatch.setattr("planner.models.descriptions.shipped.PCIE_EFFICIENCY", 0.8573)
+    monkeypatch.setattr("planner.models.descriptions.shipped.MATMUL_SHARES", {})
     job, (objective, bound, status) = RECORDED[name]
     search = LayoutSearch(job.instance(), Run())
     answer = run_phases(search, scales=[job.effort])
