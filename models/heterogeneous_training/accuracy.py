@@ -6,16 +6,18 @@ those runs.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.costs.layout import FSDP
+from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.machines import Cluster
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 
@@ -56,6 +58,8 @@ POOR_FIT = 0.25
 UNFITTED_ERROR = 0.25
 """Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
 GPU without runs. Stored results depend on it."""
+HOST_ERROR = 0.6
+"""The same for the part of a step that waits for PCIe or the host's CPUs, which vary widely."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -71,10 +75,15 @@ _NEVER_MEASURED = (
 )
 
 
-def trains_in_fp16(view: View) -> bool:
-    """Return whether Trainer runs a job on GPUs that have neither bf16 nor FlashAttention."""
-    gpus = (view.clusters[index].gpu.name for index in view.alive)
-    return view.training.uses_trainer and any(map(lacks_bf16, gpus))
+def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
+    """Return whether Trainer runs in fp16 on the GPUs of a plan, or else on all GPUs."""
+    used = _used_clusters(iteration) if iteration else view.alive
+    return view.training.uses_trainer and needs_fp16(view.clusters[index] for index in used)
+
+
+def needs_fp16(pools: Iterable[Cluster | Pool]) -> bool:
+    """Return whether any GPU of the pools is too old for bf16 and FlashAttention 2."""
+    return any(pool.nodes and lacks_bf16(pool.gpu.name) for pool in pools)
 
 
 def lacks_bf16(gpu_name: str) -> bool:
@@ -133,6 +142,15 @@ def _unfitted_options(view: View) -> list[str]:
     return [name for name, is_present in present.items() if is_present]
 
 
+def _host_share(iteration: Iteration) -> float:
+    """Return the share of a step of Trainer that waits for PCIe or an offloaded optimizer."""
+    view, stage = iteration.view, iteration.stages[0]
+    seconds = stage.update if view.training.offload != "none" else 0.0
+    if any(view.clusters[index].gpu.link == "pcie" for index in _used_clusters(iteration)):
+        seconds += iteration.batches * stage.collectives + stage.sync
+    return seconds / (iteration.batches * stage.work + stage.sync + stage.update)
+
+
 def expected_error(iteration: Iteration) -> float | None:
     """Return the mean relative error of the time of such plans, of the least certain cluster.
 
@@ -142,8 +160,9 @@ def expected_error(iteration: Iteration) -> float | None:
     field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
     constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
     errors = [getattr(each, field) for each in constants]
-    if _unfitted_options(iteration.view) and any(each.name == SHIPPED for each in constants):
-        errors.append(UNFITTED_ERROR)
+    on_host = _host_share(iteration) if iteration.view.training.uses_trainer else 0.0
+    if (on_host or _unfitted_options(iteration.view)) and any(x.name == SHIPPED for x in constants):
+        errors.append(on_host * HOST_ERROR + (1 - on_host) * UNFITTED_ERROR)
     return None if None in errors else float(max(errors))
 
 
