@@ -139,3 +139,18 @@ def test_a_t4_has_no_flash_attention_in_either_plan(tmp_path):
     found = pl.diagnose(tmp_path / "sft.yaml", "T4:1")
     assert found.current.value == planned.result.value
     assert found.summary.result.plan.stages[0].recompute == "full"
+
+
+def test_an_old_script_gets_only_flags_of_its_time(tmp_path):
+    path = script(tmp_path, f"{WASTEFUL} --data-impl mmap --fp16")
+    found = pl.diagnose(path, "H100", define={"bf16": False})
+    added = {each.name for each in found.recommended.changes if each.old is None}
+    assert "--use-flash-attn" in added
+    assert not added & {"--cross-entropy-loss-fusion", "--overlap-grad-reduce"}
+    assert "fp16, Megatron-LM" in str(found)
+
+
+def test_a_missing_count_of_gpus_is_asked_for(tmp_path):
+    (tmp_path / "run.sh").write_text(LLAMA)
+    with pytest.raises(pl.InputError, match="does not say how many"):
+        pl.diagnose(tmp_path / "run.sh", "H100")

@@ -1,11 +1,17 @@
 """Megatron-LM's arguments from scripts, commands and logs."""
 
+import shlex
+
 import pytest
 
 import planner as pl
+from planner.formats.launch.megatron_job import MegatronJob
 from planner.formats.training_configs.configuration import Supplied
 from planner.formats.training_configs.reading import read_configuration
 from planner.loading.shared.gpus import cluster_of, read_gpus
+from planner.models.costs.layout import Layout
+from planner.models.descriptions.catalog import model_catalog
+from planner.models.descriptions.transformer import Transformer
 
 MODEL = (
     "--num-layers 8 --hidden-size 1024 --num-attention-heads 16 --vocab-size 32000 --bf16 "
@@ -29,6 +35,10 @@ def read(tmp_path):
     "lines",
     [
         "T=4 # T=8",
+        "T=4; (T=8; cd x)",
+        "T=4; T=8 python prepare.py",
+        "T=4; bash -c 'T=8; echo $T'",
+        "T=8; [ -f x ] || (echo missing; exit 1); T=4",
         'export T="${T:-${1:-4}}"',
         ": ${T:=4}",
         "N=9; T=$(( (N - 1) / 2 ))",
@@ -148,7 +158,7 @@ def test_defaults_counts_and_remarks(read):
     assert list(map(str, found.remarks)) == [
         f"the command ends before {TP}: a \\ is missing (line 5)",
         "$MORE may hold further arguments (line 3)",
-        "--new-kernel (line 3)",
+        "`--new-kernel` (line 3)",
     ]
 
 
@@ -188,6 +198,7 @@ def test_pipeline_chunks(read, flags, chunks):
         ("deepseek-v3", "B200:256", {"recompute_modules": ["mlp"]}, {"expert": 32, "pipeline": 8}),
         ("qwen3-next-80b-a3b", "B200:32", {"cuda_graphs": "partial"}, {"expert": 32}),
         ("nemotron-3-nano", "B200:8", {}, {"pipeline": 2, "expert": 4}),
+        ("gpt2-xl", "H100:2", {"sequence": 1024}, {"pipeline": 2}),
         ("gpt-oss-20b", "B200:8", {"optimizer_bytes": 8}, {"expert": 8}),
     ],
 )
@@ -211,3 +222,42 @@ def test_an_export_imports_to_the_same_plan(tmp_path, model, gpus, job, search):
     assert not again.violations
     assert again.value == pytest.approx(result.value, rel=1e-12)
     assert again.metrics == result.metrics
+
+
+def test_every_model_that_can_be_exported_keeps_its_parameters(read):
+    for name in (name for name, fields in model_catalog().items() if "layers" in fields):
+        model = Transformer.named(name)
+        job = MegatronJob(Layout(), [model.layers], model, 1024)
+        if not any(job.obstacles()):
+            words = [
+                f"--{key}" if x is True else f"--{key}={x}" for key, x in job.settings().items()
+            ]
+            assert read(shlex.join(words)).model.parameters == model.parameters, name
+
+
+def test_the_environment_is_that_of_the_command(read):
+    name = "CUDA_DEVICE_MAX_CONNECTIONS"
+    assert read(f"(export {name}=1; {RUN})").written[name].value == "1"
+    assert name not in read(f"(export {name}=1); {RUN}").written
+
+
+def test_a_forks_names_for_the_shape_are_asked_for_together(read):
+    script = f"{RUN} --n-routed-experts 16 --expert-top-k 1 --multi-query-attention"
+    with pytest.raises(pl.InputError) as raised:
+        read(script)
+    values = {"num-experts": "16", "moe-router-topk": "1", "num-query-groups": "1"}
+    assert all(name in x.fix for name, x in zip(values, raised.value.findings, strict=True))
+    model = read(script, **values).model
+    assert (model.experts, model.experts_per_token, model.key_value_heads) == (16, 1, 1)
+
+
+def test_a_block_of_no_layers_recomputes_nothing(read):
+    script = f"{RUN} --recompute-granularity full --recompute-method block --recompute-num-layers"
+    assert [read(f"{script} {count}").layout.recompute for count in (0, 8)] == ["none", "full"]
+
+
+@pytest.mark.parametrize(
+    ("name", "size"), [("gpt2", 50257), ("/m/Llama-3-8B/tokenizer.model", 128256)]
+)
+def test_a_named_tokenizer_gives_the_vocabulary(read, name, size):
+    assert read(RUN.replace("vocab-size 32000", f"tokenizer-model {name}")).model.vocabulary == size

@@ -59,7 +59,10 @@ def remarks(configuration, kind):
         (AXOLOTL, {"sequence": 512, "micro_batch": 1, "recompute": "none", "loss": "full"}),
         (FACTORY, {"sequence": 2048, "recompute": "full", "adapter": Adapter(rank=8)}),
         (FACTORY + "gradient_checkpointing: false", {"recompute": "full"}),
-        (HALF_TRL + "use_peft: yes", {"adapter": Adapter(rank=16, targets=("q", "v"))}),
+        (
+            HALF_TRL + "use_peft: yes",
+            {"adapter": Adapter(rank=16, targets=("q", "v"), dropout=0.05)},
+        ),
         (TRL + "max_length: 1\nmax_length: 2", {"sequence": 2}),
         (TRL + "use_lora: true\nuse_4bit: true", {"frozen_precision": "nf4"}),
         (TRL + "lora_r: 8", {"adapter": None, "master_weights": True}),
@@ -103,7 +106,7 @@ def test_settings_and_defaults(read, tmp_path, text, expected):
         (FACTORY + "use_unsloth: true", "unsupported"),
         (FACTORY + "new_kernel: true", "unpriced"),
         (LORA + "optimizer: adafactor", "unpriced"),
-        (LORA + "lora_modules_to_save: [lm_head]", "unpriced"),
+        (LORA + "lora_modules_to_save: [lm_head, norm]", "unpriced"),
         (TRL + "seed: 1\nseed: 2\nuse_dora: false\ntorch_compile: true", "unpriced"),
     ],
 )
@@ -119,6 +122,9 @@ def test_only_the_last_line_is_reported(read, text, kind):
         (TRL + "max_length: ${LENGTH}", "import-syntax"),
         (TRL + "gradient_accumulation_steps: 0", "import-syntax"),
         (TRL + "gradient_checkpointing: ture", "import-syntax"),
+        (LORA + "lora_dropout: 5%", "import-syntax"),
+        (TRL + "block_size: 2048", "import-unresolved"),
+        (TRL + "use_peft: true\nlora:\n  r: 64", "import-unresolved"),
         (TRL + "deepspeed: own_zero3.json", "import-missing"),
         (TRL + "max_length: 1\nmax_length: x", "import-syntax"),
     ],
@@ -175,7 +181,9 @@ def variants(layout):
         yield replace(layout, sharding=sharding)
     yield layout.with_recipe(loss="fused", kernels="fused", optimizer="adamw_8bit")
     mixed = layout.with_recipe(master_weights=True)
-    yield mixed.with_recipe(adapter=Adapter(rank=16), frozen_precision="nf4")
+    yield mixed.with_recipe(
+        adapter=Adapter(rank=16, also_trained=("output",)), frozen_precision="nf4"
+    )
     yield replace(mixed, sharding="gradients").with_recipe(
         framework="deepspeed", offload="optimizer"
     )
@@ -218,6 +226,7 @@ def test_edited_files_give_the_wanted_layout(read, tmp_path, text):
     ("gpus", "job", "search"),
     [
         (1, {"fused_optimizer": False}, {}),
+        (1, {"adapter": {"rank": 8, "dropout": 0.1, "also_trained": ["embedding"]}}, {}),
         (2, {"master_weights": False, "kernels": "fused"}, {"sharding": "gradients"}),
         (4, {"optimizer": "adamw_8bit"}, {"sharding": "parameters", "shard_group": 2}),
         (2, {"adapter": {"rank": 8}, "frozen_precision": "nf4"}, {"recompute": "full"}),
@@ -282,7 +291,10 @@ def edits(proposal):
     ("text", "setting"),
     [
         (TRL + "use_peft: true", "dtype: bfloat16"),
+        (TRL + "use_peft: true\nfp16: true", "dtype: float16"),
         (LORA + "load_in_8bit: true", "load_in_8bit: false"),
+        (LORA + "load_in_4bit: true", "adapter: qlora"),
+        (AXOLOTL + "optimizer: paged_adamw_32bit", "optimizer: adamw_torch_fused"),
     ],
 )
 def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting):
@@ -291,12 +303,23 @@ def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting
     assert [each.setting for each in found.assumed_settings] == [setting]
 
 
-def test_trained_embeddings_and_dropout_leave_less_memory(diagnose):
-    text = LORA + "gradient_checkpointing: true\nlora_dropout: 0.1\n"
-    assert edits(diagnose(text, "RTX-4090:1").recommended)["lora_dropout"] == "0"
-    found = diagnose(text + "lora_modules_to_save: [lm_head]", "RTX-4090:1")
-    assert "does not fit" in found.verdict
-    assert f"{16 * 151_936 * 4096 / 2**30:.1f} GiB more" in found.remarks[-1].text
+def test_another_rank_keeps_the_rest_of_the_adapter(tmp_path):
+    (tmp_path / "job.yaml").write_text(LORA + "lora_dropout: 0.1\nlora_modules_to_save: [lm_head]")
+    found = pl.diagnose(tmp_path / "job.yaml", "H100:1", lora=8)
+    adapters = 36 * 8 * (4096 + 4096 + 4096 + 1024)
+    assert found.recommended.result.metrics["trainable_parameters"] == adapters + 151_936 * 4096
+    assert [name for name in edits(found.recommended) if "lora" in name] == ["lora_r", "lora_alpha"]
+
+
+def test_import_and_diagnosis_agree_on_fsdp_with_one_gpu(diagnose, tmp_path):
+    found = diagnose(HALF_TRL.replace("8B", "0.6B") + "fsdp: true", "H100:1")
+    imported = pl.import_(tmp_path / "job.yaml")
+    assert pl.evaluate(imported, imported.plan).metrics == found.current.metrics
+
+
+def test_fsdp2_replaces_an_optimizer_of_bitsandbytes(diagnose):
+    changes = edits(diagnose(TRL + "optim: paged_adamw_32bit", "H100:8").recommended)
+    assert (changes["fsdp"], changes["optim"]) == ("true", "adamw_torch_fused")
 
 
 def test_checkpointing_and_batch_come_before_sharding(diagnose):

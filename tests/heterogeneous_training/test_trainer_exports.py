@@ -90,7 +90,7 @@ def test_a_batch_job_starts_trl(tmp_path):
 @pytest.mark.parametrize(
     ("format", "training", "fix"),
     [
-        ("trl", {"framework": "megatron"}, "training.framework=transformers"),
+        ("trl", {"framework": "megatron"}, "--framework transformers"),
         ("trl", {"loss": "full"}, "training.loss=fused"),
         ("trl", {"optimizer": "muon"}, "training.optimizer=adamw"),
         ("accelerate", {"gradient_bytes": 2}, "training.gradient_bytes=4"),
@@ -196,9 +196,21 @@ def test_fp16_needs_master_weights_and_memory_for_the_scores(export):
         export(result)
 
 
-def test_a_window_needs_flex_attention_only_when_it_masks():
-    mistral = Transformer.named("mistral-7b-v0.1")
-    assert [attention_kernel(mistral, x) for x in (2048, 8192)] == ["sdpa", "flex_attention"]
+def test_examples_are_packed_whole_for_a_kernel_that_separates_them(export):
+    config, _ = export(planned())
+    assert (config["packing_strategy"], config["attn_implementation"]) == (
+        "bfd",
+        "flash_attention_2",
+    )
+    assert attention_kernel(Transformer.named("llama-4-scout")) == "flex_attention"
+
+
+@pytest.mark.parametrize(
+    ("gpus", "is_led"), [("H100:1", True), ("RTX-4090:2", True), ("H100:2", False)]
+)
+def test_a_small_machine_is_led_to_trl(gpus, is_led):
+    summary = pl.train("qwen3-0.6b", gpus, batch=2, sequence=512)
+    assert ("add --framework transformers" in str(summary)) == is_led
 
 
 def test_train_keeps_the_variant_and_plans_old_gpus_without_flash_attention(export):

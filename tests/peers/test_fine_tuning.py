@@ -29,9 +29,11 @@ pytest.importorskip("torchao")
 import peft
 import torch
 import transformers
+from datasets import Dataset
 from huggingface_hub import snapshot_download
 from safetensors.torch import load_file
 from tokenizers import Tokenizer, models, pre_tokenizers
+from trl import pack_dataset
 
 PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"
 WORKER = Path(__file__).parent / "workers" / "trl_sft.py"
@@ -39,6 +41,7 @@ SEQUENCE, MICRO_BATCH, MICRO_BATCHES, STEPS = 32, 2, 2, 3
 
 LORA = {"adapter": {"rank": 8}}
 QLORA = LORA | {"frozen_precision": "nf4"}
+TABLES = {"also_trained": ["embedding", "output"]}
 BF16 = {"master_weights": False}
 ADAM_8BIT = {"optimizer": "adamw_8bit"}
 DEEPSPEED = {"framework": "deepspeed"}
@@ -57,6 +60,7 @@ CASES = {
     "bf16": Case(1, "none", BF16, "full"),
     "8bit": Case(1, "none", ADAM_8BIT),
     "lora": Case(1, "none", LORA, "full"),
+    "lora-tables": Case(1, "none", {"adapter": {"rank": 8, "dropout": 0.1} | TABLES}),
     "qlora": Case(1, "none", QLORA),
     "ddp": Case(2, "none", {}),
     "ddp-qlora": Case(2, "none", QLORA, "full"),
@@ -136,9 +140,9 @@ def folder(tmp_path_factory):
     words.pre_tokenizer = pre_tokenizers.Whitespace()
     tokenizer = transformers.PreTrainedTokenizerFast(tokenizer_object=words, eos_token="</s>")
     tokenizer.save_pretrained(folder / "model")
-    lengths = random.Random(0).choices(range(1, 2 * SEQUENCE - 2), k=100)
-    # With their end tokens, each pair fills two sequences, so that no short one remains.
-    write_texts(folder / "data", ("a " * n for x in lengths for n in (x, 2 * SEQUENCE - 2 - x)))
+    lengths = random.Random(0).choices(range(1, SEQUENCE - 2), k=100)
+    # With their end tokens, each pair fills a sequence, so that no short one remains.
+    write_texts(folder / "data", ("a " * n for x in lengths for n in (x, SEQUENCE - 2 - x)))
     return folder
 
 
@@ -199,7 +203,15 @@ def test_accelerate_launches(folder, name):
 
 def run_trl(folder, path, *options):
     """Run the unmodified command; return the saved parameters and the tokens after each step."""
-    trial = "--use_cpu", "--max_steps", STEPS, "--logging_steps", "1"
+    trial = (
+        "--use_cpu",
+        "--max_steps",
+        STEPS,
+        "--logging_steps",
+        "1",
+        "--attn_implementation",
+        "sdpa",
+    )
     run("trl", "sft", "--config", path, *trial, *options, folder=folder)
     output = folder / "sft_output"
     state = json.loads((output / f"checkpoint-{STEPS}" / "trainer_state.json").read_text())
@@ -225,6 +237,17 @@ def test_trl_trains_smollm2(tmp_path, record_figures):
     record_figures(predicted=predicted, trained=trained, planned_tokens=128, tokens=int(tokens[0]))
 
 
+def test_packing_fills_the_planned_sequences(folder):
+    """Log-normal lengths with a median of 400 tokens stand for conversations."""
+    strategy = yaml.safe_load(exported(folder, "fill", CASES["full"])[1].read_text())[
+        "packing_strategy"
+    ]
+    draw = random.Random(0)
+    examples = [[0] * math.ceil(draw.lognormvariate(6, 1)) for _ in range(3000)]
+    rows = pack_dataset(Dataset.from_dict({"input_ids": examples}), 2048, strategy)
+    assert sum(map(len, rows["input_ids"])) > 0.99 * 2048 * len(rows)
+
+
 MODELS = TINY_MODELS | {
     "gemma4": TINY_MODELS["gemma3"]
     | {"model_type": "gemma4_text", "hidden_size_per_layer_input": 0}
@@ -235,6 +258,7 @@ MODELS = TINY_MODELS | {
 
 
 @pytest.mark.filterwarnings("ignore:fan_in_fan_out")  # PEFT sets it for GPT-2.
+@pytest.mark.filterwarnings("ignore:Model has `tie_word_embeddings")  # Copies are planned.
 @pytest.mark.parametrize("name", MODELS)
 def test_peft_counts_our_parameters(name, tmp_path):
     (tmp_path / "config.json").write_text(json.dumps(MODELS[name]))
@@ -245,12 +269,19 @@ def test_peft_counts_our_parameters(name, tmp_path):
     build = transformers.AutoModel if "_vl" in name else transformers.AutoModelForCausalLM
     if name.endswith("-vision"):
         build = transformers.AutoModelForImageTextToText
-    for targets in ({}, {"targets": ["q", "v"]}, {"targets": ["o", "up"]}):
+    tables = {} if "_vl" in name else TABLES  # `AutoModel` has no output layer.
+    for targets in ({}, {"targets": ["q", "v"]}, {"targets": ["o", "up"]} | tables):
         result = evaluated(tmp_path, Case(1, "none", {"adapter": {"rank": 4} | targets}))
         (path,) = pl.export(result, "trl", tmp_path / "sft.yaml")
         file = yaml.safe_load(path.read_text())
-        lora = peft.LoraConfig(r=file["lora_r"], target_modules=file["lora_target_modules"])
+        lora = peft.LoraConfig(
+            r=file["lora_r"],
+            target_modules=file["lora_target_modules"],
+            modules_to_save=file.get("lora_modules_to_save"),
+        )
         with torch.device("meta"):
-            model = build.from_config(config, attn_implementation=file["attn_implementation"])
+            model = build.from_config(config, attn_implementation="eager")
             trainable, _ = peft.get_peft_model(model, lora).get_nb_trainable_parameters()
         assert trainable == result.metrics["trainable_parameters"]
+    support = {"flash_attention_2": "flash_attn", "flex_attention": "flex_attn", "sdpa": "sdpa"}
+    assert getattr(model, f"_supports_{support[file['attn_implementation']]}")

@@ -35,7 +35,10 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
         software = "'job.adapter.targets=[q,v]'"
     elif training.uses_trainer:
         software = "job.kernels=fused"
-    return (
+    pools = instance.clusters
+    is_small = sum(pool.gpus for pool in pools) == 1 or all(x.gpu.link == "pcie" for x in pools)
+    suits_trl = is_small and training.effective_framework == "megatron"
+    return "To fine-tune with TRL, add --framework transformers. Also: " * suits_trl + (
         f"--set {hardware}, --set {software} and the like; "
         "or --save-instance FILE, edit it, and solve it."
     )
@@ -120,7 +123,7 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
     if training.uses_trainer:
         place = " on the host" if training.offload == "optimizer" else ""
         yield (
-            f"Packed sequences, {training.effective_loss} loss, {training.effective_kernels} "
+            f"Full sequences, {training.effective_loss} loss, {training.effective_kernels} "
             f"kernels, {training.optimizer}{place}."
         )
     else:

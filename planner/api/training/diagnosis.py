@@ -120,9 +120,6 @@ def diagnose(
         supplied = replace(supplied, has_one_gpu=True)
         configuration, _ = reading.read_configuration(Path(path), supplied)
     job, plan, remarks = reading.place(configuration, shape, pools)
-    if configuration.trained_tables and "adapter" in job:
-        job["memory_share"], remark = reading.share_beside_tables(configuration, instance, plan)
-        remarks += (remark,)
     posed = posed.with_job(job)
     current = _evaluated(posed, plan)
 
@@ -152,6 +149,7 @@ def diagnose(
     return Diagnosis(
         file=Path(path).name,
         program=configuration.program,
+        is_fp16=configuration.is_fp16,
         current=current,
         summary=summary,
         recommended=propose("recommended", summary.result) if is_better else None,
@@ -169,6 +167,8 @@ def _improved(
 ) -> list[tuple[str, Any]]:
     """Return overrides for a job with its free switches on, and a search that includes its plan."""
     wanted = {**job, **configuration.improvements}
+    if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
+        wanted["adapter"] = configuration.job.get("adapter", {}) | job["adapter"]
     if trains_in_fp16(view):
         wanted["flash_attention"] = False
     changes = _overrides("job", wanted) + _overrides("search", configuration.search)
@@ -195,7 +195,7 @@ def _overrides(part: str, fields: Mapping[str, Any]) -> list[tuple[str, Any]]:
 def _preferred_sharding(found: Configuration, plan: PipelinePlan) -> tuple[dict[str, Any], bool]:
     """Return the sharding that takes the fewest edits, and whether the file must keep it."""
     if found.layout.recipe.uses_trainer:
-        return _sharding(plan), bool(found.search or found.trained_tables)
+        return _sharding(plan), bool(found.search)
     return _sharding(plan) if found.layout.uses_fsdp else {"sharding": ["optimizer"]}, False
 
 

@@ -27,6 +27,8 @@ class Diagnosis(Record):
     """The name of the configuration."""
     program: str
     """The program that it is for."""
+    is_fp16: bool = False
+    """Whether it trains in fp16, which the results price as bf16."""
     current: Result
     """The file's own layout; it has `violations` if it does not fit or cannot run."""
     summary: TrainingSummary

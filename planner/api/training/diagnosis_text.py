@@ -82,7 +82,7 @@ def text(diagnosis: Diagnosis) -> str:
         blocks[0] += metric_rows(run_metrics(diagnosis.summary.result))
     blocks += [under(label, lines) for label, lines in _edits(diagnosis)]
     blocks.append(list(_remarks(diagnosis)))
-    head = "\n".join(wrapped(line, "", 2) for line in words.head_lines(training_instance(current)))
+    head = "\n".join(wrapped(line, "", 2) for line in _question(diagnosis))
     parts = [wrapped(verdict(diagnosis), "", 0), head, *map(aligned, blocks)]
     if diagnosis.run_table:
         parts.append(f"{_CALIBRATION}:\n{diagnosis.run_table.rstrip()}")
@@ -99,11 +99,16 @@ def outline(diagnosis: Diagnosis) -> Outline:
     return Outline(
         headline=verdict(diagnosis),
         warnings=(),
-        question=list(words.head_lines(training_instance(diagnosis.current))),
+        question=_question(diagnosis),
         metrics=[KeyMetric(label, lines[0], lines[1:]) for label, lines in plans.items()],
         answer=[Section(title, listing=listing) for title, listing in listings if listing],
         basis=[Section("Assumptions", rows=list(_remarks(diagnosis)))],
     )
+
+
+def _question(diagnosis: Diagnosis) -> list[str]:
+    lines = words.head_lines(training_instance(diagnosis.current))
+    return [line.replace(", bf16", ", fp16") if diagnosis.is_fp16 else line for line in lines]
 
 
 def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:

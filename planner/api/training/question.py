@@ -190,19 +190,11 @@ def _model(model: ModelSource) -> str | dict[str, Any]:
                 quote(str(model)),
                 name,
             )
-        return str(
-            model
-        )  # The TRL export needs the repository or the variant, such as `-instruct`.
+        return str(model)  # The TRL export needs the repository or variant, such as `-instruct`.
     try:
-        shape, notes, _ = hf_config.read_model(Path(model))
+        return _fields(hf_config.read_checkpoint(model))
     except InputError as error:
         raise InputError(map(_for_train, error.findings)) from None
-    for note in notes:
-        log.warning("%s", note)
-    folder = Path(model).parent if Path(model).name == hf_config.FILE else model
-    if is_document(str(folder)):
-        return _fields(shape)
-    return _fields(shape) | {"source": f"{folder}, {hf_config.FILE}"}
 
 
 def _for_train(finding: Finding) -> Finding:

@@ -1,6 +1,7 @@
 """A Hugging Face `config.json` becomes a training instance."""
 
 import importlib
+import logging
 import math
 import re
 from pathlib import Path
@@ -10,6 +11,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
+from planner.formats.launch.huggingface_model import with_checkpoint
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
@@ -58,7 +60,7 @@ STATE_BYTES = 2 + 4 + 12
 STATE_SHARE = 0.4
 """Of the GPUs' memory that this state takes at most on the default number of nodes."""
 
-_REPOSITORY = re.compile(r"\w[\w.-]*/\w[\w.-]*", re.ASCII)
+REPOSITORY = re.compile(r"\w[\w.-]*/\w[\w.-]*", re.ASCII)
 
 
 def signature(sample: Sample) -> Match:
@@ -135,12 +137,22 @@ def read_model(source: Path) -> "tuple[Transformer, list[str], int | None]":
     return shape, list(described.notes), shape.positions or longest_sequence(document.data)
 
 
+def read_checkpoint(source: str | Path) -> "Transformer":
+    """Return the shape in a file, folder or repository, with the place of its weights."""
+    path = Path(source)
+    shape, notes, _ = read_model(path)
+    for each in notes:
+        logging.getLogger(__name__).warning("%s", each)
+    place = path.parent if path.name == FILE else source
+    return shape if is_document(str(place)) else with_checkpoint(shape, place)
+
+
 def _local_file(source: Path) -> Path:
     if source.is_dir():
         return source / FILE
     # A mistyped path must not be sent to the Hub.
     is_path = source.exists() or source.parent.exists() or is_document(source.name)
-    if is_path or not _REPOSITORY.fullmatch(source.as_posix()):
+    if is_path or not REPOSITORY.fullmatch(source.as_posix()):
         return source
     return _download(source.as_posix())
 

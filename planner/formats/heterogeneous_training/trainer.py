@@ -11,8 +11,9 @@ import yaml
 from planner.formats.heterogeneous_training.launch import Launch, save
 from planner.formats.heterogeneous_training.script import assigned
 from planner.formats.heterogeneous_training.transports import pool_variables
-from planner.formats.launch.deepspeed import bucket_settings, deepspeed_config
-from planner.formats.launch.huggingface_model import attention_kernel, target_modules
+from planner.formats.launch import huggingface_trainer as rules
+from planner.formats.launch.huggingface_model import attention_kernel, lora_settings
+from planner.formats.launch.megatron_model import has_sinks
 from planner.formats.launch.obstacles import Obstacle, other_bytes
 from planner.formats.options import Options
 from planner.loading.words import printable
@@ -24,24 +25,20 @@ class TrainerJob:
     """A data-parallel plan; raises `CapabilityError` unless Trainer runs it as it was priced."""
 
     def __init__(self, launch: Launch, options: Options) -> None:
-        from planner.models.heterogeneous_training.accuracy import lacks_bf16
+        from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 
         self.layout = launch.costs.layouts[0]
         self.recipe = self.layout.recipe
         if not (launch.model and launch.sequence and self.recipe.uses_trainer):
-            fix = "solve a `model` with `--set training.framework=transformers`"
+            fix = "plan with `--framework transformers` (`training.framework` in a file)"
             raise launch.refusal("a plan for another framework, or for `profiles`", fix)
         self.model, self.sequence, self.nodes = launch.model, launch.sequence, launch.nodes()
         self.uses_deepspeed = self.layout.framework == "deepspeed"
         self.uses_fsdp = self.layout.uses_trainer_fsdp
         self.is_distributed = self.layout.data > 1 or self.uses_deepspeed
         self.is_quantised = self.recipe.frozen_precision == "nf4"
-        self.is_mixed_precision = bool(
-            self.recipe.master_weights or self.recipe.adapter or self.uses_deepspeed
-        )
-        pools = launch.costs.view.clusters
-        gpus = [pools[part.cluster].gpu.name for part in launch.costs.places[0].parts]
-        self.precision = "fp16" if any(map(lacks_bf16, gpus)) else "bf16"
+        self.is_mixed_precision = rules.is_mixed_precision(self.layout)
+        self.precision = "fp16" if trains_in_fp16(launch.costs.view, launch.costs) else "bf16"
         self.needs_sockets = launch.costs.transports.is_mixed
         self.pool_variables = pool_variables(launch, options)
         launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
@@ -65,61 +62,47 @@ class TrainerJob:
         """Return the variables of all nodes."""
         # Plans fill the allocated memory, which leaves little for fragmentation.
         variables = {"PYTORCH_ALLOC_CONF": "expandable_segments:True"}
+        if self.recipe.offload == "optimizer":
+            variables["OMP_NUM_THREADS"] = "8"  # The launchers would give the update one core.
         return variables | ({"NCCL_NET": "Socket"} if self.needs_sockets else {})
 
     def arguments(self) -> dict[str, Any]:
         """Return how the model is loaded and trained, by the names of TRL's arguments."""
-        layout, recipe = self.layout, self.recipe
-        # FSDP and DeepSpeed make their own master weights; otherwise the loaded ones are trained.
-        loads_masters = layout.uses_autocast and not recipe.adapter
-        attention = attention_kernel(self.model, self.sequence)
+        layout, recipe, settings = self.layout, self.recipe, self.model.settings
         # On GPUs without bf16, SDPA stores the scores too, but in 32 bits, which do not overflow.
-        if not recipe.flash_attention and (self.precision, attention) != ("fp16", "sdpa"):
-            attention = "eager"
-        half = "float16" if self.precision == "fp16" else "bfloat16"
+        is_plain = not (has_sinks(self.model) or (settings and settings.attention_soft_cap))
+        unfused = "sdpa" if self.precision == "fp16" and is_plain else "eager"
+        attention = attention_kernel(self.model) if recipe.flash_attention else unfused
         arguments: dict[str, Any] = {
-            "dtype": "float32" if loads_masters else half,
+            "dtype": rules.loaded_dtype(layout, self.precision),
             self.precision: self.is_mixed_precision,
             "attn_implementation": attention,
             "use_liger_kernel": recipe.effective_kernels == "fused",
             "max_length": self.sequence,
             "packing": True,
-            "packing_strategy": "wrapped",
+            "packing_strategy": "bfd",
             "per_device_train_batch_size": layout.micro_batch,
             "gradient_accumulation_steps": layout.micro_batches,
             "gradient_checkpointing": layout.recompute == "full" and not self.uses_fsdp,
-            "optim": self._optimizer(),
+            "optim": rules.optimizer_name(layout),
         }
         if self.uses_fsdp:
             # Otherwise each GPU accumulates the gradients of the whole model.
             accumulation = {"sync_each_batch": True}
             arguments["accelerator_config"] = {"gradient_accumulation_kwargs": accumulation}
         if recipe.adapter:
-            arguments |= {
-                "use_peft": True,
-                "lora_r": recipe.adapter.rank,
-                "lora_alpha": 2 * recipe.adapter.rank,
-                "lora_dropout": 0.0,  # Dropout would keep a copy of each adapter's input.
-                "lora_target_modules": target_modules(self.model, recipe.adapter),
-            }
+            arguments |= {"use_peft": True, **lora_settings(self.model, recipe.adapter)}
         if self.is_quantised:
             arguments |= {"load_in_4bit": True, "use_bnb_nested_quant": True}
         if self.is_quantised and self.uses_fsdp:
-            arguments["bnb_4bit_quant_storage"] = half  # Integers would stay unsharded.
+            arguments["bnb_4bit_quant_storage"] = arguments["dtype"]  # FSDP shards no integers.
         return arguments
-
-    def _optimizer(self) -> str:
-        if self.recipe.optimizer == "adamw_8bit":
-            # That of bitsandbytes cannot update FSDP2's DTensors; torchao's can.
-            return "adamw_torch_8bit" if self.uses_fsdp else "adamw_bnb_8bit"
-        return "adamw_torch_fused" if self.recipe.fused_optimizer else "adamw_torch"
 
     def fsdp(self) -> dict[str, Any]:
         """Return Trainer's `fsdp_config`."""
         return {
             "version": 2,
-            "auto_wrap_policy": "TRANSFORMER_BASED_WRAP",
-            "reshard_after_forward": self.layout.sharding == "parameters",
+            **rules.fsdp_settings(self.layout),
             "activation_checkpointing": self.layout.recompute == "full",
             "cpu_ram_efficient_loading": not self.is_quantised,
             "state_dict_type": "FULL_STATE_DICT",
@@ -133,17 +116,7 @@ class TrainerJob:
 
     def deepspeed(self) -> dict[str, Any]:
         """Return DeepSpeed's configuration; the optimizer comes from Trainer."""
-        zero = bucket_settings(self.layout.zero_stage, overlap=self.recipe.overlap_gradients)
-        if self.layout.sharding == "parameters":
-            zero["stage3_gather_16bit_weights_on_model_save"] = True
-        if self.recipe.offload == "optimizer":
-            zero["offload_optimizer"] = {"device": "cpu", "pin_memory": True}
-        config = deepspeed_config(self.layout, zero)
-        config["gradient_clipping"] = "auto"
-        if self.recipe.moment_bytes == 2:
-            config["bf16"] |= {"bf16_master_weights_and_grads": True, "bf16_optimizer_states": True}
-        config[self.precision] = config.pop("bf16")
-        return config
+        return rules.deepspeed_settings(self.layout, self.precision)
 
     def script_note(self) -> str:
         """Return what a script of the user must set, for a file that holds only the sharding."""

@@ -77,6 +77,8 @@ def read(source: Path, options: Options) -> InstanceData:
         note(f"Assumed, as the file does not name its GPUs: gpus={gpus}.")
     cluster = cluster_of(read_gpus(gpus or ""))
     pools = {pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]}
+    if sum(pools.values()) == 1:
+        configuration, _ = reading.read_configuration(source, replace(supplied, has_one_gpu=True))
     job, plan, remarks = reading.place(configuration, model, pools)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))

@@ -34,9 +34,10 @@ FORMAT = Format(
     ),
 )
 
-_PACKING = (
-    "Examples are joined and cut into full sequences, as planned.\n"
-    "`packing_strategy: bfd` keeps them apart; it needs FlashAttention to be as fast."
+_PACKING = "Examples are packed whole and kept apart; any beyond max_length are truncated."
+_KERNEL = (
+    "FlashAttention is fetched from the Hub unless flash-attn is installed.\n"
+    "For a trial without a GPU, add --use_cpu --attn_implementation sdpa"
 )
 
 
@@ -72,6 +73,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             notes.append(f"On node {rank}, add --nproc_per_node {len(node)}")
     if model and "model" not in options:
         notes.append(f"It trains {model}; for another checkpoint, give --option model=NAME.")
+    if config["attn_implementation"] == "flash_attention_2":
+        notes.append(_KERNEL)
     return job.write(path, config, [*notes, _PACKING])
 
 

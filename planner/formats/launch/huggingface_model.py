@@ -3,17 +3,20 @@
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from planner.formats.launch.megatron_model import has_sinks, has_window
+from planner.formats.launch.megatron_model import has_sinks
 
 if TYPE_CHECKING:
     from planner.models.descriptions.job import Adapter
     from planner.models.descriptions.transformer import Transformer
 
+_CITATION = ", config.json"
+_TABLES = {"embedding": "embed_tokens", "output": "lm_head"}
 _FEED_FORWARD = ("gate", "up", "down")
 _GPT2 = dict.fromkeys("qkv", "c_attn") | {"o": "attn.c_proj", "up": "c_fc", "down": "mlp.c_proj"}
-_NEOX = dict.fromkeys("qkv", "query_key_value")
+_GPT2 |= _TABLES | {"embedding": "wte"}
+_NEOX = dict.fromkeys("qkv", "query_key_value") | _TABLES | {"embedding": "embed_in"}
 _NEOX |= {"o": "dense", "up": "dense_h_to_4h", "down": "dense_4h_to_h"}
 _TUNED = {"Llama-2": "chat", "Llama-3|Mi[sx]tral|Qwen2": "Instruct", "gemma": "it"}
 """The word that marks an instruction-tuned checkpoint, by family."""
@@ -36,8 +39,13 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
     return _place(source)
 
 
+def with_checkpoint(model: "Transformer", place: object) -> "Transformer":
+    """Return a model whose `source` cites a repository or folder, in the form of the catalog."""
+    return model.model_copy(update={"source": f"{place}{_CITATION}"})
+
+
 def _place(source: object) -> str | None:
-    place, is_config, _ = str(source).partition(", config.json")
+    place, is_config, _ = str(source).partition(_CITATION)
     return place if is_config else None
 
 
@@ -60,19 +68,29 @@ def is_trainable(repository: str, *, in_nf4: bool) -> bool:
     return not (is_packed or (in_nf4 and re.search(expanded, repository)))
 
 
-def attention_kernel(model: "Transformer", sequence: int) -> str:
-    """Return the `attn_implementation` that stores no scores and comes with PyTorch."""
-    # SDPA has neither sinks nor soft caps, and computes the scores outside a window too.
-    has_cap = model.settings is not None and model.settings.attention_soft_cap
-    # Gemma 4's heads of 512 may exceed the shared memory that FlexAttention's tiles have.
-    skips_scores = has_window(model, sequence) and not model.full_head_size
-    return "flex_attention" if has_sinks(model) or has_cap or skips_scores else "sdpa"
+def attention_kernel(model: "Transformer") -> str:
+    """Return the `attn_implementation` that keeps packed examples apart without a dense mask."""
+    if model.full_head_size or model.index_heads:
+        return "sdpa"  # No such kernel has heads of 512, or sparse attention.
+    return "flex_attention" if has_sinks(model) or model.chunked else "flash_attention_2"
 
 
 def has_vision_encoder(model: "Transformer") -> bool:
     """Return whether a model is of the families Gemma 3 and 4, Llama 4 or Ministral 3."""
     settings = model.settings
     return bool(settings and (settings.window_rope_base or settings.query_scaling_after))
+
+
+def lora_settings(model: "Transformer", adapter: "Adapter") -> dict[str, Any]:
+    """Return an adapter by the names of TRL's arguments."""
+    trained = [name for table in adapter.also_trained for name in _modules(model, table)]
+    return {
+        "lora_r": adapter.rank,
+        "lora_alpha": 2 * adapter.rank,
+        "lora_dropout": adapter.dropout,
+        "lora_target_modules": target_modules(model, adapter),
+        **({"lora_modules_to_save": trained} if trained else {}),
+    }
 
 
 def target_modules(model: "Transformer", adapter: "Adapter") -> list[str] | str:
@@ -90,6 +108,8 @@ def _modules(model: "Transformer", target: str) -> list[str]:
     has_layer_norm = model.biases or (model.settings and model.settings.norm == "layer")
     if has_layer_norm and not model.gated:
         return [(_GPT2 if model.positions else _NEOX)[target]]
+    if target in _TABLES:
+        return ["embeddings" if model.blocks and target == "embedding" else _TABLES[target]]
     if model.fused_projections and target not in ("o", "down"):
         return ["gate_up_proj" if target in _FEED_FORWARD else "qkv_proj"]
     if model.query_rank and target == "q":

@@ -12,9 +12,11 @@ from planner.models.base.record import Record
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.transformer import Transformer
 
+RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
+
 FULL_LENGTH = "all samples have this length; without packing, that is the worst case"
 _BY_IMPORTANCE = (
-    "adapter|lora_(?!dropout)|peft|finetuning|[48]bit|quant|dtype",
+    "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
     "parallel.size",
     "pipeline|fsdp|deepspeed|distributed|shard",
     "checkpoint|recompute",
@@ -27,7 +29,7 @@ _BY_IMPORTANCE = (
 class Remark(Record):
     """Something in a file that the prediction does not follow exactly."""
 
-    kind: Literal["assumed", "unresolved", "unpriced", "unsupported"]
+    kind: RemarkKind
     """`assumed`: not stated. `unresolved`: stated, but its value is unknown. `unpriced`: may change
     time or memory. `unsupported`: no prediction is possible, so the file is refused."""
     text: str
@@ -110,6 +112,7 @@ class Supplied:
     batch: int | None = None
     sequence: int | None = None
     has_one_gpu: bool = False
+    """Trainer then ignores FSDP, which also changes the width of the weights."""
     root: str | Path | None = None
     """If set, no file outside this folder is read, and nothing is downloaded."""
 
@@ -147,8 +150,8 @@ class Configuration:
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
-    trained_tables: int = 0
-    """How many of embedding and output layer are trained in full beside the adapters."""
+    is_fp16: bool = False
+    """`job` then has `bf16`, which costs the same."""
     chunks: Sequence[int] | None = None
     """As in `Setup`; needed for a pipeline."""
     state_copies: int = 1

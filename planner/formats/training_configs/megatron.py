@@ -53,11 +53,12 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     job |= {"global_batch": batch} if batch else {}
     copies = arguments.needed("num_distributed_optimizer_instances") if layout.uses_fsdp else 1
     job["outer_sharding"] = arguments.text("outer_dp_sharding_strategy") == "optim" or copies == 1
-    free = ("overlap_gradients", "sequence_parallel", "flash_attention", "outer_sharding")
+    free = ["sequence_parallel", "flash_attention", "outer_sharding"]
+    free += ["overlap_gradients"] * arguments.is_available("overlap_grad_reduce")
     is_as_logged = not (arguments.defined - {"vocab_size", "world_size"} or supplied.sequence)
     step_time = arguments.step_time(batch) if is_as_logged else None
     _list_unpriced(arguments)
-    flags = {f"--{dashed(name)}": each for name, each in arguments.flags.items()}
+    flags = {f"--{dashed(name)}": each for name, each in arguments.written.items()}
     required = [f"--{dashed(name)}" for name in FLAGS["required"]]
     required += [] if batch else ["--global-batch-size"]  # Its default depends on the layout.
     required += [] if arguments.rows else [CONNECTIONS]  # A log does not show the environment.
@@ -68,6 +69,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         layout=layout,
         chunks=chunks,
         state_copies=copies,
+        is_fp16=arguments.has("fp16"),
         spell=partial(_spell, arguments),
         written=flags | arguments.variables,
         groups=[[f"--{dashed(name)}" for name in group.split()] for group in FLAGS["groups"]],
@@ -91,11 +93,12 @@ def _is_zero(value: str) -> bool:
 
 
 def _refuse_unsupported(arguments: Arguments) -> None:
+    active = [name for name, place in arguments.written.items() if not _is_zero(place.value)]
     for pattern, what in FLAGS["unsupported"].items():
-        for name, place in arguments.flags.items():
-            if re.fullmatch(pattern, name) and not _is_zero(place.value):
-                fix = f"To plan the job without it, give `--define {dashed(name)}=false`."
-                arguments.stop(name, f"is not supported: {what}", fix, "import-unsupported")
+        for name in filter(re.compile(pattern).fullmatch, active):
+            fix = f"To plan the job without it, give {arguments.definition(name, 'false')}."
+            arguments.stop(name, f"is not supported: {what}", fix, "import-unsupported")
+    arguments.refuse_lookalikes(active, FLAGS["lookalikes"])
 
 
 def _sharding(arguments: Arguments) -> Sharding:
@@ -115,11 +118,12 @@ def _recomputation(arguments: Arguments, chunk_layers: int) -> tuple[Recompute, 
     method, layers = arguments.text("recompute_method"), arguments.number("recompute_num_layers")
     if arguments.has("recompute_activations"):
         granularity = "selective"
+    elif granularity == "full" and method == "block" and not layers:
+        granularity = None
     is_old_form = arguments.has("checkpoint_activations", "activations_checkpoint_method")
     if granularity == "full" or is_old_form:
         if layers < chunk_layers if method == "block" else layers > 1:
-            text = f"--recompute-num-layers {layers} (priced as recomputing every layer singly)"
-            arguments.remark("unpriced", text, arguments.flags.get("recompute_num_layers"))
+            arguments.remark("unpriced", "priced as every layer singly", "recompute_num_layers")
         return "full", []
     modules = (arguments.text("recompute_modules") or "").split() if granularity else []
     modules += ["moe"] * arguments.has("moe_layer_recompute")
@@ -153,13 +157,8 @@ def _precision(arguments: Arguments) -> dict[str, Any]:
 
 def _lacks_engine(arguments: Arguments) -> bool:
     """Return whether Transformer Engine, which fuses attention by default, is not in use."""
-    is_old = arguments.has("checkpoint_activations") or not _knows(arguments, "transformer_impl")
-    return arguments.text("transformer_impl") == "local" or is_old
-
-
-def _knows(arguments: Arguments, name: str) -> bool:
-    """Return whether the user's version has an argument; only a log can show that it does not."""
-    return not arguments.rows or name in arguments.rows
+    is_local = arguments.text("transformer_impl") == "local"
+    return is_local or not arguments.is_available("transformer_impl")
 
 
 def _kernels(arguments: Arguments) -> dict[str, Any]:
@@ -183,29 +182,29 @@ def _kernels(arguments: Arguments) -> dict[str, Any]:
 
 def _supported_search(arguments: Arguments, layout: Layout) -> dict[str, Any]:
     search: dict[str, Any] = {}
-    if _lacks_engine(arguments) or not _knows(arguments, "context_parallel_size"):
+    if _lacks_engine(arguments) or not arguments.is_available("context_parallel_size"):
         search["context"] = [layout.context]
-    lacks_fsdp = search or arguments.has("fp16") or not _knows(arguments, "use_megatron_fsdp")
+    lacks_fsdp = search or arguments.has("fp16") or not arguments.is_available("use_megatron_fsdp")
     if lacks_fsdp and layout.sharding not in FSDP:
         search["sharding"] = ["optimizer"]
     return search
 
 
 def _list_unpriced(arguments: Arguments) -> None:
-    for name, place in arguments.flags.items():
+    for name, place in arguments.written.items():
         is_known = arguments.rows or name in arguments.used or HARMLESS.fullmatch(name)
         is_off = _is_zero(place.value) or place.value == FLAGS["defaults"].get(name)
         if (re.fullmatch("|".join(FLAGS["unpriced"]), name) or not is_known) and not is_off:
-            arguments.remark("unpriced", f"--{dashed(name)} {place.value}".strip(), place)
-    if not {"hidden_dropout", "attention_dropout"} <= arguments.flags.keys():
+            arguments.remark("unpriced", "", name)
+    if not {"hidden_dropout", "attention_dropout"} <= arguments.written.keys():
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
-    if not _knows(arguments, "use_megatron_fsdp"):
-        arguments.remark("assumed", f"speed and flags of {VERSION}; the log is of an older version")
+    if not arguments.is_available("use_megatron_fsdp"):
+        arguments.remark("assumed", f"the speed of {VERSION}; the file is of an older version")
 
 
 def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     """Return the arguments of the export, in the forms that suit the user's file."""
-    layout, recipe = setup.layout, setup.layout.recipe
+    layout = setup.layout
     if layout.tensor == 1:
         layout = layout.with_recipe(sequence_parallel=False)
     job = MegatronJob(layout, setup.chunks, setup.model, setup.sequence)
@@ -213,15 +212,12 @@ def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     simple = _simple_pipeline(setup.chunks, layout)
     if simple is not None and settings.pop("pipeline_model_parallel_layout", None):
         settings |= simple
-    adds_flash = recipe.flash_attention and not arguments.has("use_flash_attn")
-    needs_engine = adds_flash or recipe.overlap_tensor or recipe.cuda_graphs != "none"
-    if needs_engine and _lacks_engine(arguments):
-        settings["transformer_impl"] = "transformer_engine"
+    settings |= _for_version(arguments, layout)
     if layout.replicas == 1 and not setup.model.moe_layers:  # There is nothing to overlap.
         settings |= {
-            x: x in arguments.flags for x in ("overlap_grad_reduce", "overlap_param_gather")
+            x: x in arguments.written for x in ("overlap_grad_reduce", "overlap_param_gather")
         }
-    padded = arguments.flags.get("padded_vocab_size")
+    padded = arguments.written.get("padded_vocab_size")
     if arguments.rows or not padded or (whole(padded.value) or 0) % layout.tensor == 0:
         settings["padded_vocab_size"] = padded and padded.value
     spelling = {}
@@ -231,7 +227,7 @@ def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
         # The other defaults differ between versions, so only a log can show that they apply.
         is_certain = name in arguments.rows or text in ("1", "core_attn")
         is_implied = is_certain and text == FLAGS["defaults"].get(name)
-        if value and (name in arguments.flags or not is_implied):
+        if value and (name in arguments.written or not is_implied):
             spelling[f"--{dashed(name)}"] = text
     # Megatron-LM checks the variable only for TP, CP and FSDP; otherwise it may stay as it is.
     if layout.tensor * layout.context > 1 or layout.uses_fsdp:
@@ -239,6 +235,20 @@ def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     elif CONNECTIONS in arguments.variables:
         spelling[CONNECTIONS] = arguments.variables[CONNECTIONS].value
     return spelling
+
+
+def _for_version(arguments: Arguments, layout: Layout) -> dict[str, object]:
+    """Return what replaces the exported arguments that the user's installation would reject."""
+    recipe, optional = layout.recipe, (*FLAGS["required"], "no_create_attention_mask_in_dataloader")
+    settings: dict[str, object] = {x: False for x in optional if not arguments.is_available(x)}
+    if not arguments.is_available("transformer_impl"):
+        return settings | {"use_flash_attn": recipe.flash_attention}
+    if not _lacks_engine(arguments):
+        return settings
+    adds_flash = recipe.flash_attention and not arguments.has("use_flash_attn")
+    if adds_flash or recipe.overlap_tensor or recipe.cuda_graphs != "none":
+        return settings | {"transformer_impl": "transformer_engine"}
+    return settings | {"moe_permute_fusion": False}  # A kernel of Transformer Engine.
 
 
 def _simple_pipeline(chunks: Sequence[int], layout: Layout) -> dict[str, int] | None:

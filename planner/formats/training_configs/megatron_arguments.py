@@ -5,15 +5,15 @@ import statistics
 import tomllib
 from collections.abc import Collection
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from planner.formats.source import Source, whole
-from planner.formats.training_configs.configuration import Remark, Supplied, Written
+from planner.formats.training_configs.configuration import Supplied, Written
+from planner.formats.training_configs.named_values import NamedValues
 from planner.formats.training_configs.shell import Shell
 from planner.formats.training_configs.shell_syntax import ShellError
 from planner.formats.training_configs.shell_values import MARK, merged
 from planner.loading.words import choices, quote
-from planner.models.base.errors import Finding, InputError
 
 FLAGS = tomllib.loads(Path(__file__).with_name("megatron_flags.toml").read_text(encoding="utf-8"))
 HARMLESS = re.compile("|".join(FLAGS["harmless"]))
@@ -31,14 +31,13 @@ _SBATCH = {
 }
 
 
-class Arguments:
+class Arguments(NamedValues):
     """Arguments named as in the log. Asking for one of unknown value raises `InputError`."""
 
     def __init__(self, source: Source, supplied: Supplied) -> None:
+        super().__init__(source.path)
         self.source = source
-        self.flags: dict[str, Written] = {}
         self.variables: dict[str, Written] = {}
-        self.remarks: list[Remark] = []
         self.used: set[str] = set()
         self.rows: set[str] = set()
         """The names in the table of a log, which tell what its version supports."""
@@ -60,13 +59,13 @@ class Arguments:
     def text(self, name: str) -> str | None:
         """Return the value of an argument, or Megatron's default; empty for a switch that is on."""
         self.used.add(name)
-        value = self.flags[name].value if name in self.flags else FLAGS["defaults"].get(name)
+        value = self.written[name].value if name in self.written else FLAGS["defaults"].get(name)
         if value and MARK.search(value):
-            keys = [name, *(key for key in self.flags if not HARMLESS.fullmatch(key))]
+            keys = [name, *(key for key in self.written if not HARMLESS.fullmatch(key))]
             names = dict.fromkeys(
                 cause or dashed(key)
                 for key in keys
-                for cause in MARK.findall(self.flags[key].value)
+                for cause in MARK.findall(self.written[key].value)
             )
             options = " ".join(f"--define {each}=VALUE" for each in names)
             self.stop(name, "is only known when the script runs", f"Give `{options}`.")
@@ -81,7 +80,7 @@ class Arguments:
         text = self.text(name)
         number = 0 if text is None else whole(text)
         if number is None or number > 10**7:
-            self.stop(name, f"is {quote(text or '')}", "Write an integer, at most 10000000.")
+            self.stop(name, "is no integer from 0 to 10,000,000")
         return number
 
     def needed(self, name: str) -> int:
@@ -91,26 +90,25 @@ class Arguments:
     def choice(self, name: str, known: Collection[str]) -> str | None:
         """Return an argument that has one of the known values, if it is given."""
         if (text := self.text(name)) is not None and text not in known:
-            fix = f"Supported: {choices(known)}. Choose one with `--define {dashed(name)}=VALUE`."
-            self.stop(name, f"is {quote(text)}", fix, "import-unsupported")
+            fix = f"Supported: {choices(known)}. Choose one with {self.definition(name)}."
+            self.stop(name, "is not supported", fix, "import-unsupported")
         return text
 
-    def stop(
-        self, name: str, what: str, fix: str = "", code: str = "import-unresolved"
-    ) -> NoReturn:
-        """Raise `InputError` for an argument."""
-        _, line, file = self.flags.get(name, Written(""))
-        causes = [each.text for each in self.remarks if each.kind == "unresolved" and not fix]
-        message = "; ".join([f"`--{dashed(name)}` {what}", *causes])
-        fix = fix or f"Complete the file, or give `--define {dashed(name)}=VALUE`."
-        file = file or str(self.source.path)
-        raise InputError([Finding(code=code, message=message, fix=fix, file=file, line=line)])
+    def shown(self, name: str) -> str:
+        """Return an argument for a message, with its value if that is known."""
+        value = self.written.get(name, Written("")).value
+        return quote(f"--{dashed(name)} {'' if MARK.search(value) else value}".strip())
 
-    def remark(self, kind: Any, text: str, place: Written | None = None) -> None:
-        """Note something that the prediction does not follow."""
-        _, line, file = place or Written("")
-        text = MARK.sub(lambda mark: f"${mark[1] or '(...)'}", text)
-        self.remarks.append(Remark(kind=kind, text=text, file=file, line=line))
+    def definition(self, name: str, value: str = "VALUE") -> str:
+        """Return the option that replaces an argument."""
+        return super().definition(dashed(name), value)
+
+    def is_available(self, name: str) -> bool:
+        """Return whether the user's version has an argument, as far as the file dates it."""
+        if self.rows:
+            return name.removeprefix("no_") in self.rows
+        is_old = self.written.keys() & FLAGS["removed_in_2023"] and not self.has("use_mcore_models")
+        return name in self.written or not (is_old and name in FLAGS["added_since"].split())
 
     def step_time(self, batch: int | None) -> float | None:
         """Return the median of the later half of the logged steps at the full batch, in seconds."""
@@ -124,16 +122,16 @@ class Arguments:
         return statistics.median(times[len(times) // 2 :]) if len(times) > 1 else None
 
     def _define(self, name: str, value: str) -> None:
-        if name in self._names and name not in self.flags:
+        if name in self._names and name not in self.written:
             return  # A variable of the script.
         if not name.islower():
             message = f"`--define` names {quote(name)}, which the file does not use"
             self.source.stop("import-unresolved", message, "Name a variable or an argument.")
         name = _canonical(name)
         self.defined.add(name)
-        place = self.flags.pop(name, Written(""))
+        place = self.written.pop(name, Written(""))
         if value.lower() != "false":
-            self.flags[name] = place._replace(value="" if value.lower() == "true" else value)
+            self.written[name] = place._replace(value="" if value.lower() == "true" else value)
 
     def _read_table(self) -> None:
         """Read the last run of a log that has steps; every rank may have printed the table."""
@@ -154,9 +152,9 @@ class Arguments:
             if (name, value) == ("add_bias_linear", "False"):
                 name, value = "disable_bias_linear", "True"
             if value not in ("None", "False", "[]", FLAGS["defaults"].get(name)):
-                self.flags[name] = Written("" if value == "True" else value, line)
+                self.written[name] = Written("" if value == "True" else value, line)
         if size := re.search(r"padded vocab \(size: (\d+)\)", self._run):
-            self.flags["vocab_size"] = Written(size[1])
+            self.written["vocab_size"] = Written(size[1])
         if other := re.search(r"building (BERT|T5|VIT|a multimodal) model", self._run):
             self._refuse(f"the log builds {other[1]} model", None)
 
@@ -182,12 +180,9 @@ class Arguments:
             cause, line = error.args
             message, fix = f"cannot follow the script: {cause}", "Correct it, or give its log."
             self.source.stop("import-syntax", message, fix, line=line)
-        if re.search(r"\$\{\w+:?[-=]", text):
+        if re.search(r"\$\{\w+:?[-=]", self._run):
             self.remark("assumed", "the script's defaults apply, as in ${NAME:-default}")
         self._names = {*re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", text), *shell.places}
-        for name in filter(str.isupper, shell.places):
-            value = MARK.sub("?", shell.variables[name])
-            self.variables[name] = shell.places[name]._replace(value=value)
         for place in shell.unread:
             if not re.search("activate|conda|bashrc|profile", place.value):
                 self.remark("unresolved", f"the included file {place.value} is missing", place)
@@ -201,6 +196,9 @@ class Arguments:
             fix = "Give the script that runs `pretrain_gpt.py`, the command itself, or its log."
             self.source.stop("import-syntax", "no command has arguments of Megatron-LM", fix)
         command = found[0][0]
+        for name, value in shell.environments[command].items():
+            if name.isupper() and name in shell.places:
+                self.variables[name] = shell.places[name]._replace(value=MARK.sub("?", value))
         for other, _ in shell.commands:
             if other.value.startswith("--") and other != command:
                 name = other.value.split()[0]
@@ -240,16 +238,17 @@ class Arguments:
         takes_value = re.search(FLAGS["with_value"], _canonical(flag))
         for at, word in enumerate(filter(None, words)):
             mark = MARK.fullmatch(word)
-            if not mark or (takes_value and at == 0):
+            if not mark or (takes_value and at == 0) or flag.endswith("data-path"):
                 values.append(word)
             # A variable that only a skipped branch sets is empty.
             elif mark[1] in ("", *shell.places) or not re.search(rf"\b{mark[1]}\+?=", self._run):
-                self.remark("unresolved", f"{word} may hold further arguments", command)
+                text = f"${mark[1] or '(...)'} may hold further arguments"
+                self.remark("unresolved", text, command)
         if flag:
             place = shell.places.get(flag.replace("-", "_"), command)
-            self.flags[_canonical(flag)] = place._replace(value=" ".join(values))
+            self.written[_canonical(flag)] = place._replace(value=" ".join(values))
             if flag.replace("-", "_").endswith(("key_value_heads", "heads_kv")):
-                self.flags["group_query_attention"] = place
+                self.written["group_query_attention"] = place
 
 
 def dashed(name: str) -> str:

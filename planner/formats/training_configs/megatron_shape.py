@@ -8,6 +8,7 @@ from pydantic import ValidationError
 from planner.formats.training_configs.configuration import Written
 from planner.formats.training_configs.megatron_arguments import FLAGS, Arguments
 from planner.formats.training_configs.shell_values import MARK
+from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import MAX_LAYERS
@@ -42,7 +43,8 @@ def read_model(arguments: Arguments) -> Transformer:
     }
     for part in filter(parts.get, parts):
         fields |= {field: arguments.number(name) for field, name in FLAGS["model"][part].items()}
-    if arguments.has("group_query_attention") and not parts["latent"]:
+    is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
+    if is_grouped and not parts["latent"]:
         fields["key_value_heads"] = arguments.number("num_query_groups")
     elif arguments.number("num_query_groups") not in (1, fields["heads"]):
         arguments.remark("assumed", "--num-query-groups is ignored without --group-query-attention")
@@ -58,10 +60,15 @@ def read_model(arguments: Arguments) -> Transformer:
     if window := re.match(r"\(?(\d{1,9})", arguments.text("window_size") or ""):
         fields["window"] = int(window[1]) + 1
         fields["full_attention_every"] = arguments.number("window_attn_skip_freq")
+    has_rope = arguments.has("use_rotary_position_embeddings", "no_position_embedding")
+    is_learned = not has_rope and arguments.text("position_embedding_type") == "learned_absolute"
+    fields["positions"] = is_learned and arguments.number("max_position_embeddings")
+    has_biases = not arguments.has("disable_bias_linear")
+    fields["biases"] = has_biases and arguments.text("normalization") != "RMSNorm"
     fields["settings"] = {
         "qk_norm": "head" if arguments.has("qk_layernorm") else "none",
         "attention_sinks": arguments.text("softmax_type") == "learnable",
-        "feed_forward_bias": not arguments.has("disable_bias_linear"),
+        "feed_forward_bias": has_biases,
         # A launch file written from this shape would build another model, so exports refuse it.
         "unsupported": ["RoPE, norms and router left in the imported file"],
     }
@@ -77,8 +84,8 @@ def read_model(arguments: Arguments) -> Transformer:
 def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
     """Return the vocabulary, which most scripts leave to a tokenizer file."""
     size, padded = arguments.number("vocab_size"), arguments.number("padded_vocab_size")
-    file = arguments.flags.get("vocab_file", Written("")).value
-    origin = arguments.flags.get("tokenizer_type", Written("GPT2BPETokenizer" * bool(file))).value
+    file = arguments.written.get("vocab_file", Written("")).value
+    origin = arguments.written.get("tokenizer_type", Written("GPT2BPETokenizer" * bool(file))).value
     is_certain = arguments.rows or "vocab_size" in arguments.defined
     # These tokenizers ignore `--vocab-size`, so a smaller one is probably left over.
     if padded or (size and (is_certain or size >= _TOKENIZERS.get(origin, 0))):
@@ -89,7 +96,10 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
     for name, model in model_catalog().items():
         if all(model.get(key) == fields.get(key) for key in keys):
             sizes.setdefault(model["vocabulary"], name)
-    if origin in _TOKENIZERS:
+    tokenizer = arguments.written.get("tokenizer_model", Written("")).value
+    if owners := names.matches(re.sub(r"/tokenizer\.\w+$", "", tokenizer), model_catalog()):
+        sizes = {model_catalog()[name]["vocabulary"]: name for name in owners}
+    elif origin in _TOKENIZERS:
         sizes = {_TOKENIZERS[origin]: origin}
     known = ", ".join(f"{size} as in {name}" for size, name in sizes.items())
     is_own = file and "gpt" not in file.lower() and not MARK.fullmatch(file)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from planner.formats.heterogeneous_training import hf_config
+from planner.formats.launch.huggingface_model import with_checkpoint
 from planner.formats.sample import Sample
 from planner.formats.training_configs import megatron, trainer, trainer_signature
 from planner.formats.training_configs.configuration import Configuration, Remark, Supplied
@@ -15,11 +16,9 @@ from planner.formats.training_configs.trainer_settings import KEYS
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
-from planner.models.costs.state import bytes_per_parameter
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage, chunk_layers
 
 MOST_STAGES = 512
@@ -58,8 +57,7 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         parent = _parent_model(str(found.model))
         if not parent or error.findings[0].code not in ("hub-unavailable", "import-unresolved"):
             raise
-        source = f"{found.model}, {hf_config.FILE}"
-        model = find_model(parent, path.parent, supplied).model_copy(update={"source": source})
+        model = with_checkpoint(find_model(parent, path.parent, supplied), str(found.model))
         text = f"{quote(str(found.model))} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))
     model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
@@ -84,15 +82,13 @@ def find_model(model: Transformer | str | Path, folder: Path, supplied: Supplied
     known = names.matches(Path(model).name, model_catalog())
     if local is None and len(known) == 1:
         shape = Transformer.model_validate(catalog_entry(model_fields_of, known[0]))
-    elif local or (supplied.root is None and re.fullmatch(r"\w[\w.-]*/[\w.-]+", str(model))):
-        shape = hf_config.read_model(local or Path(model))[0]
-    else:
-        message = f"the model {quote(str(model))} is neither in the catalog nor a local folder"
-        fix = "Name the model too: a name of the catalog, or its config.json."
-        raise refuse("import-unresolved", message if model else "the file names no model", fix)
-    # The TRL export takes the checkpoint from `source`.
-    source = {"source": f"{model}, {hf_config.FILE}"} if "/" in str(model) else {}
-    return shape.model_copy(update={"name": shape.name or hf_config.name_of(Path(model)), **source})
+        return with_checkpoint(shape, model) if "/" in str(model) else shape
+    if local or (supplied.root is None and hf_config.REPOSITORY.fullmatch(str(model))):
+        shape = hf_config.read_checkpoint(local or model)
+        return shape.model_copy(update={"name": shape.name or hf_config.name_of(Path(model))})
+    message = f"the model {quote(str(model))} is neither in the catalog nor a local folder"
+    fix = "Name the model too: a name of the catalog, or its config.json."
+    raise refuse("import-unresolved", message if model else "the file names no model", fix)
 
 
 def completed_gpus(configuration: Configuration, gpus: str | None) -> str | None:
@@ -100,8 +96,11 @@ def completed_gpus(configuration: Configuration, gpus: str | None) -> str | None
     if gpus is None:
         return ",".join(f"{node.gpu}:{node.gpus}" for node in configuration.nodes) or None
     count, per_node = configuration.gpus, configuration.gpus_per_node
-    if re.search("[:=,]", gpus) or not count:
+    if re.search("[:=,]", gpus):
         return gpus
+    if not count:
+        message = "the file does not say how many GPUs it runs on"
+        raise refuse("gpus-invalid", message, f"Add the count: {quote(gpus + ':8')}.", "gpus")
     if per_node and count > per_node:
         return f"{gpus}:{count // per_node}x{per_node}"
     return f"{gpus}:{count}"
@@ -131,8 +130,6 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
         )
         for at, count in enumerate(layers)
     )
-    if len(ranks) == 1 and configuration.job.get("framework") == "transformers":
-        layout = replace(layout, sharding="none")  # The Trainer ignores FSDP on one GPU.
     copies = configuration.state_copies
     shared = ("micro_batch", "interleave", "context", "expert", "expert_tensor", "sharding")
     plan = PipelinePlan(
@@ -151,22 +148,6 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
     remarks += [Remark(kind="assumed", text=text) for text, holds in assumptions.items() if holds]
     job = {"global_batch": replace(layout, data=data).global_batch, **configuration.job}
     return Placed(job, plan, tuple(remarks))
-
-
-def share_beside_tables(
-    configuration: Configuration, instance: HeterogeneousTraining, plan: PipelinePlan
-) -> tuple[float, Remark]:
-    """Return the share of a GPU that the trained copies of embedding and output layer leave."""
-    model = instance.view.transformer
-    parameters = configuration.trained_tables * model.vocabulary * model.hidden
-    shards = plan.shard_group or plan.data
-    size = parameters * float(sum(bytes_per_parameter(configuration.layout, shards)))
-    usable = min(instance.view.memory_limits(0).values())
-    share = max((usable - size) / instance.clusters[0].gpu.memory, 0.01)
-    text = (
-        f"the trained embeddings take {size / 2**30:.1f} GiB more; the limit is lowered by as much"
-    )
-    return round(share, 3), Remark(kind="assumed", text=text)
 
 
 def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[str]:

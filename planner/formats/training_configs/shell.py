@@ -5,9 +5,10 @@ which they differ become unknown.
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 from planner.formats.source import Source
@@ -34,6 +35,8 @@ class Shell:
         self.variables = Variables(initial, supplied.values)
         self.commands: list[tuple[Written, str]] = []
         """Each with the marks of the conditions under which it runs."""
+        self.environments: dict[Written, dict[str, str]] = {}
+        """The variables at each of the commands."""
         self.places: dict[str, Written] = {}
         """Where each option and variable was last written, with `_` for `-` in its name."""
         self.unread: list[Written] = []
@@ -69,7 +72,16 @@ class Shell:
                     self._functions[name] = body
                 case syntax.Loop() as loop:
                     self._until("break", partial(self._loop, loop))
+                case syntax.Subshell(body):
+                    with self._subshell():
+                        status = self._block(body)
         return status
+
+    @contextmanager
+    def _subshell(self) -> Iterator[None]:
+        before = dict(self.variables.values)
+        yield
+        self.variables.values, self._is_reachable = before, True
 
     def _branch(self, condition: Status, then: Block, otherwise: Block) -> Status:
         if isinstance(condition, bool) or not self._is_reachable:
@@ -114,11 +126,19 @@ class Shell:
         if is_declaration and words[0].text == "local":
             for name in (word.text.partition("=")[0] for word in words[1:]):
                 self._shadowed[-1].setdefault(name, self.variables[name])
-        while words and (self._assign(words[0]) or is_declaration):
-            words = words[1:]
-        values = [self._expand(word) for word in words if word.text != "\n"]
-        if not values or values[0] in _SUCCEEDING:
+        prefix = list(takewhile(lambda x: is_declaration or _ASSIGNMENT.fullmatch(x.text), words))
+        values = [self._expand(word) for word in words[len(prefix) :] if word.text != "\n"]
+        names = (word.text.partition("=")[0] for word in prefix)
+        before = {name: self.variables[name] for name in names}
+        for word in prefix:
+            self._assign(word)
+        if not values:
             return True
+        status = values[0] in _SUCCEEDING or self._invoke(values, words[len(prefix)].line)
+        self.variables.values |= before  # `NAME=1 command` sets it for that command only.
+        return status
+
+    def _invoke(self, values: list[str], line: int) -> Status:
         name, *arguments = values
         if name in ("[", "[[", "test"):
             return self.variables.test(arguments if name == "test" else arguments[:-1])
@@ -129,7 +149,7 @@ class Shell:
         elif name in self._functions:
             self._call(self._functions[name], arguments)
         else:
-            self._effect(name, arguments, words[0].line)
+            self._effect(name, arguments, line)
         return False if name in ("false", "getopts") else unknown(name)
 
     def _effect(self, name: str, arguments: list[str], line: int) -> None:
@@ -151,18 +171,21 @@ class Shell:
             self.variables.values |= dict.fromkeys("123456789", unknown())
         elif script := next((b for a, b in pairwise(arguments) if a == "-c" and "$" in b), None):
             known = dict(self.places)
-            self.follow("\n" * (line - 1) + script)
+            with self._subshell():
+                self.follow("\n" * (line - 1) + script)
             self.places |= known
         elif name == "eval" and arguments and "--" not in text:
             self._assign(Word(arguments[0], line))
         elif "--" in text:
             # `eval` and remote shells expand their arguments once more.
             text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda each: self.variables.expand(each[0]), text)
-            self.commands.append((Written(text, line, self._file), self._conditions))
+            command = Written(text, line, self._file)
+            self.commands.append((command, self._conditions))
+            self.environments[command] = {**self.variables.values, **self.variables.fixed}
 
-    def _assign(self, word: Word) -> bool:
+    def _assign(self, word: Word) -> None:
         if not (match := _ASSIGNMENT.fullmatch(word.text)):
-            return False
+            return
         name, index, appends, text = match.groups()
         if text.startswith("(") and text.endswith(")"):
             elements = (
@@ -174,7 +197,6 @@ class Shell:
         before = self.variables.values.get(name, "") if appends else ""
         self.variables[name] = unknown() if index else before + value
         self.places[name] = Written(value, word.line, self._file)
-        return True
 
     def _expand(self, word: Word) -> str:
         for line, text in enumerate(word.text.split("\n"), word.line):

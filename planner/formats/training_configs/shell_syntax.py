@@ -56,7 +56,13 @@ class Function(NamedTuple):
     body: "Block"
 
 
-Block = list[Command | Branch | Loop | Function]
+class Subshell(NamedTuple):
+    """Commands in parentheses, whose assignments end with them."""
+
+    body: "Block"
+
+
+Block = list[Command | Branch | Loop | Function | Subshell]
 
 
 def end_of(text: str, start: int, *, is_quoted: bool = False) -> int:
@@ -162,7 +168,7 @@ class Parser:
         if keyword := self._accept("for", "while", "until"):
             return self._loop(keyword)
         if opener := self._accept("{", "("):
-            return self._through("}" if opener == "{" else ")")
+            return self._through("}") if opener == "{" else [Subshell(self._through(")"))]
         return self._simple()
 
     def _simple(self) -> Block:

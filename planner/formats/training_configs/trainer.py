@@ -4,7 +4,12 @@ import re
 from pathlib import Path
 from typing import Any, get_args
 
-from planner.formats.training_configs.configuration import FULL_LENGTH, Configuration, Supplied
+from planner.formats.training_configs.configuration import (
+    FULL_LENGTH,
+    Configuration,
+    RemarkKind,
+    Supplied,
+)
 from planner.formats.training_configs.trainer_settings import KEYS, MAPPING, Settings
 from planner.formats.training_configs.trainer_spelling import Speller, priced_settings
 from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
@@ -12,7 +17,7 @@ from planner.models.descriptions.job import AdapterTarget, Job
 from planner.models.descriptions.transformer import Transformer
 
 _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
-_TABLES = re.compile("embed|lm_head|wte")
+_TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 
 
@@ -66,10 +71,10 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         spell=Speller(settings, layout),
         written=settings.written,
         files=settings.files,
-        required=[settings.name("sync"), *priced_settings(settings)],
+        required=[settings.name("sync"), *priced_settings(settings, layout)],
         improvements=improvements,
         search={"sharding": [sharding]} if is_pinned else {},
-        trained_tables=len(_TABLES.findall(settings.text("trained_modules") or "")),
+        is_fp16=settings.precision == "fp16",
         gpus=per_node * (settings.count("nodes") or 1) if per_node else settings.count("gpus"),
         gpus_per_node=per_node,
         remarks=settings.remarks,
@@ -80,20 +85,24 @@ def _remark_on_keys(settings: Settings) -> None:
     """Name the settings that are unsupported, unpriced or unknown, and the defaults that matter."""
     known = set(settings.matching(" ".join([KEYS["harmless"], *settings.roles.values()])))
     for feature, patterns in KEYS["unsupported"].items():
+        known.update(settings.active(patterns))
         for name in settings.active(patterns)[:1]:
             settings.remark("unsupported", f"{feature} cannot be planned", name)
     for effect, patterns in KEYS["unpriced"].items():
         for name in settings.active(patterns):
             settings.remark("unpriced", effect, name)
             known.add(name)
-    for name in settings.active(".*"):
-        if name not in known and settings.value(name) != MAPPING:
-            settings.remark("unpriced", "", name)
+    unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
+    for name in unknown:
+        settings.remark("unpriced", "", name)
+    if settings.program.startswith("TRL"):  # The other programs do not run a user's script.
+        lookalikes = {settings.name(role): each for role, each in KEYS["lookalikes"].items()}
+        settings.refuse_lookalikes(unknown, lookalikes)
     if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
         settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
     shown = settings.defaults.keys() - settings.names("nested_quantisation")
     if not settings.is_on("lora"):
-        shown -= {settings.name("rank"), settings.name("targets")}
+        shown -= set(map(settings.name, ("rank", "targets", "dropout")))
     if defaults := ", ".join(map(settings.shown, sorted(shown))):
         settings.remark("assumed", f"the defaults of {settings.program}: {defaults}")
 
@@ -130,8 +139,16 @@ def _adapter(
         settings.remark("unpriced", "without nested quantisation, 4-bit weights are 9 % larger")
     rank = settings.count("rank", most=4096)
     if rank is None:
-        settings.stop(settings.name("rank"), "the rank of the adapter is missing")
-    adapter = {"rank": rank, "targets": _targets(settings, model)}
+        settings.stop(settings.name("rank"), "leaves the adapter without a rank")
+    dropout, trained = settings.text("dropout") or "0", settings.text("trained_modules") or ""
+    if not re.fullmatch(r"0|0?\.\d{1,15}|\de-0?[1-9]", dropout):
+        settings.stop(settings.name("dropout"), "is no probability below 1", code="import-syntax")
+    adapter = {
+        "rank": rank,
+        "targets": _targets(settings, model),
+        "also_trained": [table for table, name in _TABLES.items() if re.search(name, trained)],
+        "dropout": float(dropout),
+    }
     return {"adapter": adapter, "frozen_precision": "nf4" if is_nf4 else "bf16"}
 
 
@@ -164,7 +181,7 @@ def _optimizer(settings: Settings) -> dict[str, Any]:
         return {"optimizer": "muon"}
     if not _ADAMW.fullmatch(name):
         # The state of adapters is small with any optimizer.
-        kind = "unpriced" if settings.is_on("lora") else "unsupported"
+        kind: RemarkKind = "unpriced" if settings.is_on("lora") else "unsupported"
         settings.remark(kind, "only AdamW, 8-bit AdamW and Muon have costs", settings.name(role))
     optimizer = "adamw_8bit" if name.endswith("8bit") else "adamw"
     return {"optimizer": optimizer, "fused_optimizer": name != "adamw_torch"}
@@ -186,7 +203,7 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
     if job["framework"] == "deepspeed":
         return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
     if settings.supplied.has_one_gpu:
-        return "none"  # The Trainer then ignores FSDP.
+        return "none"
     if not settings.is_on("fsdp"):
         if not (settings.names("launcher") or settings.names("gpus_per_node")):
             hint = "if you launch with an Accelerate file, add `--define accelerate_config=FILE`"

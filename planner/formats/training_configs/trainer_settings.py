@@ -4,15 +4,16 @@ import re
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import yaml
 
 from planner.formats.source import Source, whole_cell
-from planner.formats.training_configs.configuration import Remark, Supplied, Written
+from planner.formats.training_configs.configuration import Supplied, Written
+from planner.formats.training_configs.named_values import NamedValues
 from planner.loading.documents.document import Document, from_text
 from planner.loading.words import printable, shorten
-from planner.models.base.errors import Finding, InputError
+from planner.models.base.errors import InputError
 
 KEYS = tomllib.loads(Path(__file__).with_name("trainer_keys.toml").read_text(encoding="utf-8"))
 MAPPING = "{...}"
@@ -37,21 +38,21 @@ def as_text(value: object) -> str:
     return " ".join(str(value).split())
 
 
-class Settings:
+class Settings(NamedValues):
     """Settings by their dotted names; `trainer_keys.toml` gives their roles in each program."""
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
-        self.path, self.supplied = path, supplied
+        super().__init__(path)
+        self.supplied = supplied
         self.written = {name: Written(value) for name, value in supplied.values.items()}
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
-        self.remarks: list[Remark] = []
         self._load(path, "")
         programs = KEYS["programs"]
         self.program = next((key for key in programs if self.matching(programs[key]["marks"])), "")
         if not self.program:
             fix = "Give the file with `model_name_or_path` or `base_model`."
-            self.stop("", "this is no configuration of TRL, Axolotl or LLaMA-Factory", fix)
+            Source(path).stop("import-syntax", "this is not for TRL, Axolotl or LLaMA-Factory", fix)
         self.roles: dict[str, str] = KEYS["roles"] | self.table("roles")
         for role, value in self.table("defaults").items():
             if self.text(role) is None:
@@ -59,6 +60,11 @@ class Settings:
         self._link("launcher", "accelerate.")
         self._link("deepspeed", "deepspeed.")
         self._link("fsdp_file", "fsdp_config.")
+
+    @property
+    def precision(self) -> str:
+        """`bf16` or `fp16`."""
+        return "fp16" if self.is_on("fp16") and self.value("bf16") != "auto" else "bf16"
 
     def table(self, name: str, program: str | None = None) -> dict[str, Any]:
         """Return a table of the program, with the entries that it inherits."""
@@ -107,7 +113,7 @@ class Settings:
         chosen = self.matching(" ".join(choices))
         for name in self.names(role):
             if name not in chosen and self.value(name).lower() not in _TRUE:
-                self.stop(name, f"{self.shown(name)} is no truth value", "Write true or false.")
+                self.stop(name, "is no truth value", "Write true or false.", "import-syntax")
         return bool(self.names(role))
 
     def count(self, role: str, least: int = 1, most: int = 10**7) -> int | None:
@@ -116,25 +122,12 @@ class Settings:
             return None
         number, name = whole_cell(text.replace("_", "")), self.name(role)
         if number is None or not least <= number <= most:
-            self.stop(name, f"{self.shown(name)} is no integer from {least} to {most:,}")
+            self.stop(name, f"is no integer from {least} to {most:,}", code="import-syntax")
         return number
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
         return f"`{printable(shorten(f'{name}: {self.value(name)}', 120))}`"
-
-    def remark(self, kind: Any, text: str, name: str = "") -> None:
-        """Add a remark, about one setting or the whole file."""
-        _, line, file = self.written.get(name, Written(""))
-        text = f"{self.shown(name)}: {text}".removesuffix(": ") if name else text
-        self.remarks.append(Remark(kind=kind, text=text, file=file, line=line))
-
-    def stop(self, name: str, message: str, fix: str = "", code: str = "import-syntax") -> NoReturn:
-        """Raise `InputError` at the line of a setting."""
-        _, line, file = self.written.get(name, Written(""))
-        fix = fix or f"Correct the file, or give `--define {name}=VALUE`."
-        file = file or str(self.path)
-        raise InputError([Finding(code=code, message=message, fix=fix, file=file, line=line)])
 
     def _load(self, path: Path, prefix: str) -> None:
         text = Source(path).text
@@ -177,7 +170,7 @@ class Settings:
             self.remark("assumed", "read as the stock file of this name", name)
         else:
             fix = f"Put it beside this file, or give `--define {name}=PATH`."
-            self.stop(name, f"the file of {self.shown(name)} is missing", fix, "import-missing")
+            self.stop(name, "names a file that is missing", fix, "import-missing")
 
     def _locate(self, target: Path) -> Path | None:
         """Find a file whose path starts at the unknown folder in which training is launched."""

@@ -4,7 +4,16 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from planner.formats.launch.huggingface_model import attention_kernel, target_modules
+from planner.formats.launch.deepspeed import BUCKETS, STAGE_3
+from planner.formats.launch.huggingface_model import attention_kernel, lora_settings
+from planner.formats.launch.huggingface_trainer import (
+    DTYPES,
+    deepspeed_settings,
+    fsdp_settings,
+    is_mixed_precision,
+    loaded_dtype,
+    optimizer_name,
+)
 from planner.formats.training_configs.configuration import Setup
 from planner.formats.training_configs.trainer_settings import KEYS, Settings, as_text
 from planner.models.costs.layout import Layout
@@ -12,14 +21,19 @@ from planner.models.costs.layout import Layout
 Edits = dict[str, Any]
 """New values by the names of settings; `None` removes one."""
 
+_LORA_ROLES = ("rank", "targets", "trained_modules")
 _LIGER_PLUGIN = "axolotl.integrations.liger.LigerPlugin"
 
 
-def priced_settings(settings: Settings) -> Edits:
-    """Return the edits that load frozen weights in 16 bits, since 8 and 32 have no costs."""
+def priced_settings(settings: Settings, own: Layout) -> Edits:
+    """Return the edits that give weights and moments the widths with which they are priced."""
     edits: Edits = dict.fromkeys(settings.names("int8"), False)
-    if "dtype" in settings.roles and settings.is_on("lora") and not settings.is_on("half_weights"):
-        edits[settings.name("dtype")] = "bfloat16"
+    if "dtype" in settings.roles and own.recipe.adapter and not settings.is_on("half_weights"):
+        edits[settings.name("dtype")] = DTYPES[settings.precision]
+    if own.recipe.frozen_precision == "nf4":  # Axolotl ignores `load_in_4bit` beside `lora`.
+        edits |= dict.fromkeys(settings.names("nf4") and settings.active("adapter"), "qlora")
+    if not is_mixed_precision(own):  # The moments are priced as wide as the weights.
+        edits |= dict.fromkeys(settings.active(r"optim\w*=.*32bit"), optimizer_name(own))
     return edits
 
 
@@ -29,20 +43,17 @@ def _backend(layout: Layout) -> str:
     return "ddp" if layout.sharding == "none" else "fsdp"
 
 
+def _dotted(name: str, value: Any) -> Edits:
+    if not isinstance(value, dict):
+        return {name: value}
+    return {x: y for key in value for x, y in _dotted(f"{name}.{key}", value[key]).items()}
+
+
 def _deepspeed(layout: Layout) -> Edits:
-    recipe, zero = layout.recipe, "deepspeed.zero_optimization"
-    edits: Edits = {
-        f"{zero}.stage": layout.zero_stage,
-        f"{zero}.overlap_comm": recipe.overlap_gradients,
-    }
-    if layout.zero_stage == 3:
-        edits[f"{zero}.stage3_gather_16bit_weights_on_model_save"] = True
-    if recipe.offload == "optimizer":
-        edits[f"{zero}.offload_optimizer.device"] = "cpu"
-    if recipe.moment_bytes == 2:
-        edits["deepspeed.bf16.bf16_master_weights_and_grads"] = True
-        edits["deepspeed.bf16.bf16_optimizer_states"] = True
-    return edits
+    """Return the exported settings, without DeepSpeed's defaults and what Trainer fills in."""
+    implied = (*BUCKETS, *STAGE_3, *KEYS["automatic"])
+    exported = _dotted("deepspeed", deepspeed_settings(layout, "bf16"))
+    return {name: value for name, value in exported.items() if not name.endswith(implied)}
 
 
 @dataclass(frozen=True)
@@ -55,15 +66,13 @@ class Speller:
     def __call__(self, setup: Setup) -> dict[str, str]:
         """Return all settings of the file, edited for a setup."""
         settings, layout = self.settings, setup.layout
-        edits = self._batch(setup) | self._sharding(layout) | self._features(setup)
-        edits |= self._weights(layout) | self._optimizer(layout) | priced_settings(settings)
+        edits = priced_settings(settings, self.own) | self._batch(setup) | self._sharding(layout)
+        edits |= self._features(setup) | self._adapter(setup)
+        edits |= self._weights(layout) | self._optimizer(layout)
         edits |= self._checkpointing(layout, is_fsdp_replaced="fsdp_config" in edits)
         if _backend(layout) == "fsdp" and layout.micro_batches > 1:
             # Otherwise each GPU accumulates the gradients of the whole model.
             edits[settings.name("sync")] = True
-        keeps_more = self.own.recompute == "full" or layout.micro_batch > self.own.micro_batch
-        if layout.recompute == "none" and keeps_more:
-            edits |= self._all("dropout", 0)  # Its masks and copies are not priced.
         values = {name: each.value for name, each in settings.written.items()} | edits
         return {name: as_text(value) for name, value in values.items() if value is not None}
 
@@ -131,11 +140,7 @@ class Speller:
                 f"deepspeed.{name}": "auto" for name in KEYS["automatic"]
             }
         if _backend(layout) == "fsdp":
-            config = {
-                "fsdp_version": 2,
-                "auto_wrap_policy": "TRANSFORMER_BASED_WRAP",
-                "reshard_after_forward": layout.sharding == "parameters",
-            }
+            config = {"fsdp_version": 2, **fsdp_settings(layout)}
             edits |= {**fsdp, "fsdp_config": json.dumps(config)}
             if layout.shards < layout.data:
                 sizes = {"shards": layout.shards, "copies": layout.data // layout.shards}
@@ -148,13 +153,7 @@ class Speller:
         edits: Edits = {}
         if recipe.flash_attention and not own.flash_attention:
             edits |= self._all("eager_attention", None)
-            # With packing, SDPA would need a mask.
-            kernel = attention_kernel(setup.model, setup.sequence).replace(
-                "sdpa", "flash_attention_2"
-            )
-            edits |= {
-                key: x.format(kernel=kernel) for key, x in switch_on["flash_attention"].items()
-            }
+            edits |= switch_on["flash_attention"]
         if recipe.effective_kernels == "fused" != own.kernels:
             edits |= switch_on["fused_kernels"]
         if recipe.effective_loss == "fused" != own.loss:
@@ -163,32 +162,40 @@ class Speller:
         plugins = [settings.value(name).strip("[]") for name in settings.active("plugins")]
         if any(name.startswith("liger_") for name in edits) and _LIGER_PLUGIN not in str(plugins):
             edits["plugins"] = [*plugins, _LIGER_PLUGIN]
-        if recipe.adapter and recipe.adapter != own.adapter:
-            modules = target_modules(setup.model, recipe.adapter)
-            if settings.program == "LLaMA-Factory":
-                modules = ",".join(modules) if isinstance(modules, list) else "all"
-            edits |= {} if own.adapter else switch_on["lora"]
-            edits |= {settings.name("rank"): recipe.adapter.rank, settings.name("targets"): modules}
-            edits |= {"lora_alpha": 2 * recipe.adapter.rank} | self._all("all_targets", None)
+        if recipe.adapter and not own.adapter:
+            edits |= switch_on["lora"]
         is_newly_sharded = _backend(setup.layout) == "fsdp" != _backend(self.own)
         if recipe.frozen_precision == "nf4" and (own.frozen_precision != "nf4" or is_newly_sharded):
             edits |= switch_on["nf4"]
-        return edits
+        blanks = {"{kernel}": attention_kernel(setup.model), "{dtype}": DTYPES[settings.precision]}
+        return {name: blanks.get(str(value), value) for name, value in edits.items()}
+
+    def _adapter(self, setup: Setup) -> Edits:
+        settings, adapter, own = self.settings, setup.layout.recipe.adapter, self.own.recipe.adapter
+        before = lora_settings(setup.model, own) if own else {}
+        after = lora_settings(setup.model, adapter) if adapter else {}
+        edits = {x: after.get(x) for x in after | before if after.get(x) != before.get(x)}
+        if "lora_target_modules" in edits:
+            edits |= self._all("all_targets", None)
+        if settings.program == "LLaMA-Factory":  # It takes neither lists nor patterns.
+            edits |= {name: "all" for name, x in edits.items() if isinstance(x, str)}
+            edits |= {name: ",".join(x) for name, x in edits.items() if isinstance(x, list)}
+        names = {KEYS["roles"][role].split()[0]: settings.name(role) for role in _LORA_ROLES}
+        return {names.get(name, name): value for name, value in edits.items()}
 
     def _weights(self, layout: Layout) -> Edits:
         """Keep the planned width of the weights, which also depends on the back end."""
-        settings, recipe, backend = self.settings, layout.recipe, _backend(layout)
+        settings, backend = self.settings, _backend(layout)
         before, after = (
             (_backend(each), each.recipe.master_weights, each.recipe.adapter)
             for each in (self.own, layout)
         )
         if before == after or settings.program == "Axolotl":
             return {}
-        is_half = not (recipe.master_weights or recipe.adapter or backend == "deepspeed")
+        is_half = not is_mixed_precision(layout)
         edits: Edits = {}
         if "dtype" in settings.roles:
-            loads_masters = backend == "ddp" and not (is_half or recipe.adapter)
-            edits[settings.name("dtype")] = "float32" if loads_masters else "bfloat16"
+            edits[settings.name("dtype")] = loaded_dtype(layout, settings.precision)
         elif is_half != settings.is_on("half_weights"):
             edits[settings.name("half_weights")] = is_half
         if is_half and backend == "fsdp":
@@ -201,10 +208,8 @@ class Speller:
     def _optimizer(self, layout: Layout) -> Edits:
         recipe, own = layout.recipe, self.own.recipe
         is_same = (recipe.optimizer, recipe.fused_optimizer) == (own.optimizer, own.fused_optimizer)
-        name: str = "adamw_torch_fused" if recipe.optimizer == "adamw" else recipe.optimizer
-        if recipe.optimizer == "adamw_8bit" and _backend(layout) == "fsdp":
-            # That of bitsandbytes cannot update FSDP2's DTensors.
-            name = "adamw_torch_8bit"
-            is_same &= "fsdp_config" not in self._sharding(layout)
+        if self.settings.active(r"optim\w*=.*bit") and self._sharding(layout).get("fsdp_config"):
+            is_same = False  # No optimizer of bitsandbytes runs under FSDP2.
+        name = "muon" if recipe.optimizer == "muon" else optimizer_name(layout)
         edits = {self.settings.name("optimizer"): name, "deepspeed.optimizer": None}
         return {} if is_same else edits

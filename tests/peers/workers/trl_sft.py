@@ -58,10 +58,12 @@ class ReportingTrainer(trl.SFTTrainer):
         attention.register_forward_pre_hook(self.count_attention, with_kwargs=True)
 
     def count_attention(self, module, arguments, keywords):
-        assert keywords["attention_mask"] is None, "a mask rules out SDPA's flash kernel"
+        assert "cu_seq_lens_q" in keywords, "FlashAttention needs the boundaries of the examples"
         self.report["attention_calls"] += 1
 
     def training_step(self, model, inputs, *arguments):
+        ends = inputs["input_ids"].flatten()[inputs["cu_seq_lens_q"][1:] - 1]
+        assert (ends == self.processing_class.eos_token_id).all(), "an example was split"
         self.report["batches"].append(list(inputs["input_ids"].shape))
         self.report["sharding"] = self.sharding(model)
         return super().training_step(model, inputs, *arguments)
@@ -102,6 +104,7 @@ def train(path):
     report = {}
     words = ["--config", path, "--output_dir", f"{path}.out", "--max_steps", "3"]
     words += ["--logging_steps", "1", "--learning_rate", "1e-3", "--disable_tqdm", "true"]
+    words += ["--attn_implementation", "sdpa"]  # FlashAttention needs a GPU.
     with patch.dict(os.environ), patch("trl.SFTTrainer", partial(ReportingTrainer, report)):
         *arguments, rest = sft.make_parser().parse_args_and_config(words, True)
         assert set(rest[::2]) <= {"--nnodes", "--nproc_per_node"}, rest
