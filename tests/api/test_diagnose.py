@@ -154,3 +154,9 @@ def test_a_missing_count_of_gpus_is_asked_for(tmp_path):
     (tmp_path / "run.sh").write_text(LLAMA)
     with pytest.raises(pl.InputError, match="does not say how many"):
         pl.diagnose(tmp_path / "run.sh", "H100")
+
+
+def test_a_script_keeps_its_own_gpus_if_its_batch_cannot_use_more(tmp_path):
+    found = pl.diagnose(script(tmp_path, f"{WASTEFUL} --global-batch-size 3 --new-gate"), "H100:8")
+    assert found.current.metrics["gpus"] == 4
+    assert found.verdict.startswith("run.sh, read without 1 unknown setting, fits")

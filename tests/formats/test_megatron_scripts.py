@@ -158,7 +158,7 @@ def test_defaults_counts_and_remarks(read):
     assert list(map(str, found.remarks)) == [
         f"the command ends before {TP}: a \\ is missing (line 5)",
         "$MORE may hold further arguments (line 3)",
-        "`--new-kernel` (line 3)",
+        "`--new-kernel`: unknown setting (line 3)",
     ]
 
 
@@ -261,3 +261,16 @@ def test_a_block_of_no_layers_recomputes_nothing(read):
 )
 def test_a_named_tokenizer_gives_the_vocabulary(read, name, size):
     assert read(RUN.replace("vocab-size 32000", f"tokenizer-model {name}")).model.vocabulary == size
+
+
+def test_a_sourced_file_is_found_from_the_top_of_the_repository(tmp_path):
+    for name, text in {
+        "jobs": ". models/small.sh; python x.py $A",
+        "models": f"A='{MODEL}'",
+    }.items():
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "small.sh").write_text(text)
+    path = tmp_path / "jobs" / "small.sh"
+    assert read_configuration(path, Supplied())[1].layers == 8
+    with pytest.raises(pl.InputError, match=r"models/small\.sh is missing"):
+        read_configuration(path, Supplied(root=path.parent))

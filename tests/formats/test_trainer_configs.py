@@ -123,6 +123,7 @@ def test_only_the_last_line_is_reported(read, text, kind):
         (TRL + "gradient_accumulation_steps: 0", "import-syntax"),
         (TRL + "gradient_checkpointing: ture", "import-syntax"),
         (LORA + "lora_dropout: 5%", "import-syntax"),
+        (AXOLOTL + "grad_accum: 4", "import-unresolved"),
         (TRL + "block_size: 2048", "import-unresolved"),
         (TRL + "use_peft: true\nlora:\n  r: 64", "import-unresolved"),
         (TRL + "deepspeed: own_zero3.json", "import-missing"),

@@ -10,7 +10,9 @@ from planner.api.training.assumptions import assumptions
 from planner.api.training.key_metrics import breakdown_words, run_metrics
 from planner.api.training.text import aligned, metric_rows, wrapped
 from planner.api.training.words import GIB, Row, figure, under
-from planner.formats.training_configs.configuration import FULL_LENGTH
+from planner.formats.launch.megatron_job import VERSION
+from planner.formats.training_configs.configuration import FULL_LENGTH, UNKNOWN
+from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.results import shown
 from planner.results.instance import instance_of
@@ -36,6 +38,8 @@ def verdict(diagnosis: Diagnosis) -> str:
     name, current, best = diagnosis.file, diagnosis.current, diagnosis.recommended
     if diagnosis.assumed_settings and training_instance(current).view.training.uses_trainer:
         name += f" with `{'` and `'.join(each.setting for each in diagnosis.assumed_settings)}`"
+    if unknown := sum(each.text.endswith(UNKNOWN) for each in diagnosis.remarks):
+        name = f"{name}, read without {counted(unknown, UNKNOWN)},"
     if current.violations:
         problem = f"{name} {_failure(diagnosis)}."
         if diagnosis.logged_step_time:
@@ -194,6 +198,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
         if kind == "assumed":
             if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
                 lines.append(f"Yours is priced as if it had {lacking}.")
+            if VERSION.startswith(diagnosis.program):
+                lines.append(f"The flags are those of {VERSION}; older versions lack some.")
             own = assumptions(training_instance(diagnosis.current))
             shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else own
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]

@@ -35,6 +35,9 @@ ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path
 Prices = float | str | Mapping[str, float]
 
+_SHORT_SEQUENCE = 4096
+"""Below this length, the default micro-batches of up to 8 may leave a GPU underused."""
+
 log = logging.getLogger(__name__)
 
 
@@ -143,7 +146,7 @@ def question(
     _check_batch(job["global_batch"], job["sequence"])
     kinds = [] if gpus is None else read_gpus(gpus)
     check_precision(kinds, job["precision"])
-    data = {
+    data: dict[str, Any] = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
         "name": model_name(model),
@@ -151,6 +154,8 @@ def question(
         "model": _model(model),
         "job": _with_framework(job, overrides),
     }
+    if isinstance(job["sequence"], int) and job["sequence"] < _SHORT_SEQUENCE:
+        data["search"] = {"micro_batch_tokens": 8 * _SHORT_SEQUENCE}
     return Question(
         data,
         overrides,

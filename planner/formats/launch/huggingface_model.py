@@ -72,7 +72,9 @@ def attention_kernel(model: "Transformer") -> str:
     """Return the `attn_implementation` that keeps packed examples apart without a dense mask."""
     if model.full_head_size or model.index_heads:
         return "sdpa"  # No such kernel has heads of 512, or sparse attention.
-    return "flex_attention" if has_sinks(model) or model.chunked else "flash_attention_2"
+    # FlashAttention 2 has no sinks, chunks or masks for images.
+    needs_flex = has_sinks(model) or model.chunked or has_vision_encoder(model)
+    return "flex_attention" if needs_flex else "flash_attention_2"
 
 
 def has_vision_encoder(model: "Transformer") -> bool:

@@ -15,6 +15,7 @@ from planner.models.descriptions.transformer import Transformer
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
 
 FULL_LENGTH = "all samples have this length; without packing, that is the worst case"
+UNKNOWN = "unknown setting"
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
     "parallel.size",
@@ -121,6 +122,12 @@ class Supplied:
         is_file = os.path.isfile(path)  # noqa: PTH113  `Path.is_file` raises for a long name.
         root = None if self.root is None else Path(self.root).resolve()
         return is_file and (root is None or path.resolve().is_relative_to(root))
+
+    def locate(self, target: Path, origin: Path) -> Path | None:
+        """Find a file that `origin` names, relative to the unknown launch directory."""
+        bases = *origin.resolve().parents, Path()
+        candidates = [*(base / target for base in bases), origin.parent / target.name]
+        return next((x for x in candidates if self.may_read(x) and not x.samefile(origin)), None)
 
 
 @dataclass(frozen=True, kw_only=True)

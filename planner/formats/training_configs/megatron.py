@@ -8,7 +8,13 @@ from typing import Any, get_args
 
 from planner.formats.launch.megatron_job import VERSION, MegatronJob
 from planner.formats.source import Source, whole
-from planner.formats.training_configs.configuration import Configuration, Node, Setup, Supplied
+from planner.formats.training_configs.configuration import (
+    UNKNOWN,
+    Configuration,
+    Node,
+    Setup,
+    Supplied,
+)
 from planner.formats.training_configs.megatron_arguments import FLAGS, HARMLESS, Arguments, dashed
 from planner.formats.training_configs.megatron_shape import read_chunks, read_model
 from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding
@@ -194,8 +200,9 @@ def _list_unpriced(arguments: Arguments) -> None:
     for name, place in arguments.written.items():
         is_known = arguments.rows or name in arguments.used or HARMLESS.fullmatch(name)
         is_off = _is_zero(place.value) or place.value == FLAGS["defaults"].get(name)
-        if (re.fullmatch("|".join(FLAGS["unpriced"]), name) or not is_known) and not is_off:
-            arguments.remark("unpriced", "", name)
+        is_listed = re.fullmatch("|".join(FLAGS["unpriced"]), name)
+        if (is_listed or not is_known) and not is_off:
+            arguments.remark("unpriced", "" if is_listed else UNKNOWN, name)
     if not {"hidden_dropout", "attention_dropout"} <= arguments.written.keys():
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
     if not arguments.is_available("use_megatron_fsdp"):

@@ -173,7 +173,7 @@ class Arguments(NamedValues):
         if not re.search(r"(?m)\\\s*$|^\s*#!|=\(", text):  # Pasted without its backslashes.
             text = re.sub(r"\n(?=\s*--)", " \\\\\n", text)
         text = re.sub(r"\b(sbatch|bash)\b.*<<.*", "", text)  # This here-document is a script.
-        shell = Shell(self.source.path.parent, supplied, environment)
+        shell = Shell(self.path, supplied, environment)
         try:
             shell.follow(re.sub(r"(?m)^.*elapsed time per iteration.*", "", text))
         except ShellError as error:
@@ -184,8 +184,7 @@ class Arguments(NamedValues):
             self.remark("assumed", "the script's defaults apply, as in ${NAME:-default}")
         self._names = {*re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", text), *shell.places}
         for place in shell.unread:
-            if not re.search("activate|conda|bashrc|profile", place.value):
-                self.remark("unresolved", f"the included file {place.value} is missing", place)
+            self.remark("unresolved", f"the included file {place.value} is missing", place)
         self._read_command(self._command(shell), shell)
 
     def _command(self, shell: Shell) -> Written:
@@ -194,7 +193,9 @@ class Arguments(NamedValues):
         found = [each for each in found if not each[0].value.lstrip().startswith("--")] or found
         if not found:
             fix = "Give the script that runs `pretrain_gpt.py`, the command itself, or its log."
-            self.source.stop("import-syntax", "no command has arguments of Megatron-LM", fix)
+            self.source.stop(
+                "import-syntax", self.explained("no command has arguments of Megatron-LM"), fix
+            )
         command = found[0][0]
         for name, value in shell.environments[command].items():
             if name.isupper() and name in shell.places:

@@ -33,11 +33,14 @@ class NamedValues(ABC):
         _, line, file = about or Written("")
         self.remarks.append(Remark(kind=kind, text=text, file=file, line=line))
 
+    def explained(self, message: str) -> str:
+        """Return a message followed by its possible causes: all that stayed unresolved."""
+        return "; ".join([message, *(x.text for x in self.remarks if x.kind == "unresolved")])
+
     def finding(self, name: str, what: str, fix: str, code: str) -> Finding:
         """Return an error at the line of a setting."""
         _, line, file = self.written.get(name, Written(""))
-        causes = [each.text for each in self.remarks if each.kind == "unresolved" and not fix]
-        message = "; ".join([f"{self.shown(name)} {what}", *causes])
+        message = f"{self.shown(name)} {what if fix else self.explained(what)}"
         fix = fix or f"Correct the file, or give {self.definition(name)}."
         return Finding(code=code, message=message, fix=fix, file=file or str(self.path), line=line)
 

@@ -158,7 +158,9 @@ def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[
     ranks = [pool for pool, gpus in pools.items() for _ in range(gpus)]
     # A script's count is often a default that the launcher replaces; a measured run's is a fact.
     layout = configuration.layout
-    is_fixed = configuration.step_time or len(ranks) % (layout.stage_gpus * layout.pipeline)
+    data, spare = divmod(len(ranks), layout.stage_gpus * layout.pipeline)
+    batch = configuration.job.get("global_batch", 0)
+    is_fixed = configuration.step_time or spare or batch % (data * layout.micro_batch)
     return ranks[: configuration.gpus] if is_fixed else ranks
 
 

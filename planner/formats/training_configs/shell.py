@@ -28,8 +28,8 @@ _SUCCEEDING = ("true", ":", "cd", "mkdir", "echo", "printf", "set")
 class Shell:
     """Follows a script, and collects the commands that have options; raises `ShellError`."""
 
-    def __init__(self, folder: Path, supplied: Supplied, environment: Mapping[str, str]) -> None:
-        self.folder, self.supplied = folder, supplied
+    def __init__(self, path: Path, supplied: Supplied, environment: Mapping[str, str]) -> None:
+        self.path, self.supplied = path, supplied
         count = sum(name.isdecimal() for name in supplied.values)
         initial = {"@": "", "*": "", "#": str(count), **environment}
         self.variables = Variables(initial, supplied.values)
@@ -213,10 +213,11 @@ class Shell:
         self.variables.values |= self._shadowed.pop()
 
     def _include(self, name: str, line: int) -> None:
-        """Follow a file beside the script; an unknown start of its path stands for that folder."""
+        """Follow a sourced file; an unknown start of its path is left out."""
         relative = MARK.split(name)[-1].lstrip("/")
-        path = self.folder / relative
-        if not self.supplied.may_read(path):
+        if re.search(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/", name):
+            return  # These set up the software, not the job.
+        if not (path := self.supplied.locate(Path(relative), self.path)):
             self.unread.append(Written(MARK.sub(r"$\1", name), line, self._file))
             return
         outer, self._file = self._file, relative

@@ -6,6 +6,7 @@ from typing import Any, get_args
 
 from planner.formats.training_configs.configuration import (
     FULL_LENGTH,
+    UNKNOWN,
     Configuration,
     RemarkKind,
     Supplied,
@@ -94,10 +95,9 @@ def _remark_on_keys(settings: Settings) -> None:
             known.add(name)
     unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
     for name in unknown:
-        settings.remark("unpriced", "", name)
-    if settings.program.startswith("TRL"):  # The other programs do not run a user's script.
-        lookalikes = {settings.name(role): each for role, each in KEYS["lookalikes"].items()}
-        settings.refuse_lookalikes(unknown, lookalikes)
+        settings.remark("unpriced", UNKNOWN, name)
+    lookalikes = {settings.name(role): each for role, each in KEYS["lookalikes"].items()}
+    settings.refuse_lookalikes(unknown, lookalikes)
     if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
         settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
     shown = settings.defaults.keys() - settings.names("nested_quantisation")

@@ -101,7 +101,7 @@ class Settings(NamedValues):
     def name(self, role: str) -> str:
         """Return the name that a role has in the file, or would have."""
         patterns = self.roles[role]
-        return (self.matching(patterns) or patterns.split())[0]
+        return (self.matching(patterns) or patterns.split())[0].partition("=")[0]
 
     def text(self, role: str) -> str | None:
         """Return the value of a role."""
@@ -163,7 +163,7 @@ class Settings(NamedValues):
             return
         target = Path(self.value(name).replace("\\", "/"))
         stocks = KEYS["stock"].get(role, {})
-        if found := self._locate(target):
+        if found := self.supplied.locate(target, self.path):
             self._load(found, prefix)
         elif stock := next((stocks[x] for x in stocks if re.fullmatch(x, target.stem)), None):
             self._add(Document(data=stock, file=printable(str(target))), stock, prefix)
@@ -171,9 +171,3 @@ class Settings(NamedValues):
         else:
             fix = f"Put it beside this file, or give `--define {name}=PATH`."
             self.stop(name, "names a file that is missing", fix, "import-missing")
-
-    def _locate(self, target: Path) -> Path | None:
-        """Find a file whose path starts at the unknown folder in which training is launched."""
-        folders = self.path.resolve().parents
-        candidates = [*(folder / target for folder in folders), target, folders[0] / target.name]
-        return next(filter(self.supplied.may_read, candidates), None)
