@@ -84,15 +84,14 @@ def read(path: Path, supplied: Supplied) -> Configuration:
 
 def _remark_on_keys(settings: Settings) -> None:
     """Name the settings that are unsupported, unpriced or unknown, and the defaults that matter."""
-    known = set(settings.matching(" ".join([KEYS["harmless"], *settings.roles.values()])))
+    listed = settings.roles | KEYS["unsupported"] | KEYS["unpriced"]
+    known = set(settings.matching(" ".join([KEYS["harmless"], *listed.values()])))
     for feature, patterns in KEYS["unsupported"].items():
-        known.update(settings.active(patterns))
         for name in settings.active(patterns)[:1]:
             settings.remark("unsupported", f"{feature} cannot be planned", name)
     for effect, patterns in KEYS["unpriced"].items():
         for name in settings.active(patterns):
             settings.remark("unpriced", effect, name)
-            known.add(name)
     unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
     for name in unknown:
         settings.remark("unpriced", UNKNOWN, name)

@@ -51,8 +51,9 @@ class Settings(NamedValues):
         programs = KEYS["programs"]
         self.program = next((key for key in programs if self.matching(programs[key]["marks"])), "")
         if not self.program:
+            message = "this is no configuration of TRL, Axolotl or LLaMA-Factory"
             fix = "Give the file with `model_name_or_path` or `base_model`."
-            Source(path).stop("import-syntax", "this is not for TRL, Axolotl or LLaMA-Factory", fix)
+            Source(path).stop("import-syntax", message, fix)
         self.roles: dict[str, str] = KEYS["roles"] | self.table("roles")
         for role, value in self.table("defaults").items():
             if self.text(role) is None:
