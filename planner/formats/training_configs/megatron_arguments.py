@@ -239,7 +239,7 @@ class Arguments(NamedValues):
         takes_value = re.search(FLAGS["with_value"], _canonical(flag))
         for at, word in enumerate(filter(None, words)):
             mark = MARK.fullmatch(word)
-            if not mark or (takes_value and at == 0) or flag.endswith("data-path"):
+            if not mark or (takes_value and at == 0) or _canonical(flag).endswith("data_path"):
                 values.append(word)
             # A variable that only a skipped branch sets is empty.
             elif mark[1] in ("", *shell.places) or not re.search(rf"\b{mark[1]}\+?=", self._run):
