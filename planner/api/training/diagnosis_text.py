@@ -10,7 +10,9 @@ from planner.api.training.assumptions import assumptions
 from planner.api.training.key_metrics import breakdown_words, run_metrics
 from planner.api.training.text import aligned, metric_rows, wrapped
 from planner.api.training.words import GIB, Row, figure, under
-from planner.formats.training_configs.configuration import FULL_LENGTH
+from planner.formats.launch.megatron_job import VERSION
+from planner.formats.training_configs.configuration import FULL_LENGTH, UNKNOWN
+from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.results import shown
 from planner.results.instance import instance_of
@@ -36,6 +38,8 @@ def verdict(diagnosis: Diagnosis) -> str:
     name, current, best = diagnosis.file, diagnosis.current, diagnosis.recommended
     if diagnosis.assumed_settings and training_instance(current).view.training.uses_trainer:
         name += f" with `{'` and `'.join(each.setting for each in diagnosis.assumed_settings)}`"
+    if unknown := sum(each.text.endswith(UNKNOWN) for each in diagnosis.remarks):
+        name = f"{name}, read without {counted(unknown, UNKNOWN)},"
     if current.violations:
         problem = f"{name} {_failure(diagnosis)}."
         if diagnosis.logged_step_time:
@@ -82,7 +86,7 @@ def text(diagnosis: Diagnosis) -> str:
         blocks[0] += metric_rows(run_metrics(diagnosis.summary.result))
     blocks += [under(label, lines) for label, lines in _edits(diagnosis)]
     blocks.append(list(_remarks(diagnosis)))
-    head = "\n".join(wrapped(line, "", 2) for line in words.head_lines(training_instance(current)))
+    head = "\n".join(wrapped(line, "", 2) for line in _question(diagnosis))
     parts = [wrapped(verdict(diagnosis), "", 0), head, *map(aligned, blocks)]
     if diagnosis.run_table:
         parts.append(f"{_CALIBRATION}:\n{diagnosis.run_table.rstrip()}")
@@ -99,11 +103,16 @@ def outline(diagnosis: Diagnosis) -> Outline:
     return Outline(
         headline=verdict(diagnosis),
         warnings=(),
-        question=list(words.head_lines(training_instance(diagnosis.current))),
+        question=_question(diagnosis),
         metrics=[KeyMetric(label, lines[0], lines[1:]) for label, lines in plans.items()],
         answer=[Section(title, listing=listing) for title, listing in listings if listing],
         basis=[Section("Assumptions", rows=list(_remarks(diagnosis)))],
     )
+
+
+def _question(diagnosis: Diagnosis) -> list[str]:
+    lines = words.head_lines(training_instance(diagnosis.current))
+    return [line.replace(", bf16", ", fp16") if diagnosis.is_fp16 else line for line in lines]
 
 
 def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
@@ -189,6 +198,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
         if kind == "assumed":
             if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
                 lines.append(f"Yours is priced as if it had {lacking}.")
+            if VERSION.startswith(diagnosis.program):
+                lines.append(f"The flags are those of {VERSION}; older versions lack some.")
             own = assumptions(training_instance(diagnosis.current))
             shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else own
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]

@@ -35,6 +35,9 @@ ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path
 Prices = float | str | Mapping[str, float]
 
+_SHORT_SEQUENCE = 4096
+"""Below this length, the default micro-batches of up to 8 may leave a GPU underused."""
+
 log = logging.getLogger(__name__)
 
 
@@ -143,7 +146,7 @@ def question(
     _check_batch(job["global_batch"], job["sequence"])
     kinds = [] if gpus is None else read_gpus(gpus)
     check_precision(kinds, job["precision"])
-    data = {
+    data: dict[str, Any] = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
         "name": model_name(model),
@@ -151,6 +154,8 @@ def question(
         "model": _model(model),
         "job": _with_framework(job, overrides),
     }
+    if isinstance(job["sequence"], int) and job["sequence"] < _SHORT_SEQUENCE:
+        data["search"] = {"micro_batch_tokens": 8 * _SHORT_SEQUENCE}
     return Question(
         data,
         overrides,
@@ -190,19 +195,11 @@ def _model(model: ModelSource) -> str | dict[str, Any]:
                 quote(str(model)),
                 name,
             )
-        return str(
-            model
-        )  # The TRL export needs the repository or the variant, such as `-instruct`.
+        return str(model)  # The TRL export needs the repository or variant, such as `-instruct`.
     try:
-        shape, notes, _ = hf_config.read_model(Path(model))
+        return _fields(hf_config.read_checkpoint(model))
     except InputError as error:
         raise InputError(map(_for_train, error.findings)) from None
-    for note in notes:
-        log.warning("%s", note)
-    folder = Path(model).parent if Path(model).name == hf_config.FILE else model
-    if is_document(str(folder)):
-        return _fields(shape)
-    return _fields(shape) | {"source": f"{folder}, {hf_config.FILE}"}
 
 
 def _for_train(finding: Finding) -> Finding:

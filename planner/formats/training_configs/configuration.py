@@ -12,9 +12,12 @@ from planner.models.base.record import Record
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.transformer import Transformer
 
+RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
+
 FULL_LENGTH = "all samples have this length; without packing, that is the worst case"
+UNKNOWN = "unknown setting"
 _BY_IMPORTANCE = (
-    "adapter|lora_(?!dropout)|peft|finetuning|[48]bit|quant|dtype",
+    "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
     "parallel.size",
     "pipeline|fsdp|deepspeed|distributed|shard",
     "checkpoint|recompute",
@@ -27,7 +30,7 @@ _BY_IMPORTANCE = (
 class Remark(Record):
     """Something in a file that the prediction does not follow exactly."""
 
-    kind: Literal["assumed", "unresolved", "unpriced", "unsupported"]
+    kind: RemarkKind
     """`assumed`: not stated. `unresolved`: stated, but its value is unknown. `unpriced`: may change
     time or memory. `unsupported`: no prediction is possible, so the file is refused."""
     text: str
@@ -110,6 +113,7 @@ class Supplied:
     batch: int | None = None
     sequence: int | None = None
     has_one_gpu: bool = False
+    """Trainer then ignores FSDP, which also changes the width of the weights."""
     root: str | Path | None = None
     """If set, no file outside this folder is read, and nothing is downloaded."""
 
@@ -118,6 +122,12 @@ class Supplied:
         is_file = os.path.isfile(path)  # noqa: PTH113  `Path.is_file` raises for a long name.
         root = None if self.root is None else Path(self.root).resolve()
         return is_file and (root is None or path.resolve().is_relative_to(root))
+
+    def locate(self, target: Path, origin: Path) -> Path | None:
+        """Find a file that `origin` names, relative to the unknown launch directory."""
+        bases = *origin.resolve().parents, Path()
+        candidates = [*(base / target for base in bases), origin.parent / target.name]
+        return next((x for x in candidates if self.may_read(x) and not x.samefile(origin)), None)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -147,8 +157,8 @@ class Configuration:
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
-    trained_tables: int = 0
-    """How many of embedding and output layer are trained in full beside the adapters."""
+    is_fp16: bool = False
+    """`job` then has `bf16`, which costs the same."""
     chunks: Sequence[int] | None = None
     """As in `Setup`; needed for a pipeline."""
     state_copies: int = 1
