@@ -22,6 +22,8 @@ class Column:
     unit: Unit = "1"
     label: str = ""
     """The heading that is displayed, if not the name."""
+    is_shown: bool = True
+    """If not, only exports and data frames have it."""
 
 
 @dataclass(frozen=True, eq=False)

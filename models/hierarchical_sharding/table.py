@@ -57,7 +57,9 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
             bits = np.array([_bits(sharding) for sharding in shardings])
             columns += [Column(f"{name} bits", bits[:, k]) for k, name in enumerate(COLLECTIVES)]
         if len(view.schedules) > 1:
-            columns.append(Column("schedule", np.full(len(selected), plan.schedule)))
+            columns.append(
+                Column("schedule", np.full(len(selected), plan.schedule), is_shown=False)
+            )
         return columns
 
     return Table("states", len(entries), make)

@@ -84,7 +84,7 @@ def explain(
     result = _result_of(source)
     holds = result.plan is not None and not result.violations
     instance = _instance_of(result, data_dir)
-    reasons = [*reasons_of(result), *(_broken(found) for found in violations_of(result))]
+    reasons = [*reasons_of(result), *(_broken(result.problem, x) for x in violations_of(result))]
     warnings = warnings_of(result)
     proof = _proof(result)
     if is_outdated(warnings):
@@ -150,15 +150,12 @@ def _busiest(result: Result, instance: Instance | None) -> Iterator[Reason]:
             )
 
 
-def _broken(violation: Violation) -> Reason:
-    amount = ""
-    if violation.amount is not None:
-        amount = f" by {shown.quantity(violation.amount, violation.unit)}"
+def _broken(problem: str, violation: Violation) -> Reason:
     return Reason(
         code=violation.code,
         constraint=violation.constraint,
         where=violation.where,
-        message=f"The plan violates this constraint{amount}.",
+        message=f"The plan violates this constraint{shown.excess(problem, violation)}.",
     )
 
 

@@ -60,7 +60,11 @@ def run(
 def _advice(sizing: Sizing) -> str:
     if any(map(training.is_stalled, sizing.run)):
         return "check the MTBF, or use faster storage; more nodes fail more often"
-    return "extend the range of --gpus"
+    decision = sizing.run.decision
+    if decision is None or decision.closest is None:
+        return "try more GPUs; one size without --deadline lists the changes that make it fit"
+    factor = 1 + decision.limits[0].excess(decision.closest)
+    return f"try more GPUs; the deadline needs {factor:,.2f} times the speed of the closest size"
 
 
 def _show(sizing: Sizing, *, as_json: bool) -> None:
@@ -71,6 +75,6 @@ def _show(sizing: Sizing, *, as_json: bool) -> None:
     show.wrapped(found.study.name)
     show.wrapped(found.headline)
     show_sheet(sheet)
-    warnings([each.message for each in found.warnings])
+    warnings(found.warnings)
     if (largest := found[-1]).row and largest.row.message:
         show.wrapped(f"{largest.labels['GPUs']}: {largest.row.message}")

@@ -37,7 +37,7 @@ def result(found: "Result", *, file: Path | None = None, all_metrics: bool = Fal
         colour = "yellow"
     show.wrapped(found.headline, colour=colour)
     warnings(found.warnings)
-    violations(found.violations)
+    violations(found.problem, found.violations)
     reasons(found.why)
     is_summarised = _training(found)
     if found.has_plan and not all_metrics:
@@ -62,9 +62,14 @@ def warnings(found: Sequence[object]) -> None:
         show.wrapped(first + f" The same holds for {names}." * bool(names), "warning: ", indent=2)
 
 
-def violations(found: "Sequence[Violation]", title: str = "Violations:") -> None:
+def violations(
+    problem: str | None, found: "Sequence[Violation]", title: str = "Violations:"
+) -> None:
     """Write what is broken, one line each, after an empty line."""
-    _rows(title, [f"[{one.code}] {one.constraint}: {one.where}{_amount(one)}" for one in found])
+    rows = [
+        f"[{x.code}] {x.constraint}: {x.where}{shown.excess(problem, x, ' ({})')}" for x in found
+    ]
+    _rows(title, rows)
 
 
 def reasons(found: "Sequence[Reason]") -> None:
@@ -92,7 +97,7 @@ def _training(found: "Result") -> bool:
     if (instance := key_metrics.summarised_instance(found)) is None:
         return False
     iteration = key_metrics.shown_iteration(found, instance.view)
-    question = words.under("job", words.head_lines(instance))
+    question = words.under("job", words.head_lines(instance, iteration))
     show.line()
     show.facts([*question, *text.metric_rows(key_metrics.key_metrics(found, iteration))])
     return True
@@ -185,12 +190,6 @@ def spreads(metrics: Mapping[str, Any]) -> dict[str, str]:
         for name, mean in metrics.items()
         if f"{name}_draws" in metrics
     }
-
-
-def _amount(violation: "Violation") -> str:
-    if violation.amount is None:
-        return ""
-    return f" ({shown.quantity(violation.amount, violation.unit)})"
 
 
 def _rows(title: str, rows: Sequence[str]) -> None:

@@ -10,9 +10,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.quantities import MEMORY
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.graph_fields import LayerGraph
-from planner.models.heterogeneous_training.graphs.costs import (
-    stage_loads,
-)
+from planner.models.heterogeneous_training.graphs.costs import stage_loads
 from planner.models.heterogeneous_training.grids.costs import stage_seconds
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -40,6 +38,7 @@ from planner.pictures.style import (
 )
 from planner.results import shown
 from planner.results.instance import instance_of
+from planner.results.messages import lacks_memory
 from planner.results.result import Result
 
 VISIBLE_SHARE = 0.01
@@ -76,8 +75,8 @@ def all_pictures(result: Result) -> tuple[Picture, ...]:
 def infeasible_pictures(result: Result) -> Iterator[Picture]:
     """Yield the `memory` of the layout that comes closest to fitting."""
     instance = cast("HeterogeneousTraining", instance_of(result))
-    lacks_memory = any(reason.code == "nothing-fits" for reason in result.why)
-    if lacks_memory and instance.cost_model == 2 and (plan := least_memory_plan(instance.view)):
+    has_closest = lacks_memory(result) and instance.cost_model == 2
+    if has_closest and (plan := least_memory_plan(instance.view)):
         yield from _memory(Iteration(instance.view, plan, simulate=False))
 
 

@@ -87,6 +87,4 @@ def _drawn(picture: Picture, most: int) -> tuple[Picture, Any, Section]:
         image = Markup('<img alt="{}" src="data:image/png;base64,{}">').format(
             picture.title, pixels
         )
-    head = list(dict.fromkeys(name for row in picture.table for name in row))
-    rows = [[str(row.get(name, "")) for name in head] for row in picture.table]
-    return picture, image, Section(picture.title, head, rows)
+    return picture, image, Section(picture.title, *picture.cells())

@@ -55,6 +55,11 @@ class Picture:
             _add_legend(self.figure)
         _limit_marks(self.figure)
 
+    def cells(self) -> tuple[list[str], list[list[str]]]:
+        """Return the headings and the rows of `table`."""
+        head = list(dict.fromkeys(name for row in self.table for name in row))
+        return head, [[str(row.get(name, "")) for name in head] for row in self.table]
+
     def svg(self) -> str:
         """Return the figure alone, to stand inside a page: no ground, text in `currentColor`.
 

@@ -120,7 +120,6 @@ def _infeasible(result: ResultRecord) -> str:
 
 def _violating(result: ResultRecord) -> str:
     first, *others = violations_of(result)
-    amount = "" if first.amount is None else f" by {shown.quantity(first.amount, first.unit)}"
     more = f", and has {counted(len(others), 'more violation')}" if others else ""
-    violated = f"`{first.constraint}`{amount} ({first.where})"
+    violated = f"`{first.constraint}`{shown.excess(result.problem, first)} ({first.where})"
     return f"The plan is not feasible: it violates {violated}{more}."

@@ -80,7 +80,7 @@ def result_table(result: ResultRecord) -> str:
     parts = [lead(headline(result), result.warnings), _plan(result)]
     if result.violations:
         violations = [
-            (each.code, each.constraint, each.where, _amount(each.amount, each.unit))
+            (each.code, each.constraint, each.where, shown.excess(result.problem, each, "{}"))
             for each in violations_of(result)
         ]
         parts.append(table(("violation", "constraint", "where", "amount"), violations[:MAX_ROWS]))
@@ -137,10 +137,6 @@ def _plan(result: ResultRecord) -> str:
         more = f"first {MAX_ROWS} of {len(plan):,} {plan.entity}; `to_frame()` has them all"
     notes = ". ".join(note for note in (more, plan.unlisted) if note)
     return table(headings, rows, notes) if rows else ""
-
-
-def _amount(value: float | None, unit: str) -> str | None:
-    return None if value is None else shown.quantity(value, unit)
 
 
 def _source(objective: BoundedObjective, result: ResultRecord) -> str | None:

@@ -35,6 +35,11 @@ def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
     return checked.reasons if checked is not None and checked.infeasible else result.why
 
 
+def lacks_memory(result: ResultRecord) -> bool:
+    """Return whether there is no plan because every layout runs out of memory."""
+    return result.is_infeasible and any(reason.code == "nothing-fits" for reason in result.why)
+
+
 def violations_of(result: ResultRecord) -> tuple[Violation, ...]:
     """Return `result.violations` as recomputed from the plan."""
     evaluation = _findings(result).evaluation if result.violations else None

@@ -130,7 +130,7 @@ def cells(table: Table) -> tuple[list[str], list[list[str]], list[int]]:
     Quantities have their unit in the cell, where it suits their size; all else in the heading.
     """
     headings, columns, numeric = [], [], []
-    for index, column in enumerate(table.columns):
+    for index, column in enumerate(each for each in table.columns if each.is_shown):
         has_unit = shown.dimension_of(column.unit) is None and column.unit != "1"
         label = column.label or column.name
         headings.append(f"{label} ({column.unit})" if has_unit else label)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from planner.catalog import get
-from planner.models.base.evaluation import Metric, Objective
+from planner.models.base.evaluation import Metric, Objective, Violation
 from planner.models.base.instance import Instance
 from planner.models.base.measures import Measure, Unit, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE, Dimension
@@ -88,6 +88,13 @@ def objective_unit(problem: str, objective: Objective) -> Unit:
     is_counted = objective.unit == "1" and isinstance(measure.unit, str) and not measure.unit_on
     is_same = unit_name(measure.unit) == objective.unit
     return measure.unit if is_counted or is_same else objective.unit
+
+
+def excess(problem: str | None, violation: Violation, form: str = " by {}") -> str:
+    """Return the amount of a violation, if any; bytes have the unit of the problem's memory."""
+    peak = measures_of(problem).get("peak_memory") if problem and violation.unit == "B" else None
+    unit = peak.unit if peak else violation.unit
+    return "" if violation.amount is None else form.format(quantity(violation.amount, unit))
 
 
 def judged(

@@ -6,23 +6,17 @@ from pydantic import ConfigDict, Field
 
 from planner.api.explain import Explanation
 from planner.catalog.problem import Task
-from planner.models.base.docstrings import field_descriptions
 from planner.models.base.errors import Finding
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.record import Record
-from planner.models.descriptions.job import Framework, Kernels, Loss, Optimizer, Precision
-from planner.results.outline import Outline
 from planner.results.records import Status
 from planner.solvers.contract import Proves, StopReason
-from planner.studies.fields import Fields
 
 Kind = Literal["solve", "study"]
 State = Literal["queued", "running", "stopping", "finished", "failed"]
 Written = str | dict[str, Any]
-Count = Annotated[int, Field(ge=1, le=10**12)]
-ShortText = Annotated[str, Field(max_length=1000)]
 
-_PROJECT = "problem: rcpsp\nschema_version: 1\nname: one\nactivities: [{name: a, duration: 2}]\n"
+EXAMPLE = "problem: rcpsp\nschema_version: 1\nname: one\nactivities: [{name: a, duration: 2}]\n"
 
 
 class Binary(Record):
@@ -47,7 +41,7 @@ class Body(Record):
 class InstanceBody(Body):
     """An instance, and what to change in it."""
 
-    instance: Written = Field(examples=[_PROJECT])
+    instance: Written = Field(examples=[EXAMPLE])
     """The text of a YAML, JSON or TOML file, so that errors have line numbers; or its data."""
     file_name: str = Field("instance", min_length=1, max_length=200)
     """The name of that text in errors and in the result."""
@@ -98,70 +92,6 @@ class ImportBody(UploadBody):
     options: dict[str, str] = Field(default={})
 
 
-class TrainingBody(UploadBody):
-    """The arguments of `planner train`."""
-
-    model: str = Field(examples=["llama-3-8b"], max_length=200)
-    """A model of the catalog, or the name of a Hugging Face `config.json` in `files`."""
-    gpus: str = Field(examples=["H100:64,A100-80G:32"], max_length=1000)
-    """`NAME:COUNT` or `NAME:NODESxGPUS` for each kind of GPU."""
-    batch: int = Field(ge=1, le=10**12, examples=[256])
-    """Global batch size, in sequences."""
-    sequence: int = Field(ge=1, le=10**12, examples=[4096])
-    """Sequence length, in tokens."""
-    precision: Precision = "bf16"
-    framework: Framework | None = None
-    """By default `megatron`, unless the other fields imply another."""
-    lora: Count | None = None
-    qlora: Count | None = None
-    optimizer: Optimizer | None = None
-    loss: Loss | None = None
-    kernels: Kernels | None = None
-    offload: Literal["none", "optimizer"] | None = None
-    tokens: float | ShortText | None = None
-    price: float | ShortText | None = None
-    name: str = Field("", max_length=100)
-    """Of the instance; by default that of the model."""
-
-
-class SizingBody(TrainingBody):
-    """The arguments of `planner train` with ranges in `gpus`, such as `H100:8..256`."""
-
-    deadline: ShortText | None = None
-
-
-class DiagnosisBody(UploadBody):
-    """The arguments of `planner train --from`; `file` and `model` may name one of `files`."""
-
-    file: str
-    gpus: ShortText | None = None
-    model: str | None = Field(None, max_length=200)
-    sequence: Count | None = None
-    define: dict[str, ShortText] = Field(default={})
-
-
-class Variant(Record):
-    """The arguments of `planner train` that can be changed on a result."""
-
-    model_config = Body.model_config
-
-    gpus: ShortText
-    batch: Count
-    tokens: float | ShortText | None = None
-    price: float | ShortText | None = None
-
-
-class TrainingChoices(Record):
-    """The values that the training form offers."""
-
-    models: list[str]
-    gpus: list[str]
-    frameworks: list[str]
-    precisions: list[str]
-    options: dict[str, list[str]]
-    """The values of `optimizer`, `loss`, `kernels` and `offload`."""
-
-
 class Imported(Record):
     """An instance; without `notes`, this is the body of a solve."""
 
@@ -170,44 +100,6 @@ class Imported(Record):
     files: Files = Field(default={})
     notes: tuple[str, ...] = ()
     """What was assumed or left out."""
-
-
-class Summary(Record):
-    """What `planner train` prints for a result."""
-
-    outline: Outline
-    launch: tuple[str, str] | None
-    """The format and the usual name of its launch file."""
-    remedies: list[Imported]
-    """An instance for each row of the last section of `outline.answer`, if it lists changes."""
-    arguments: Variant | None
-    """`null` if `gpus` cannot describe the nodes of the instance."""
-
-
-class Diagnosed(Record):
-    """What `planner train --from` prints, and the text of its result file."""
-
-    outline: Outline
-    result: str
-
-
-def _study_keys(schema: dict[str, Any]) -> None:
-    for name in Fields.model_fields:
-        schema["properties"].setdefault(name, {"description": field_descriptions(Fields).get(name)})
-    axes = {"activities[0].duration": [1, 2]}
-    schema["examples"] = [{"study": 1, "instance": _PROJECT, "axes": axes}]
-
-
-class StudyBody(Body):
-    """A study file as data. An instance is its text, its data, or the name of one of `files`."""
-
-    # The loader checks the other keys, as it does for a file.
-    model_config = ConfigDict(extra="allow", json_schema_extra=_study_keys)
-
-    study: Annotated[int, Field(ge=1, le=1)] | str
-    """1, beside the other keys; or the whole text of a study file in their place."""
-    sizing: SizingBody | None = None
-    """Set by `POST /sizing`: its sizes replace the cases, and those between them are bisected."""
 
 
 class Trouble(Record):

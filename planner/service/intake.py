@@ -5,8 +5,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import PureWindowsPath
-from typing import Any
+from typing import Annotated, Any
 
+from pydantic import ConfigDict, Field
 from pydantic_core import PydanticCustomError
 
 from planner.api.limits import read_seconds
@@ -22,13 +23,15 @@ from planner.loading.load import build_instance
 from planner.loading.validation.figures import figures
 from planner.loading.validation.records import validate_record
 from planner.loading.words import quote
+from planner.models.base.docstrings import field_descriptions
 from planner.models.base.errors import CapabilityError, Finding, InputError, refuse
 from planner.models.base.field_errors import field_error
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import SidecarContent
-from planner.service.bodies import Checked, Files, InstanceBody, SolveBody, StudyBody, Written
+from planner.service.bodies import EXAMPLE, Body, Checked, Files, InstanceBody, SolveBody, Written
 from planner.service.settings import Settings
+from planner.service.training_bodies import SizingBody
 from planner.service.troubles import trouble_of
 from planner.solvers.warm import cores
 from planner.studies.batch import Batch, Task
@@ -54,6 +57,25 @@ CHECKED_CASES = 300
 SEND = "Drop that file into the page too, or send it in `files`."
 
 _FILE_NAME = re.compile(r"[^\n{=]*\.(ya?ml|json|toml)|[^\s{]*[/\\]\S*", re.IGNORECASE)
+
+
+def _study_keys(schema: dict[str, Any]) -> None:
+    for name in Fields.model_fields:
+        schema["properties"].setdefault(name, {"description": field_descriptions(Fields).get(name)})
+    axes = {"activities[0].duration": [1, 2]}
+    schema["examples"] = [{"study": 1, "instance": EXAMPLE, "axes": axes}]
+
+
+class StudyBody(Body):
+    """A study file as data. An instance is its text, its data, or the name of one of `files`."""
+
+    # The loader checks the other keys, as it does for a file.
+    model_config = ConfigDict(extra="allow", json_schema_extra=_study_keys)
+
+    study: Annotated[int, Field(ge=1, le=1)] | str
+    """1, beside the other keys; or the whole text of a study file in their place."""
+    sizing: SizingBody | None = None
+    """Set by `POST /sizing`: its sizes replace the cases, and those between them are bisected."""
 
 
 class Sent:

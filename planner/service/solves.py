@@ -234,12 +234,9 @@ def drawings(found: "Iterable[Picture]") -> list[Drawing]:
     """Return pictures as they stand in a page."""
     drawn = []
     for each in found:
-        head = list(dict.fromkeys(key for row in each.table for key in row))
-        table = Table(
-            head=head, rows=[[str(row.get(key, "")) for key in head] for row in each.table]
-        )
+        head, rows = each.cells()
         words = {"name": each.name, "title": each.title, "caption": each.caption}
-        drawn.append(Drawing(**words, svg=each.svg(), table=table))
+        drawn.append(Drawing(**words, svg=each.svg(), table=Table(head=head, rows=rows)))
     return drawn
 
 

@@ -12,9 +12,9 @@ from planner.loading.documents.paths import format_path
 from planner.loading.documents.text import decode
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import InputError
-from planner.service.bodies import Cases, Drawing, SolveBody, StudyBody, Table
+from planner.service.bodies import Cases, Drawing, SolveBody, Table
 from planner.service.fields import text_of
-from planner.service.intake import Sent, is_file_name, study_document, study_of
+from planner.service.intake import Sent, StudyBody, is_file_name, study_document, study_of
 from planner.service.settings import Settings
 from planner.service.solves import Adopted, drawings, empty_folder
 from planner.service.troubles import is_storage_error

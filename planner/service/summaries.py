@@ -20,10 +20,11 @@ from planner.loading.shared.gpus import check_precision, read_gpus
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
-from planner.service.bodies import Imported, Summary, Variant
+from planner.service.bodies import Imported
 from planner.service.intake import load
 from planner.service.solves import Solved
 from planner.service.training import instance_file
+from planner.service.training_bodies import Summary, Variant
 from planner.solvers.contract import Run
 from planner.studies.rows import Row, filled
 

@@ -15,16 +15,16 @@ from planner.loading.shared.sources import catalog_entry
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.hardware import catalog
 from planner.models.descriptions.job import Framework, Kernels, Loss, Optimizer, Precision
-from planner.service.bodies import (
+from planner.service.bodies import Imported
+from planner.service.intake import StudyBody
+from planner.service.solves import logged
+from planner.service.training_bodies import (
     Diagnosed,
     DiagnosisBody,
-    Imported,
     SizingBody,
-    StudyBody,
     TrainingBody,
     TrainingChoices,
 )
-from planner.service.solves import logged
 from planner.service.uploads import check_sent, laid_out
 
 _ARGUMENTS = {"batch", "sequence", "precision", "framework", "tokens", "lora", "qlora", "optimizer"}

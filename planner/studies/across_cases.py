@@ -73,16 +73,14 @@ def warnings(entries: Sequence["Entry"], chosen: int | None) -> Iterator[PlanWar
             "update them."
         )
         yield PlanWarning(code="figures-changed", field="instance", message=message)
-    own = () if chosen is None else entries[chosen].warnings
-    for warning in own:
-        others = sum(warning in entry.warnings for entry in entries) - 1
-        which = "The chosen case" + (f" and {counted(others, 'other')}" if others else "")
-        yield warning.model_copy(update={"message": f"{which}: {warning.message}"})
     by_code: dict[str, dict[int, PlanWarning]] = {}
     for entry in sorted(entries, key=_cost, reverse=True):
         for warning in entry.warnings:
-            if warning not in own:
-                by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
+            by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
+    for warning in () if chosen is None else entries[chosen].warnings:
+        others = len(by_code.pop(warning.code, {}).keys() - {chosen})
+        which = "The chosen case" + f", and similarly {counted(others, 'other')}" * bool(others)
+        yield warning.model_copy(update={"message": f"{which}: {warning.message}"})
     for code, by_case in by_code.items():
         number, worst = next(iter(by_case.items()))
         example = "" if len(set(by_case.values())) == 1 else f", for example case {number}"

@@ -126,6 +126,10 @@ class Decision:
             close = [case for case in self.eligible[1:] if self.goal.is_close(case, self.chosen)]
             others = counted(len(close), "other")
             if close and self.goal.error(self.chosen):
+                names = [
+                    self.name(x) if len(self.axes) == 1 else f"case {x}" for x in sorted(close)
+                ]
+                others = joined(names) if len(close) <= views.NAMED_TIES else others
                 yield f"Its lead over {others} is smaller than the expected error."
             elif close:
                 yield f"It is tied with {others}, such as {self.name(close[0])}."
@@ -183,4 +187,4 @@ class Decision:
             title += "; marginal: meets a limit by less than that"
         if "seed" in run.axes:
             title += "; mean over seeds"
-        return Sheet(title + training.idle_remark(run), columns, rows)
+        return Sheet("; ".join([title, *training.remarks(run)]), columns, rows)

@@ -16,9 +16,6 @@ from planner.studies.training import idle_gpus
 if TYPE_CHECKING:
     from planner.studies.run import Entry, Series, StudyRun
 
-NAMED_TIES = 3
-"""Equally good cases of a study with one axis that are all named."""
-
 
 def headline(run: "StudyRun") -> str:
     """Return the answer of a study, followed by what qualifies it."""
@@ -108,7 +105,7 @@ def _extremes(run: "StudyRun") -> str:
 def _cases(run: "StudyRun", tied: Sequence["Entry"]) -> str:
     """Return the first of equally good cases by its labels, and the count of the others."""
     first, *others = tied
-    if len(run.axes) == 1 and 1 < len(tied) <= NAMED_TIES:
+    if len(run.axes) == 1 and 1 < len(tied) <= views.NAMED_TIES:
         [axis] = run.axes
         *most, last = (entry.labels[axis] for entry in tied)
         return f"{run.titles[axis]} = {', '.join(most)} or {last}"

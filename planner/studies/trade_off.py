@@ -57,13 +57,13 @@ def trade_off(decision: Decision) -> Picture | None:
         caption += f" Those in the shaded area do not {limit.text}."
     if "y" not in log and not y.errors:  # Otherwise the error bar gives the scale.
         charts.from_zero(axes)
-    # Labels on all curves would crowd the plot. The legend names the chosen case.
+    # The curve of the choice is labelled first. The legend names the chosen case.
     focus = decision.closest if chosen is None else chosen
     labelled = next(cases for cases in curves.values() if focus in cases)
     axes.autoscale_view()
     spots = (axes.transScale + axes.transLimits).transform(points)
     taken = decision.eligible[:1]
-    for case in labelled:
+    for case in (*labelled, *decision.known):
         if not (abs(spots[taken] - spots[case]) < LABEL_SPACE).all(axis=1).any():
             taken.append(case)
             axes.annotate(labels[case], points[case], (0, 6), "data", "offset points", ha="center")

@@ -39,7 +39,7 @@ def duration_and_cost(compared: Sequence["Series"], case: int) -> str | None:
 
 
 def columns(run: "StudyRun", without: Collection[str]) -> Iterator[Column]:
-    """Yield GPU-hours, idle GPUs, layout and price, as far as the cases have them."""
+    """Yield GPU-hours, idle GPUs and layout, as far as the cases have them."""
     if "gpu_hours" in run.metrics and "gpu_hours" not in without:
         yield run.series("gpu_hours").column()
     if any(map(idle_gpus, run)) and IDLE not in without:
@@ -48,17 +48,24 @@ def columns(run: "StudyRun", without: Collection[str]) -> Iterator[Column]:
         framework = _framework(run)
         layouts = [_layout(entry, framework) for entry in run]
         yield Column("layout", layouts, role="detail" if len(run.axes) > 1 else "value")
-    if "cost" in run.metrics and "gpu_hours" in run.metrics:
-        pairs = zip(run.series("cost").values, run.series("gpu_hours").values, strict=True)
-        prices = [cost and round(cost / hours, 6) for cost, hours in pairs]
-        yield Column("price", prices, label="GPU-hour price", role="detail")
 
 
-def idle_remark(run: "StudyRun") -> str:
-    """Return what a table with `columns` leaves unsaid about idle GPUs, as the end of its title."""
-    if not any(map(idle_gpus, run)):
-        return "; no GPU is idle" if IDLE in run.metrics else ""
-    return "; idle GPUs are paid for only on nodes in use" if "gpu_hours" in run.metrics else ""
+def remarks(run: "StudyRun") -> Iterator[str]:
+    """Yield what a table with `columns` leaves unsaid: prices, failures and idle GPUs."""
+    runs = [(x.labels, x.row.metrics) for x in run if x.row and "duration" in x.row.metrics]
+    axis = next((name for name in run.axes if run.titles[name] in ("GPU", "GPUs")), None)
+    prices = {
+        (labels[axis].rpartition(" ")[2] if axis else "GPU", f"{x['cost'] / x['gpu_hours']:g}")
+        for labels, x in runs
+        if x.get("cost")
+    }
+    if 0 < len(prices) == len(dict(prices)):  # Each kind has one price.
+        yield "hourly price " + ", ".join(f"{price} per {kind}" for kind, price in sorted(prices))
+    if counted := {"checkpoint_overhead" in metrics for _, metrics in runs}:
+        extent = "with" if all(counted) else "only some cases with" if any(counted) else "without"
+        yield f"{extent} checkpoints and failures"
+    if runs and any(map(idle_gpus, run)):
+        yield "idle GPUs are paid for only on nodes in use"
 
 
 def premises(result: Result) -> Iterator[tuple[str, str]]:

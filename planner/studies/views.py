@@ -25,6 +25,8 @@ WARNED = "(!)"
 """Marks a case with a warning."""
 REPORTED = 24
 """Rows of the main table of a report."""
+NAMED_TIES = 3
+"""Up to this many equally good cases are named."""
 METRICS = 4
 """Metrics beside the objective that a table for people has."""
 _PROOFS = {"re-checked": "verified", "solver's word": "solver-reported", None: shown.NOTHING}

@@ -107,9 +107,10 @@ def _tuned_fsdp(view: View, plan: ShardingPlan) -> list[Baseline]:
 
 def _describe_schedule(instance: HierarchicalSharding, number: int) -> str:
     """Return the micro-batch size and recomputation, where the planner chose them."""
+    schedule = instance.view.schedules[number]
     if (batch := instance.training.batch) is None:
-        return ""
-    schedule, chosen = instance.view.schedules[number], batch.recomputation_of(number)
+        return f", with the schedule `{schedule.name}`" if len(instance.view.schedules) > 1 else ""
+    chosen = batch.recomputation_of(number)
     words = f", with micro-batch size {batch.sequences // schedule.microbatches}"
     return f"{words} and {chosen.name} recomputation" if chosen.activations < 1 else words
 

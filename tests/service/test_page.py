@@ -165,6 +165,10 @@ def test_from_the_start_page_to_a_sizing_report(page):
         page.click("text=Open the report")
     assert "2 H100-80G" in see(page, ".answer h2")
     assert "1B tokens within 15 h" in see(report.value, "h1")
+    for view in (page, report.value):
+        view.set_viewport_size({"width": 360, "height": 800})
+        see(view, "td[data-label=layout]")
+        assert view.eval_on_selector("div:has(> table)", "x => x.scrollWidth <= x.clientWidth")
     page.click("tr[aria-current]:has-text('2 H100-80G')")
     see(page, "text=Download the TRL launch file")
 

@@ -50,7 +50,15 @@ def test_the_caveats_of_the_choice_follow_the_table(buyer):
     caveat = report.index("<h2>Caveats")
     assert report.index("</table>") < caveat < report.index("<figure")
     assert "(!)" not in report[:caveat]
-    assert own.field not in report
+    assert own.field not in report + str(buyer)
+    assert [each.code for each in buyer.warnings] == [own.code]
+
+
+def test_a_plan_exceeds_its_memory_in_the_unit_of_the_summary(buyer):
+    result = buyer[0].result()
+    limit = result.metrics["peak_memory"] - 3 * 2**30
+    smaller = pl.load(result.instance.data, overrides={"limits.memory": f"{limit} B"})
+    assert "by 3.00 GiB" in pl.evaluate(smaller, result.plan).headline
 
 
 def test_a_narrow_margin_is_flagged_with_the_cheapest_safe_case(buyer):

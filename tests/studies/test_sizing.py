@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.training.purchase import purchase
+from planner.api.training.purchase import purchase, study_text
 from planner.cli.main import main
 from planner.studies.sizing import size
 
@@ -55,8 +55,17 @@ def test_the_report_states_the_cost_of_failures(preloaded_workers, mtbf, text):
     assert text in " ".join(size("llama-3-8b", "H100:8", workers=1, **job).report().split())
 
 
+def test_a_partial_node_fails_too_and_the_table_states_its_premises(preloaded_workers):
+    failures = ["cluster.storage.bandwidth=1 GB/s", "cluster.pools[0].mtbf=100 h"]
+    job = {**JOB, "overrides": [*JOB["overrides"], *failures], "price": "H100=2,H200=3"}
+    run = size("llama-3-8b", "H100:12,H200:8", workers=1, **job).run
+    assert all(row.metrics["checkpoint_overhead"] > 0 for row in run.rows)
+    assert "2 per H100-80G, 3 per H200-141G; with checkpoints" in run.decision.table().title
+
+
 def test_the_study_needs_no_price_deadline_or_tokens():
-    study = pl.study(purchase("llama-3-8b", "H100:3..20, H200:1..2x4", **JOB).text())
+    asked = purchase("llama-3-8b", "H100:3..20, H200:1..2x4", **JOB)
+    study = pl.study(study_text(asked.study(asked.sizes)))
     counts = [label.split()[0] for label in study.axes["GPUs"]]
     assert counts == ["3", "6", "8", "16", "20", "1x4", "2x4"]
     assert study.fields.choose.near_best == {"gpu_hours": 0.05}
@@ -69,7 +78,7 @@ def test_the_study_needs_no_price_deadline_or_tokens():
         ("H100:8..", {}, "not a GPU with a count"),
         ("H100:8..16", {"deadline": "30 d"}, "needs the tokens"),
         ("H100:8..16", {"deadline": "30", "tokens": "1T"}, "30 d"),
-        ("H100:8..16,H200:8", {"price": "H100=2"}, "no price is given for H200"),
+        ("H100:8..16,H200:8", {"price": "H100=2"}, r"key\] no price is given for H200"),
     ],
 )
 def test_an_invalid_question_is_refused(gpus, more, message):

@@ -13,9 +13,17 @@ from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.instance import instance_of, known_instance
-from planner.results.messages import is_outdated, warnings_of
+from planner.results.messages import is_outdated, lacks_memory, warnings_of
 from planner.results.outline import KeyMetric
 from planner.results.result import Result
+
+_MOMENTS = {
+    "loading": ", while the model is loaded",
+    "forward": ", in the forward pass",
+    "loss": ", in the loss",
+    "backward": ", in the backward pass",
+    "update": ", in the optimizer step",
+}
 
 
 def summarised_instance(result: Result) -> HeterogeneousTraining | None:
@@ -44,11 +52,6 @@ def shown_iteration(result: Result, view: View) -> Iteration | None:
 
         plan = least_memory_plan(view)
     return Iteration(view, plan, simulate=False) if isinstance(plan, PipelinePlan) else None
-
-
-def lacks_memory(result: Result) -> bool:
-    """Return whether there is no plan because every layout runs out of memory."""
-    return result.is_infeasible and any(reason.code == "nothing-fits" for reason in result.why)
 
 
 def _throughput(result: Result, view: View) -> KeyMetric:
@@ -144,21 +147,15 @@ def _needed_memory(iteration: Iteration) -> KeyMetric:
 
 
 def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> str:
-    """Return the GiB of a stage at its peak, by default of the fullest, and why a part is empty."""
+    """Return the GiB of a stage at its peak, by default of the fullest, and when that is."""
     stage = stage or max(iteration.stages, key=lambda stage: stage.memory)
     sizes = stage.breakdown
     assert sizes is not None
-    moment = ""
+    moment = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
     if len(iteration.stages) > 1:
         moment = f" of stage {iteration.stages.index(stage)}"
-    elif sizes.weights == sum(sizes):
-        moment = ", while the model is loaded"
-    elif iteration.view.training.offload != "none":
-        moment = ", without what is offloaded"
-    elif not sizes.gradients:
-        moment = ", before the backward pass creates gradients"
-    elif not sizes.activations:
-        moment = ", after the backward pass"
+    if iteration.view.training.offload != "none":
+        moment += ", without what is offloaded"
     parts = (
         f"{part} <0.1" if 0 < size < GIB / 20 else f"{part} {size / GIB:.1f}"
         for part, size in sizes._asdict().items()

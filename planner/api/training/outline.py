@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, cast
 from planner.api.training.key_metrics import (
     duration_words,
     key_metrics,
-    lacks_memory,
     run_metrics,
     shown_iteration,
 )
@@ -28,7 +27,6 @@ from planner.api.training.words import (
     under,
 )
 from planner.loading.changes.written import for_result
-from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -36,7 +34,7 @@ from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.instance import instance_of
-from planner.results.messages import reasons_of, warnings_of
+from planner.results.messages import lacks_memory, reasons_of, warnings_of
 from planner.results.outline import Outline, Section
 from planner.results.result import Result
 from planner.results.wording import plans_with
@@ -66,12 +64,12 @@ def outline(summary: TrainingSummary) -> Outline:
         answer = [Section("Plan", rows=rows), _ranking(summary, instance.view)]
     # The export's refusal has the same cause as that warning.
     repeated = summary.launch_refusal and "needs-modified-software"
-    warnings = [_warning(each) for each in warnings_of(result) if each.code != repeated]
+    warnings = [str(each) for each in warnings_of(result) if each.code != repeated]
     basis = [*under("assumed", summary.assumptions), _proof(summary)]
     return Outline(
         headline=_does_not_fit(summary, instance) if lacks_memory(result) else result.headline,
         warnings=list(filter(None, [summary.launch_refusal, *warnings])),
-        question=list(head_lines(instance)),
+        question=list(head_lines(instance, iteration)),
         metrics=key_metrics(result, iteration),
         answer=[section for section in (*answer, _remedies(summary)) if section.rows],
         basis=[Section("Assumptions and proof", rows=basis)],
@@ -88,18 +86,15 @@ def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
 
 def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Row]:
     """Yield what the memory of the closest layout and the remedies leave unsaid."""
-    sizes = closest.stages[0].breakdown if closest else None
-    fails_to_load = sizes is not None and sizes.weights == sum(sizes)
-    if fails_to_load:
+    if closest and closest.stages[0].peak_moment == "loading":
         yield (
             "no plan",
             "Each GPU loads the whole 4-bit model before it is sharded, so more GPUs do not help. "
             "Take larger GPUs, or enough of these for LoRA.",
         )
-    is_explained = fails_to_load or (closest is not None and bool(summary.remedies))
-    reasons = [
-        x for x in reasons_of(summary.result) if x.code != "nothing-fits" or not is_explained
-    ]
+    elif closest and not summary.remedies and summary.enough is None:
+        yield "no plan", "No change that fits was found. Try more GPUs or a shorter sequence."
+    reasons = [x for x in reasons_of(summary.result) if x.code != "nothing-fits" or not closest]
     yield from under("no plan", (f"{reason.where}: {reason.message}" for reason in reasons))
     if summary.enough is not None and all(remedy.job for remedy in summary.remedies):
         yield "would fit", _enough_words(summary.enough)
@@ -117,11 +112,6 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
         yield "runners-up", "unknown: the search was stopped"
     elif summary.runners_up == () and result.metrics["gpus"] != 1:
         yield "runners-up", f"none of another kind found within {100 * RUNNER_UP_MARGIN:.0f} %"
-
-
-def _warning(warning: PlanWarning) -> str:
-    """Return a warning without the path of a calibration, which an import writes, not the user."""
-    return warning.message if warning.field.endswith(".calibration") else str(warning)
 
 
 def _ranking(summary: TrainingSummary, view: View) -> Section:
@@ -199,10 +189,8 @@ def _proof(summary: TrainingSummary) -> Row:
     result = summary.fastest or summary.result
     scope = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
     if result.is_infeasible:
-        return (
-            "proof",
-            f"no plan exists{scope}, {'verified' if result.verified else 'not verified'}",
-        )
+        verdict = "verified" if result.verified else "not verified"
+        return "proof", f"no plan exists{scope}, {verdict}"
     if result.gap is None:
         proof = "unknown: there is no bound"
     else:

@@ -3,7 +3,7 @@
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from pydantic_core import PydanticCustomError
@@ -69,10 +69,6 @@ class Purchase:
             "limits": {"time": "60 s"},
         }
 
-    def text(self) -> str:
-        """Return the study file for the doubling sizes; nothing is solved."""
-        return study_text(self.study(self.sizes))
-
     def command(self, size: Gpus, options: Sequence[str] = ()) -> str | None:
         """Return the `planner train` command that gives the plan of a size, if there is one."""
         start = command(self.question.on([size]))
@@ -94,6 +90,9 @@ def purchase(
     check_precision([sizes[0] for sizes in ranges], fields["precision"])
     fields = {"tokens": UNIT_TOKENS} | fields if deadline is None else fields
     posed = question(model, str(ranges[0][0]), None, fields, overrides, price)
+    # The GPUs beyond whole nodes form a second pool, which needs the same MTBF, price and NICs.
+    changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in posed.changes]
+    posed = replace(posed, overrides=changes)
     tokens = posed.instance().view.training.tokens
     if deadline is not None:
         _check_deadline(deadline, tokens)

@@ -66,8 +66,8 @@ class Question:
             loaded = load_instance(self.data, overrides=overrides, folder=Path())
         except InputError as error:
             raise InputError(
-                replace(each, file="--price") if prices and each.path.endswith(".price") else each
-                for each in error.findings
+                replace(x, file="--price", path="") if prices and x.path.endswith(".price") else x
+                for x in error.findings
             ) from None
         if not isinstance(loaded, HeterogeneousTraining) or loaded.cost_model != 2:
             message = "`train` plans a `model` of `heterogeneous_training` under cost model 2"

@@ -6,10 +6,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 
-from planner.api.training.words import (
-    Row,
-    under,
-)
+from planner.api.training.words import Row, under
 from planner.loading.words import printable
 from planner.results.outline import KeyMetric, Outline, Section
 

@@ -12,7 +12,6 @@ from planner.api.request import AUTO, request
 from planner.api.solve import solve_loaded
 from planner.api.sources import PlanSource
 from planner.api.training.assumptions import assumptions
-from planner.api.training.key_metrics import lacks_memory
 from planner.api.training.launch import launch_refusal
 from planner.api.training.outline import notes
 from planner.api.training.question import (
@@ -36,6 +35,7 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
 from planner.models.heterogeneous_training.hints import idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.messages import lacks_memory
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Run
 from planner.solvers.heterogeneous_training.layouts.advice import batch_advice, mixing_advice

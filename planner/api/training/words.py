@@ -81,8 +81,8 @@ def method_words(view: View) -> str:
     return "QLoRA" if view.training.frozen_precision == "nf4" else "LoRA"
 
 
-def head_lines(instance: HeterogeneousTraining) -> Iterator[str]:
-    """Yield the model, the GPUs and the job."""
+def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -> Iterator[str]:
+    """Yield the model, the GPUs and the job; the precision is that of the GPUs in `step`."""
     view = instance.view
     model, training, sequence = view.transformer, view.training, view.prices.sequence
     size = f"{short_count(model.parameters)} parameters"
@@ -90,7 +90,7 @@ def head_lines(instance: HeterogeneousTraining) -> Iterator[str]:
         size += f", {short_count(model.active_parameters)} active"
     yield f"{model_words(instance)} ({size}) on {gpu_words(view)}"
     framework = training.effective_framework
-    precision = "fp16" if trains_in_fp16(view) else training.precision
+    precision = "fp16" if trains_in_fp16(view, step) else training.precision
     yield (
         f"batch {training.global_batch:,} x {sequence:,} = "
         f"{short_count(training.global_batch * sequence)} tokens per step, "
@@ -98,9 +98,12 @@ def head_lines(instance: HeterogeneousTraining) -> Iterator[str]:
     )
     if adapter := training.adapter:
         experts = ", but not on routed experts" if model.moe_layers else ""
+        whole = f", with the whole {' and '.join(adapter.also_trained)}" * bool(
+            adapter.also_trained
+        )
         yield (
             f"{method_words(view)} of rank {adapter.rank} on {', '.join(adapter.targets)}"
-            f"{experts}: {trainable_parameters(model, training):,} trainable parameters"
+            f"{experts}{whole}: {trainable_parameters(model, training):,} trainable parameters"
         )
 
 

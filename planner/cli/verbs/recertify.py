@@ -44,9 +44,9 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
         show.wrapped(f"{found.name}: {changed}, {status}", indent=2)
         result_view.warnings(found.warnings)
         show.facts(_facts(found))
-        result_view.violations(found.violations, "The plan violates:")
+        result_view.violations(found.problem, found.violations, "The plan violates:")
         if found.bound_holds is False and found.bound is None:
-            result_view.violations(found.refuted, "The certificate does not hold:")
+            result_view.violations(found.problem, found.refuted, "The certificate does not hold:")
         result_view.reasons(found.why)
     broken = False in (found.plan_holds, found.bound_holds)
     return Exit.REFUTED if broken else Exit.FINE

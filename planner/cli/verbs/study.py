@@ -257,7 +257,7 @@ def show_sheet(sheet: "Sheet") -> None:
     same = [
         at
         for at in range(1, len(head))
-        if sheet.columns[at].name in ("method", "status", "gap", "proof", "price")
+        if sheet.columns[at].name in ("method", "status", "gap", "proof")
         and len({line[at] for line in lines}) == 1
     ]
     if same and not show.fits(head, lines):

@@ -45,7 +45,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
         show.wrapped(f"{found.name or result}: {found.verdict}", indent=2, colour=colour)
         result_view.warnings(found.warnings)
         show.facts(_facts(found))
-        result_view.violations(sorted(found.violations, key=_rank))
+        result_view.violations(found.problem, sorted(found.violations, key=_rank))
     holds = found.ok and not (strict and set(found.taken_on_trust) - {UNDIGESTED_INPUT})
     return Exit.FINE if holds else Exit.REFUTED
 

@@ -2,32 +2,34 @@
 
 from fastapi import APIRouter
 
-from planner.service import bodies, catalogue, training, uploads
+from planner.service import bodies, catalogue, intake, training, training_bodies, uploads
 from planner.service.routes import Served
 
 router = APIRouter(prefix="/v1", tags=["import"])
 
 
 @router.get("/training")
-async def training_choices(service: Served) -> bodies.TrainingChoices:
+async def training_choices(service: Served) -> training_bodies.TrainingChoices:
     """List the models, GPUs, frameworks and precisions that `POST /training` takes."""
     return await service.quick(training.choices)
 
 
 @router.post("/training")
-async def training_instance(service: Served, body: bodies.TrainingBody) -> bodies.Imported:
+async def training_instance(service: Served, body: training_bodies.TrainingBody) -> bodies.Imported:
     """Turn the arguments of `planner train` into an instance for `POST /solves`."""
     return await service.quick(training.posed, body)
 
 
 @router.post("/sizing")
-async def sizing(service: Served, body: bodies.SizingBody) -> bodies.StudyBody:
+async def sizing(service: Served, body: training_bodies.SizingBody) -> intake.StudyBody:
     """Turn a job, ranges of GPUs and a deadline into the body of `POST /studies`."""
     return await service.slow(training.sizing_request, body)
 
 
 @router.post("/diagnosis")
-async def diagnosis(service: Served, body: bodies.DiagnosisBody) -> bodies.Diagnosed:
+async def diagnosis(
+    service: Served, body: training_bodies.DiagnosisBody
+) -> training_bodies.Diagnosed:
     """Evaluate a training script or configuration, and list what to change in it."""
     return await service.slow(training.diagnosed, body)
 

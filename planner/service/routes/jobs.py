@@ -8,7 +8,8 @@ from typing import Annotated
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from fastapi.sse import EventSourceResponse, format_sse_event
 
-from planner.service.bodies import Job, Kind, SolveBody, StudyBody
+from planner.service.bodies import Job, Kind, SolveBody
+from planner.service.intake import StudyBody
 from planner.service.routes import PATHS, Served, Service, gives
 from planner.service.troubles import Refusal
 

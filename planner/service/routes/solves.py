@@ -14,7 +14,7 @@ from planner.loading.limits import VALUES
 from planner.loading.words import quote, shorten
 from planner.models.base.errors import refuse
 from planner.results.result import Result
-from planner.service import bodies, catalogue, intake, solves, summaries
+from planner.service import bodies, catalogue, intake, solves, summaries, training_bodies
 from planner.service.bodies import Drawing, Job, Offered, ResultBody, SolveBody, View
 from planner.service.jobs import new_job
 from planner.service.routes import Key, Served, Service, download, gives, located, report_page
@@ -68,13 +68,13 @@ async def view(service: Served, id: str) -> View:
 
 
 @router.get("/solves/{id}/summary")
-async def summary(service: Served, id: str) -> bodies.Summary | None:
+async def summary(service: Served, id: str) -> training_bodies.Summary | None:
     """Give the summary of a training job, with runners-up and remedies; `null` for other jobs."""
     return await service.slow(summaries.summary, _solved(service, id))
 
 
 @router.post("/solves/{id}/variant")
-async def variant(service: Served, id: str, body: bodies.Variant) -> bodies.Imported:
+async def variant(service: Served, id: str, body: training_bodies.Variant) -> bodies.Imported:
     """Give the instance of a training job with other GPUs, batch, tokens and price."""
     return await service.quick(summaries.variant, _solved(service, id), body)
 

@@ -6,7 +6,8 @@ from fastapi import APIRouter, Path, Query, Response
 from fastapi.responses import HTMLResponse
 
 from planner.service import intake, studies
-from planner.service.bodies import Cases, Drawing, Job, StudyBody, Table
+from planner.service.bodies import Cases, Drawing, Job, Table
+from planner.service.intake import StudyBody
 from planner.service.jobs import new_job
 from planner.service.routes import Key, Served, Service, download, gives, located, report_page
 from planner.service.routes.solves import adopt

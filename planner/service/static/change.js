@@ -85,8 +85,8 @@ export function Changes({ job, draft }) {
     submit({ ...draft, changes: draft.changes.toSpliced(at, 1) }, "instance", job);
   return html`<p>
       ${job.changes.map(
-        (change, at) => html`<span class="chip">
-        ${spaced(change)}
+        (change, at) => html`<span class="chip" title=${change}>
+        ${spaced(change).replace(/\{.{60,}/, "{…}")}
         ${
           draft &&
           job.has_result &&

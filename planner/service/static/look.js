@@ -80,7 +80,6 @@ export function Look({ job, path, draft, points, view: { data, error }, summary,
         <${Figures} figures=${view.figures.filter((each) => !isShown(each))} />
       </details>`
       }
-      ${!outline && view.assumptions.length > 0 && html`<h3>Assumptions</h3><ul class="reasons">${view.assumptions.map((each) => html`<li>${words(each)}</li>`)}</ul>`}
       ${outline ? html`<${Sections} list=${outline.basis} />` : html`<${Proof} view=${view} />`}
       <details>
         <summary>${outline ? "Notes and method" : "Method"}: ${view.method}${view.seconds > 0 && `, ${duration(view.seconds)}`}</summary>

@@ -55,7 +55,8 @@ export const Waiting = ({ children }) => html`<p class="waiting">${children}</p>
 
 export const Warnings = ({ list = [] }) =>
   list.map(({ message, field }) => {
-    const text = message.includes(`\`${field}`) ? message : `${message} See \`${field}\`.`;
+    const isComplete = message.includes(`\`${field}`) || field.startsWith("clusters["); // As in `PlanWarning`.
+    const text = isComplete ? message : `${message} See \`${field}\`.`;
     return html`<p class="warning"><strong>Warning.</strong> ${words(text)}</p>`;
   });
 
@@ -89,7 +90,7 @@ export function Table({ table, label, opener }) {
         ? html`<button class="quiet" aria-label="Open case ${text}">Open ${text}</button>`
         : text;
     return html`<tr class=${open && "opens"} aria-current=${position === table.chosen || null} onClick=${open}>
-      ${row.map((text, at) => html`<td class=${kinds[at]}>${cell(text, at)}</td>`)}
+      ${row.map((text, at) => html`<td class=${kinds[at]} data-label=${at > 4 ? table.head[at] : null}>${cell(text, at)}</td>`)}
     </tr>`;
   }
   return html`<div class="scrolls" tabindex="0" role="group" aria-label=${label}>

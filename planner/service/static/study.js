@@ -27,10 +27,10 @@ export function Study({ job, path }) {
   const decision = first.data?.head.includes("verdict") && first.data;
   const isStale = isOver && first.isOld; // A sizing renumbers its cases at the end.
   const chosen = decision && decision.rows.findIndex((row) => row.includes("chosen"));
-  const isPartial =
-    first.data &&
-    (first.data.head[0] !== "case" || first.data.rows.length < Math.min(total, limit));
-  const cases = useLatest(table("cases"), (isPartial || first.error) && stage);
+  const isPartial = first.data
+    ? first.data.head[0] !== "case" || first.data.rows.length < Math.min(total, limit)
+    : first.error;
+  const cases = useLatest(table("cases"), isPartial && stage);
   const failures = useLatest(table("failed"), failed > 0 && stage);
   const pictures = useLatest(`${path}/pictures`, stage);
   const open = (number) =>
@@ -70,31 +70,17 @@ export function Study({ job, path }) {
       ${!pictures.data && !pictures.error && html`<div class="blank"><${Waiting}>Plotting<//></div>`}
       <div class="pair" aria-busy=${isOver && pictures.isOld}>${pictures.data?.map((drawing) => html`<${Picture} key=${drawing.name} drawing=${drawing} />`)}</div>
       <div aria-busy=${!!isBusy || isStale}>
-        ${[first, cases, failures].map(
+        ${[first, isPartial ? cases : {}, failures].map(
           ({ data }) =>
             data && data !== decision &&
             html`<h3>${capital(data.title)}</h3>
-          <${Table} table=${figureFirst(data)} label=${data.title} opener=${data.head[0] === "case" && data !== failures.data ? opener : null} />`,
+          <${Table} table=${data} label=${data.title} opener=${data.head[0] === "case" && data !== failures.data ? opener : null} />`,
         )}
       </div>
       <${Trouble} error=${error ?? first.error} />
       ${total > limit && html`<button onClick=${() => setLimit(limit * 10)}>Show more rows</button>`}
     </section>`
     }`;
-}
-
-/** Return a table of cases with the figure beside the axes, where a narrow window still shows it. */
-function figureFirst(table) {
-  const at = table.head.lastIndexOf("method");
-  if (table.head[at + 1] !== "status") return table;
-  const moved = (row) => [
-    ...row.slice(0, at),
-    row[at + 2],
-    row[at + 1],
-    row[at],
-    ...row.slice(at + 3),
-  ];
-  return { ...table, head: moved(table.head), rows: table.rows.map(moved) };
 }
 
 /** Fetch again when `stage` has changed: one request at a time, with rests that leave the cores to the study. */
