@@ -48,11 +48,10 @@ def summary(solved: Solved) -> Summary | None:
     if instance is None or found is None:
         return None
     can_launch = result.value and not result.violations and not found.launch_refusal
+    launch = LAUNCH_EXPORTS.get(instance.view.training.effective_framework)
     return Summary(
         outline=outline(found),
-        launch=LAUNCH_EXPORTS.get(instance.view.training.effective_framework)
-        if can_launch
-        else None,
+        launch=launch if can_launch else None,
         remedies=[instance_file(each) for each in _remedied(asked, found)] if asked else [],
         arguments=_arguments(asked) if asked and asked.gpus else None,
     )

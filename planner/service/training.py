@@ -94,11 +94,7 @@ def _model(body: TrainingBody) -> Path | str:
 
 
 def _overrides(body: TrainingBody) -> dict[str, Any]:
-    fields: dict[str, Any] = {
-        "job.loss": body.loss,
-        "job.kernels": body.kernels,
-        "job.offload": body.offload,
-    }
+    fields = {f"job.{name}": getattr(body, name) for name in ("loss", "kernels", "offload")}
     if body.model in body.files:  # Else an export takes the upload's folder for the checkpoint.
         fields["model.source"] = "uploaded"
     return {path: value for path, value in (fields | {"name": body.name}).items() if value}

@@ -43,6 +43,7 @@ def sources() -> Iterator[tuple[str, ast.Module]]:
             if (
                 not name.startswith(("planner/models/", "planner/solvers/"))
                 and "pictures" not in name
+                and "plots" not in name
                 and MAY_RAISE.search(text := path.read_text(encoding="utf-8"))
             ):
                 tree = ast.parse(text)

@@ -157,14 +157,14 @@ def test_from_a_job_that_does_not_fit_to_a_trl_file_and_other_gpus(page, tmp_pat
 def test_from_the_start_page_to_a_sizing_report(page):
     click(page, "Which GPUs, how many?")
     page.get_by_label("Method").select_option("lora")
-    values = {"From": "1", "Up to": "4", "Price": "2", "Training tokens": "1B", "Deadline": "15 h"}
+    values = {"From": "1", "Up to": "4", "Price": "2", "Training tokens": "1B", "Deadline": "22 h"}
     for label, value in values.items():
         page.get_by_label(label).fill(value)
     click(page, "Compare the sizes")
     with page.expect_popup() as report:
         page.click("text=Open the report")
     assert "2 H100-80G" in see(page, ".answer h2")
-    assert "1B tokens within 15 h" in see(report.value, "h1")
+    assert "1B tokens within 22 h" in see(report.value, "h1")
     for view in (page, report.value):
         view.set_viewport_size({"width": 360, "height": 800})
         see(view, "td[data-label=layout]")

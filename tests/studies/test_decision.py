@@ -56,8 +56,9 @@ def test_the_caveats_of_the_choice_follow_the_table(buyer):
 
 def test_a_plan_exceeds_its_memory_in_the_unit_of_the_summary(buyer):
     result = buyer[0].result()
-    limit = result.metrics["peak_memory"] - 3 * 2**30
-    smaller = pl.load(result.instance.data, overrides={"limits.memory": f"{limit} B"})
+    capacity = buyer.study.instance.clusters[0].gpu.memory
+    share = (result.metrics["peak_memory"] - 3 * 2**30) / capacity
+    smaller = pl.load(result.instance.data, overrides={"limits.memory_share": share})
     assert "by 3.00 GiB" in pl.evaluate(smaller, result.plan).headline
 
 

@@ -156,6 +156,8 @@ def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> st
         moment = f" of stage {iteration.stages.index(stage)}"
     if iteration.view.training.offload != "none":
         moment += ", without what is offloaded"
+    elif stage.peak_moment in ("loss", "backward") and not sizes.gradients:
+        moment = ", before the backward pass creates gradients"
     parts = (
         f"{part} <0.1" if 0 < size < GIB / 20 else f"{part} {size / GIB:.1f}"
         for part, size in sizes._asdict().items()
