@@ -20,10 +20,11 @@ from planner.loading.shared.gpus import check_precision, read_gpus
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
-from planner.service.bodies import Imported, Summary, Variant
+from planner.service.bodies import Imported
 from planner.service.intake import load
 from planner.service.solves import Solved
 from planner.service.training import instance_file
+from planner.service.training_bodies import Summary, Variant
 from planner.solvers.contract import Run
 from planner.studies.rows import Row, filled
 
@@ -47,11 +48,10 @@ def summary(solved: Solved) -> Summary | None:
     if instance is None or found is None:
         return None
     can_launch = result.value and not result.violations and not found.launch_refusal
+    launch = LAUNCH_EXPORTS.get(instance.view.training.effective_framework)
     return Summary(
         outline=outline(found),
-        launch=LAUNCH_EXPORTS.get(instance.view.training.effective_framework)
-        if can_launch
-        else None,
+        launch=launch if can_launch else None,
         remedies=[instance_file(each) for each in _remedied(asked, found)] if asked else [],
         arguments=_arguments(asked) if asked and asked.gpus else None,
     )
