@@ -437,13 +437,15 @@ else:
         ) -> None: ...
 
     class Adapter(_Adapter):
-        """Low-rank adaptation (LoRA): only the adapters are trained, and the model is frozen."""
+        """Low-rank adaptation (LoRA): the adapters are trained, and the model is frozen."""
 
         def __init__(
             self,
             *,
             rank: int,
             targets: _abc.Sequence[_typing.Literal["q", "k", "v", "o", "gate", "up", "down"]] | _input.Array = ...,
+            also_trained: _abc.Sequence[_typing.Literal["embedding", "output"]] | _input.Array = ...,
+            dropout: float = ...,
         ) -> None: ...
 
     class Search(_Search):
@@ -456,6 +458,7 @@ else:
             pipeline: _abc.Sequence[int] | _input.Array | int | None = ...,
             data: _abc.Sequence[int] | _input.Array | int | None = ...,
             micro_batch: _abc.Sequence[int] | _input.Array | int | None = ...,
+            micro_batch_tokens: int | None = ...,
             interleave: _abc.Sequence[int] | _input.Array | int = ...,
             recompute: _abc.Sequence[_typing.Literal["none", "selective", "full"]] | _input.Array | _typing.Literal["none", "selective", "full"] | None = ...,
             sharded_optimizer: _abc.Sequence[bool] | _input.Array | bool | None = ...,

@@ -74,7 +74,7 @@ def instance_of(forward, backward, update, gigabytes, latency, batches):
 
 
 @pytest.mark.parametrize("stages", [1, 2, 3, 6])
-@pytest.mark.parametrize("batches", [1, 2, 5, 6, 7, 13])
+@pytest.mark.parametrize("batches", [1, 2, 5, 6, 7, 13, 41])
 def test_both_recurrences_match_the_simulation(stages, batches):
     rng = np.random.default_rng([stages, batches])
     forward, backward, gigabytes = rng.integers(1, 40, (3, stages)) / 4

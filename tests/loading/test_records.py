@@ -1,12 +1,14 @@
 """Records read their field descriptions and build their validators on first use."""
 
-from pydantic import Field, create_model
+from pydantic import ConfigDict, Field, create_model
 
 from planner.models.base.docstrings import field_descriptions
 from planner.models.base.record import Record
 
 
 class Cable(Record):
+    model_config = ConfigDict(use_attribute_docstrings=False)  # As on the command line.
+
     source: str = Field(alias="from")
     """Where it starts."""
     length: int = 1
@@ -21,6 +23,11 @@ class Trunk(Cable):
 
 class Switch(Record):
     cables: tuple[Cable, ...] = ()
+    """What is plugged in."""
+
+
+def test_a_program_finds_descriptions_where_pydantic_keeps_them():
+    assert Switch.model_fields["cables"].description == "What is plugged in."
 
 
 def test_descriptions_are_inherited_unless_a_field_is_declared_again():

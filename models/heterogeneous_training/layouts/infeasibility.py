@@ -68,6 +68,8 @@ def _fits(
 
 def closest(table: FamilyTable) -> tuple[float, Degrees] | None:
     """Return the smallest shortfall and its configuration; `None` if none can run."""
+    if table.closest is not None:
+        return table.closest
     families = np.flatnonzero(np.isfinite(table.bounds))
     families = families[np.argsort(table.shortfall[families], kind="stable")]
     # A coarse pass over the likeliest families limits the precise pass over all of them.
@@ -77,9 +79,10 @@ def closest(table: FamilyTable) -> tuple[float, Degrees] | None:
     configs = table.configurations(families[table.shortfall[families] <= max_bytes])
     configs, shortfall = shortfalls(table, configs, math.inf, max_bytes)
     configs, shortfall = shortfalls(table, configs.take(np.isfinite(shortfall)), 1e-3, max_bytes)
-    if not len(shortfall):
-        return None
-    return float(shortfall.min()), next(table.degrees(configs.take(shortfall == shortfall.min())))
+    if len(shortfall):
+        least = float(shortfall.min())
+        table.closest = least, next(table.degrees(configs.take(shortfall == least)))
+    return table.closest
 
 
 def obstacles(view: View) -> list[tuple[str, str, int]]:

@@ -38,8 +38,9 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
     pools = instance.clusters
     is_small = sum(pool.gpus for pool in pools) == 1 or all(x.gpu.link == "pcie" for x in pools)
     suits_trl = is_small and training.effective_framework == "megatron"
-    return "To fine-tune with TRL, add --framework transformers. Also: " * suits_trl + (
-        f"--set {hardware}, --set {software} and the like; "
+    trl = "To fine-tune with TRL, add --framework transformers. Also: " if suits_trl else ""
+    return (
+        f"{trl}--set {hardware}, --set {software} and the like; "
         "or --save-instance FILE, edit it, and solve it."
     )
 

@@ -79,7 +79,7 @@ def outline(summary: TrainingSummary) -> Outline:
 def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> str:
     view = instance.view
     verdict = f"{method_words(view)} of {model_words(instance)} does not fit on {gpu_words(view)}"
-    if for_result(instance).get("search"):
+    if for_result(instance).get("search", {}).keys() - {"micro_batch_tokens"}:
         verdict += " in the layouts that `search` allows"
     return f"{verdict}." + " Each change below makes it fit." * bool(summary.remedies)
 

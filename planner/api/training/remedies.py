@@ -15,7 +15,7 @@ from planner.api.training.question import Question, without_notes
 from planner.api.training.recommendation import recommend
 from planner.api.training.summary import Remedy
 from planner.models.base.errors import InputError
-from planner.models.heterogeneous_training.accuracy import lacks_bf16
+from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
@@ -97,12 +97,10 @@ def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iter
         for remedy in first_that_fits([*changes, *with_extras]):
             found.append(remedy)
             yield remedy
-    if not found:
-        shorter = list(_shorter_sequences(instance.view.prices.sequence))
-        if training.frozen_precision != "nf4":
-            qlora = QLORA if training.adapter else NEW_QLORA
-            shorter += [qlora.plus(change) for change in shorter]
-        yield from first_that_fits(shorter)
+    for shorter in () if found else _sequence_changes(instance):
+        if _fitting_instance(posed.with_job({**trainer, **shorter[-1].job}), run):
+            yield from first_that_fits(shorter)
+            return
 
 
 def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
@@ -118,8 +116,7 @@ def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
         return
     if training.offload == "none":
         yield [OFFLOAD]
-    has_bf16 = not any(lacks_bf16(pool.gpu.name) for pool in instance.view.clusters)
-    can_narrow = training.master_weights and has_bf16
+    can_narrow = training.master_weights and not needs_fp16(instance.view.clusters)
     if can_narrow:
         yield [BF16_STATE]
     if training.optimizer == "adamw":
@@ -128,15 +125,26 @@ def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     yield [NEW_QLORA]
 
 
-def _shorter_sequences(sequence: int) -> Iterator[Change]:
+def _sequence_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
+    """Yield ever shorter sequences, first alone and then with QLoRA."""
+    training, sequence, shorter = instance.view.training, instance.view.prices.sequence, []
     while (sequence := sequence // 2) >= SHORTEST_SEQUENCE:
-        yield Change(f"{sequence:,} tokens per sequence", {"sequence": sequence}, True)
+        shorter.append(Change(f"{sequence:,} tokens per sequence", {"sequence": sequence}, True))
+    if shorter:
+        yield shorter
+    if shorter and training.frozen_precision != "nf4":
+        yield [(QLORA if training.adapter else NEW_QLORA).plus(change) for change in shorter]
+
+
+def _fitting_instance(posed: Question, run: Run) -> HeterogeneousTraining | None:
+    instance = _valid_instance(posed)
+    has_plan = instance is not None and quick_search(instance, run, steps=0).solution is not None
+    return instance if has_plan else None
 
 
 def solved(posed: Question, change: Change, run: Run) -> Remedy | None:
     """Return the plan that `train` recommends for a changed question; `None` if there is none."""
-    instance = _valid_instance(posed)
-    if instance is None or quick_search(instance, run, steps=0).solution is None:
+    if (instance := _fitting_instance(posed, run)) is None:
         return None
     # Under a time limit a search would use all of it, and leave none for the other remedies.
     if run.remaining() is not None:

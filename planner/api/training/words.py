@@ -98,9 +98,8 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
     )
     if adapter := training.adapter:
         experts = ", but not on routed experts" if model.moe_layers else ""
-        whole = f", with the whole {' and '.join(adapter.also_trained)}" * bool(
-            adapter.also_trained
-        )
+        tables = " and ".join(adapter.also_trained)
+        whole = f", with the whole {tables}" if tables else ""
         yield (
             f"{method_words(view)} of rank {adapter.rank} on {', '.join(adapter.targets)}"
             f"{experts}{whole}: {trainable_parameters(model, training):,} trainable parameters"

@@ -36,11 +36,13 @@ def on_clusters(instance: HeterogeneousTraining, kept: Collection[int]) -> Heter
 
 
 def competitive_fields(instance: HeterogeneousTraining, seconds: float, run: Run) -> dict[str, Any]:
-    """Return the fields of `search` without recomputation whose work alone exceeds a time."""
+    """Return the fields of `search` without choices that overflow, or whose work exceeds a time."""
     table, all_styles = table_of(instance.view, run.check), styles(instance.view)
-    numbers = set(table.families.style[table.bounds <= seconds].tolist())
-    names = {name for number in numbers for name in all_styles[number].recomputes}
-    return {"recompute": tuple(names)} if names else {}
+    numbers = table.families.style[table.below(seconds)].tolist()
+    kept = [all_styles[number] for number in sorted(set(numbers))]
+    recomputes = dict.fromkeys(name for style in kept for name in style.recomputes)
+    shardings = dict.fromkeys(style.sharding for style in kept)
+    return {"recompute": tuple(recomputes), "sharding": tuple(shardings)} if kept else {}
 
 
 def pinned_fields(plan: PipelinePlan) -> dict[str, Any]:

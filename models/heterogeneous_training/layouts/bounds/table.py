@@ -68,6 +68,8 @@ class FamilyTable:
         self._open: dict[float, Configurations] = {}
         self.alone = dict.fromkeys(self.best_case.clusters, math.inf)
         """The work bound in seconds of the plans that stay inside each cluster."""
+        self.closest: tuple[float, Degrees] | None = None
+        """The result of `infeasibility.closest`, which the proof and the summary both need."""
         priced_bytes = 0
         for style, families in candidates(view):
             layouts = variants(view, style, families)
