@@ -105,14 +105,12 @@ def test_remedies_are_spelled_in_the_keys_of_the_file(tmp_path):
 
 
 def test_a_log_is_compared_with_the_prediction(tmp_path):
-    flags = flags_of(f"{LLAMA} {WASTEFUL} --transformer-impl transformer_engine --world-size 4")
-    rows = [f"{name[2:].replace('-', '_')} ...... {value or True}" for name, value in flags.items()]
-    rows += [
+    steps = [
         f"iteration 1/ 9 | elapsed time per iteration (ms): {time} | global batch size: {batch} |"
         for time, batch in ((900, 8), (90000, 16), (9000, 16), (9100, 16), (50000, 16), (9000, 16))
     ]
-    (tmp_path / "log").write_text("".join(f"[default0]:  {row}\n" for row in rows))
-    found = pl.diagnose(tmp_path / "log", "H100")
+    flags = f"{WASTEFUL} --transformer-impl transformer_engine --world-size 4"
+    found = pl.diagnose(log(tmp_path, flags, *steps), "H100")
     assert found.logged_step_time == 9.1
     assert "does not explain" in str(found)
     (tmp_path / "runs.csv").write_text(found.run_table)
@@ -160,3 +158,39 @@ def test_a_script_keeps_its_own_gpus_if_its_batch_cannot_use_more(tmp_path):
     found = pl.diagnose(script(tmp_path, f"{WASTEFUL} --global-batch-size 3 --new-gate"), "H100:8")
     assert found.current.metrics["gpus"] == 4
     assert found.verdict.startswith("run.sh, read without 1 unknown setting, fits")
+
+
+def log(folder, text, *lines):
+    """Write the log of a version that has only these arguments."""
+    flags = flags_of(f"{LLAMA} --world-size 8 {text}")
+    rows = [f"{name[2:].replace('-', '_')} ...... {value or True}" for name, value in flags.items()]
+    (folder / "log").write_text("".join(f"[default0]:  {row}\n" for row in [*rows, *lines]))
+    return folder / "log"
+
+
+@pytest.mark.parametrize("write", [script, log])
+def test_a_version_without_a_distributed_optimizer_is_not_given_one(tmp_path, write):
+    flags = "--num-layers 8 --tensor-model-parallel-size 4 --activations-checkpoint-method uniform"
+    path = write(tmp_path, f"{flags} --distribute-checkpointed-activations")
+    best = pl.diagnose(path, "H100", overrides={"search.pipeline": 1}).recommended
+    assert [each.name for each in best.changes if each.old is None and "--" in each.name] == []
+    assert "--distribute-checkpointed-activations" in [each.name for each in best.changes]
+    wished = pl.diagnose(path, "H100", overrides={"job.cuda_graphs": "partial"})
+    assert "--cuda-graph-impl transformer_engine (needs a newer version)" in str(wished)
+
+
+def test_a_v100_is_not_given_flash_attention(tmp_path):
+    path = script(tmp_path, f"{WASTEFUL} --num-layers 4 --data-impl mmap --fp16")
+    assert "--use-flash-attn" not in str(pl.diagnose(path, "V100-32G", define={"bf16": False}))
+
+
+def test_a_log_gives_its_memory_and_keeps_its_derived_rows(tmp_path):
+    lines = [
+        f"elapsed time per iteration (ms): 900\nmemory (MB) | allocated: 9 | max allocated: {peak}"
+        for peak in (20480.25, 10240.0)
+    ]
+    path = log(tmp_path, f"{WASTEFUL} --expert-tensor-parallel-size 4", *lines)
+    text = str(pl.diagnose(path, "H100", overrides={"search.tensor": 2}))
+    assert "20.0 GiB per GPU," in text
+    assert "set --tensor-model-parallel-size 2" in text
+    assert "--expert-tensor" not in text

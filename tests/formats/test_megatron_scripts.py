@@ -274,3 +274,16 @@ def test_a_sourced_file_is_found_from_the_top_of_the_repository(tmp_path):
     assert read_configuration(path, Supplied())[1].layers == 8
     with pytest.raises(pl.InputError, match=r"models/small\.sh is missing"):
         read_configuration(path, Supplied(root=path.parent))
+
+
+def test_a_log_has_negated_switches_and_several_runs(read):
+    flags = (
+        f"{MODEL} --world-size 2 --use-torch-fsdp2 --torch-fsdp2-reshard-after-forward False "
+        "--gradient-accumulation-fusion False --nccl-ub --enable-mhc-connections --finetune"
+    )
+    rows = [[*each.replace("-", "_").split(), "True"][:2] for each in flags.split("--")[1:]]
+    run = ["--- arguments ---", *map(" ... ".join, rows), "elapsed time per iteration (ms): 5"]
+    found = read("\n".join(run * 2))
+    assert found.layout.sharding == "gradients"
+    for part in ("--no-gradient-acc", "--use-nccl-ub", "--enable-mhc", "last one", "torch_dist"):
+        assert part in str(found.remarks)

@@ -105,6 +105,9 @@ def test_settings_and_defaults(read, tmp_path, text, expected):
         (FACTORY + "quantization_bit: 8", "unsupported"),
         (FACTORY + "use_unsloth: true", "unsupported"),
         (FACTORY + "new_kernel: true", "unpriced"),
+        (FACTORY + "freeze_multi_modal_projector: true\nfreeze_vision_tower: true", "unpriced"),
+        (FACTORY + "mix_strategy: concat\ntorch_empty_cache_steps: 1", "unpriced"),
+        (FACTORY + "template: qwen2_vl", "unsupported"),
         (LORA + "optimizer: adafactor", "unpriced"),
         (LORA + "lora_modules_to_save: [lm_head, norm]", "unpriced"),
         (TRL + "seed: 1\nseed: 2\nuse_dora: false\ntorch_compile: true", "unpriced"),
@@ -295,6 +298,9 @@ def edits(proposal):
         (TRL + "use_peft: true\nfp16: true", "dtype: float16"),
         (LORA + "load_in_8bit: true", "load_in_8bit: false"),
         (LORA + "load_in_4bit: true", "adapter: qlora"),
+        (LORA + "activation_offloading: true", "activation_offloading: false"),
+        (LORA + "gradient_checkpointing: offload", "gradient_checkpointing: true"),
+        (FACTORY + "use_unsloth_gc: true", "use_unsloth_gc: false"),
         (AXOLOTL + "optimizer: paged_adamw_32bit", "optimizer: adamw_torch_fused"),
     ],
 )
@@ -345,3 +351,33 @@ def test_attention_sinks_get_a_kernel_that_has_them(diagnose):
 def test_a_large_batch_of_the_file_stays_in_the_search(diagnose):
     text = LORA + "sequence_len: 64\nmicro_batch_size: 48\ngradient_checkpointing: true"
     assert diagnose(text, "H100:1").recommended.result.plan.micro_batch == 48
+
+
+def test_a_supplied_length_and_batch_are_among_the_changes(tmp_path):
+    (tmp_path / "job.yaml").write_text(LORA)
+    found = pl.diagnose(tmp_path / "job.yaml", "H100:1", sequence=4096, batch=3)
+    assert "`gradient_accumulation_steps: 3` and `sequence_len: 4096`" in found.verdict
+    assert "sequence_len: 512" not in str(found.remarks)
+
+
+def test_an_adapter_on_the_output_layer_keeps_the_plain_loss(read):
+    assert "loss" not in read(LORA + "lora_target_modules: [q_proj, lm_head]").improvements
+
+
+def test_fp16_wins_over_automatic_bf16(read):
+    assert read(LORA + "bf16: auto\nfp16: true").is_fp16
+
+
+@pytest.mark.parametrize(
+    ("text", "group", "line"),
+    [
+        (FACTORY, None, "add use_reentrant_gc: false"),
+        (FACTORY, 2, "add export PARALLELISM_CONFIG_DP_SHARD_SIZE=2"),
+        (FACTORY + "deepspeed: stage2.yaml", None, "set zero_optimization.stage: 3 instead of 2"),
+    ],
+)
+def test_edits_of_the_sharding_can_be_copied(read, text, group, line):
+    found = read(text)
+    current = Setup(Transformer.named(found.model), 2048, replace(found.layout, data=4), [36])
+    wanted = replace(current.layout, sharding="parameters", shard_group=group)
+    assert line in " ".join(map(str, found.changes(current, current._replace(layout=wanted))))

@@ -31,7 +31,7 @@ from planner.formats.training_configs.run_table import run_table
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import InputError, StoppedError, refuse
 from planner.models.descriptions.job import TRAINER_FRAMEWORKS
-from planner.models.heterogeneous_training.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
 from planner.models.heterogeneous_training.view import View
@@ -158,6 +158,7 @@ def diagnose(
         assumed_settings=configuration.changes(_setup(current), _setup(current)),
         remarks=remarks,
         logged_step_time=logged,
+        logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(_setup(current), instance.clusters, logged) if logged else None,
     )
 
@@ -169,7 +170,7 @@ def _improved(
     wanted = {**job, **configuration.improvements}
     if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
         wanted["adapter"] = configuration.job.get("adapter", {}) | job["adapter"]
-    if trains_in_fp16(view):
+    if needs_fp16(view.clusters):
         wanted["flash_attention"] = False
     changes = _overrides("job", wanted) + _overrides("search", configuration.search)
     if plan.micro_batch not in view.micro_batches:
@@ -194,9 +195,9 @@ def _overrides(part: str, fields: Mapping[str, Any]) -> list[tuple[str, Any]]:
 
 def _preferred_sharding(found: Configuration, plan: PipelinePlan) -> tuple[dict[str, Any], bool]:
     """Return the sharding that takes the fewest edits, and whether the file must keep it."""
-    if found.layout.recipe.uses_trainer:
-        return _sharding(plan), bool(found.search)
-    return _sharding(plan) if found.layout.uses_fsdp else {"sharding": ["optimizer"]}, False
+    if found.layout.recipe.uses_trainer or found.layout.uses_fsdp:
+        return _sharding(plan), "sharding" in found.search
+    return {"sharding": found.search.get("sharding", ["optimizer"])}, False
 
 
 def _sharding(plan: PipelinePlan) -> dict[str, Any]:

@@ -44,7 +44,9 @@ def verdict(diagnosis: Diagnosis) -> str:
         problem = f"{name} {_failure(diagnosis)}."
         if diagnosis.logged_step_time:
             problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-        elif any(each.kind == "unpriced" and "offload" in each.text for each in diagnosis.remarks):
+        elif any(
+            each.text.startswith("`--") and "offload" in each.text for each in diagnosis.remarks
+        ):
             problem = f"Without its offloading, which is not priced, {problem}"
         if best:
             return f"{problem} With the changes below, it fits."
@@ -174,11 +176,14 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
     yield f"{logged:.3g} s per step, {ratio:.2f} times the prediction."
     # The expected error is a mean, which single runs often exceed.
     if abs(ratio - 1) <= 2 * error_of(current):
-        yield "They agree, so the layout explains the speed."
+        yield "They agree within twice the error: the layout can explain the speed."
     elif ratio > 1:
         yield "The layout does not explain that: check data loading, network and kernels."
     else:
         yield "The prediction is too slow: check the GPU type, or calibrate."
+    if peak := diagnosis.logged_memory:
+        ratio = peak / figure(current, "peak_memory")
+        yield f"{peak / GIB:.1f} GiB per GPU, {ratio:.2f} times the prediction."
 
 
 def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
@@ -190,6 +195,8 @@ def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
     if is_addition:
         yield "the changes above, and"
     yield from (str(each) for each in proposal.changes if not (is_addition and each in shared))
+    if any("." in each.name for each in proposal.changes):
+        yield "(dots separate nested keys)"
 
 
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:

@@ -14,7 +14,7 @@ from planner.models.descriptions.transformer import Transformer
 
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
 
-FULL_LENGTH = "all samples have this length; without packing, that is the worst case"
+FULL_LENGTH = "all samples have the full length; without packing, that is the worst case"
 UNKNOWN = "unknown setting"
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
@@ -51,6 +51,13 @@ class Change(Record):
     """`None` to remove it; empty for a flag without a value."""
     file: str | None = None
     line: int | None = None
+    needs_upgrade: bool = False
+    """Whether the file shows that its version of the program lacks this setting."""
+
+    @property
+    def _key(self) -> str:
+        """The name without the prefix of a linked file."""
+        return self.name.split(".", 1)[-1] if self.file else self.name
 
     @property
     def setting(self) -> str:
@@ -58,14 +65,15 @@ class Change(Record):
         if self.name.startswith("--"):
             return shlex.join([self.name, *(self.new or "").split()])
         return (
-            f"export {self.name}={self.new}" if self.name.isupper() else f"{self.name}: {self.new}"
+            f"export {self.name}={self.new}" if self.name.isupper() else f"{self._key}: {self.new}"
         )
 
     def __str__(self) -> str:
         if self.new is None:
-            return f"remove {self.name}{_place(self.file, self.line)}"
+            return f"remove {self._key}{_place(self.file, self.line)}"
         if self.old is None:
-            return f"add {self.setting}{_place(self.file, self.line)}"
+            note = " (needs a newer version)" * self.needs_upgrade
+            return f"add {self.setting}{_place(self.file, self.line)}{note}"
         return f"set {self.setting} instead of {self.old}{_place(self.file, self.line)}"
 
 
@@ -169,6 +177,10 @@ class Configuration:
     gpus_per_node: int | None = None
     step_time: float | None = None
     """Logged seconds per step, after the warm-up."""
+    peak_memory: float | None = None
+    """Logged bytes on the fullest GPU."""
+    is_available: Callable[[str], bool] = lambda _: True
+    """Whether the user's version has a setting."""
     remarks: Sequence[Remark] = ()
 
     def changes(self, current: Setup, wanted: Setup) -> tuple[Change, ...]:
@@ -182,7 +194,10 @@ class Configuration:
             linked = self.files.get(name.partition(".")[0])
             old, line, file = self.written.get(name, (None, None, linked))
             if old != (new := after.get(name)):
-                changes.append(Change(name=name, old=old, new=new, file=file, line=line))
+                is_new = old is None and not self.is_available(name)
+                changes.append(
+                    Change(name=name, old=old, new=new, file=file, line=line, needs_upgrade=is_new)
+                )
         return tuple(sorted(changes, key=_importance))
 
 

@@ -27,6 +27,11 @@ _STRATEGIES: dict[str, Sharding] = {
     "optim_grads": "gradients",
     "optim_grads_params": "parameters",
 }
+_FREE_SWITCHES = {
+    "sequence_parallel": "sequence_parallel",
+    "use_flash_attn": "flash_attention",
+    "overlap_grad_reduce": "overlap_gradients",
+}
 _EXPORTED_NODES = re.compile(r"\(([\d|]+)\)\s+pool=(\S+) gpus=(\d{1,4}) kind=(\S+)")
 _BF16 = ("bf16", "bfloat16", "fp16", "float16")
 
@@ -59,10 +64,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     job |= {"global_batch": batch} if batch else {}
     copies = arguments.needed("num_distributed_optimizer_instances") if layout.uses_fsdp else 1
     job["outer_sharding"] = arguments.text("outer_dp_sharding_strategy") == "optim" or copies == 1
-    free = ["sequence_parallel", "flash_attention", "outer_sharding"]
-    free += ["overlap_gradients"] * arguments.is_available("overlap_grad_reduce")
+    free = {field: True for name, field in _FREE_SWITCHES.items() if arguments.is_available(name)}
     is_as_logged = not (arguments.defined - {"vocab_size", "world_size"} or supplied.sequence)
-    step_time = arguments.step_time(batch) if is_as_logged else None
     _list_unpriced(arguments)
     flags = {f"--{dashed(name)}": each for name, each in arguments.written.items()}
     required = [f"--{dashed(name)}" for name in FLAGS["required"]]
@@ -80,7 +83,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         written=flags | arguments.variables,
         groups=[[f"--{dashed(name)}" for name in group.split()] for group in FLAGS["groups"]],
         required=required,
-        improvements=dict.fromkeys(free, True) | {"recompute_modules": []},
+        improvements=free | {"outer_sharding": True, "recompute_modules": []},
         search=_supported_search(arguments, layout),
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
@@ -89,7 +92,9 @@ def read(path: Path, supplied: Supplied) -> Configuration:
             for ranks, pool, gpus, kind in _EXPORTED_NODES.findall(arguments.source.text)
             for _ in ranks.split("|")
         ],
-        step_time=step_time,
+        step_time=arguments.step_time(batch) if is_as_logged else None,
+        peak_memory=arguments.peak_memory(),
+        is_available=lambda name: name == CONNECTIONS or arguments.is_available(name),
         remarks=arguments.remarks,
     )
 
@@ -192,7 +197,8 @@ def _supported_search(arguments: Arguments, layout: Layout) -> dict[str, Any]:
         search["context"] = [layout.context]
     lacks_fsdp = search or arguments.has("fp16") or not arguments.is_available("use_megatron_fsdp")
     if lacks_fsdp and layout.sharding not in FSDP:
-        search["sharding"] = ["optimizer"]
+        can_shard = arguments.is_available("use_distributed_optimizer")
+        search["sharding"] = ["optimizer" if can_shard else "none"]
     return search
 
 
@@ -205,6 +211,8 @@ def _list_unpriced(arguments: Arguments) -> None:
             arguments.remark("unpriced", "" if is_listed else UNKNOWN, name)
     if not {"hidden_dropout", "attention_dropout"} <= arguments.written.keys():
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
+    if arguments.written.keys() & {"finetune", "pretrained_checkpoint"}:
+        arguments.remark("assumed", "the checkpoint loads with any TP and PP, as `torch_dist` does")
     if not arguments.is_available("use_megatron_fsdp"):
         arguments.remark("assumed", f"the speed of {VERSION}; the file is of an older version")
 
@@ -215,7 +223,8 @@ def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     if layout.tensor == 1:
         layout = layout.with_recipe(sequence_parallel=False)
     job = MegatronJob(layout, setup.chunks, setup.model, setup.sequence)
-    settings = job.settings()
+    kept = arguments.rows.intersection(arguments.written, FLAGS["always_logged"])
+    settings = {name: arguments.written[name].value for name in sorted(kept)} | job.settings()
     simple = _simple_pipeline(setup.chunks, layout)
     if simple is not None and settings.pop("pipeline_model_parallel_layout", None):
         settings |= simple

@@ -105,10 +105,22 @@ class Arguments(NamedValues):
 
     def is_available(self, name: str) -> bool:
         """Return whether the user's version has an argument, as far as the file dates it."""
+        name = _canonical(name)
         if self.rows:
             return name.removeprefix("no_") in self.rows
-        is_old = self.written.keys() & FLAGS["removed_in_2023"] and not self.has("use_mcore_models")
-        return name in self.written or not (is_old and name in FLAGS["added_since"].split())
+        return (
+            name in self.written
+            or self.has("use_mcore_models")
+            or not any(
+                re.fullmatch(added, name) and any(re.fullmatch(retired, x) for x in self.written)
+                for retired, added in FLAGS["added_since"].items()
+            )
+        )
+
+    def peak_memory(self) -> float | None:
+        """Return the most bytes that a logged rank has allocated."""
+        peaks = re.findall(r"memory \(MB\).{,80}max allocated: (\d{1,9})", self._run)
+        return max((float(peak) * 2**20 for peak in peaks), default=None)
 
     def step_time(self, batch: int | None) -> float | None:
         """Return the median of the later half of the logged steps at the full batch, in seconds."""
@@ -140,6 +152,8 @@ class Arguments(NamedValues):
         headers = [header.start() for header in re.finditer("--- arguments ---", text)]
         start = max((at for at in headers if not steps or at < steps[-1]), default=0)
         self._run = text[start:]
+        if steps and steps[0] < start:
+            self.remark("assumed", "of the runs in the log, the last one with steps is meant")
         for line, row in enumerate(self._run.split("\n"), text.count("\n", 0, start) + 1):
             match = _ROW.search(row) if "..." in row else None
             if not match or match[1] in self.rows:
@@ -149,8 +163,8 @@ class Arguments(NamedValues):
             value = re.sub(r"^(torch|AttnBackend)\.", "", match[2].strip())
             if value.startswith("['"):
                 value = " ".join(re.findall(r"'(.*?)'", value))
-            if (name, value) == ("add_bias_linear", "False"):
-                name, value = "disable_bias_linear", "True"
+            if value == "False" and name in FLAGS["negations"]:
+                name, value = FLAGS["negations"][name], "True"
             if value not in ("None", "False", "[]", FLAGS["defaults"].get(name)):
                 self.written[name] = Written("" if value == "True" else value, line)
         if size := re.search(r"padded vocab \(size: (\d+)\)", self._run):

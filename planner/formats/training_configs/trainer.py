@@ -58,7 +58,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         recipe=Job.model_validate(job),
     )
     improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
-    if job["loss"] == "full":
+    # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
+    if job["loss"] == "full" and "lm_head" not in (settings.text("targets") or ""):
         improvements |= {"loss": "fused", "kernels": "fused"}
     # Without DeepSpeed, Axolotl has master weights only under FSDP1, which is not written.
     has_masters = job["master_weights"] and "adapter" not in job
@@ -72,7 +73,10 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         spell=Speller(settings, layout),
         written=settings.written,
         files=settings.files,
-        required=[settings.name("sync"), *priced_settings(settings, layout)],
+        required=[
+            *map(settings.name, ("sync", "sequence", "accumulation")),
+            *priced_settings(settings, layout),
+        ],
         improvements=improvements,
         search={"sharding": [sharding]} if is_pinned else {},
         is_fp16=settings.precision == "fp16",
@@ -100,6 +104,8 @@ def _remark_on_keys(settings: Settings) -> None:
     if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
         settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
     shown = settings.defaults.keys() - settings.names("nested_quantisation")
+    if settings.supplied.sequence:
+        shown.discard(settings.name("sequence"))
     if not settings.is_on("lora"):
         shown -= set(map(settings.name, ("rank", "targets", "dropout")))
     if defaults := ", ".join(map(settings.shown, sorted(shown))):
@@ -111,7 +117,7 @@ def _sequence(settings: Settings) -> dict[str, Any]:
     if name in settings.written and name in settings.defaults:
         return {}  # An explicit null switches truncation off, so the user must give a length.
     if not settings.is_on("packing"):
-        settings.remark("assumed", FULL_LENGTH, name)
+        settings.remark("assumed", FULL_LENGTH, None if settings.supplied.sequence else name)
     return {"sequence": settings.count("sequence")}
 
 

@@ -65,7 +65,7 @@ class Settings(NamedValues):
     @property
     def precision(self) -> str:
         """`bf16` or `fp16`."""
-        return "fp16" if self.is_on("fp16") and self.value("bf16") != "auto" else "bf16"
+        return "fp16" if self.is_on("fp16") else "bf16"
 
     def table(self, name: str, program: str | None = None) -> dict[str, Any]:
         """Return a table of the program, with the entries that it inherits."""
