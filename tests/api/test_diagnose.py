@@ -10,6 +10,8 @@ from planner.cli.verbs import import_, train
 from planner.formats import get_format
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.options import Options
+from planner.formats.training_configs.configuration import Supplied
+from planner.formats.training_configs.reading import read_configuration
 
 LLAMA = (
     "--num-layers 32 --hidden-size 4096 --ffn-hidden-size 14336 --num-attention-heads 32 --swiglu "
@@ -175,6 +177,7 @@ def test_a_version_without_a_distributed_optimizer_is_not_given_one(tmp_path, wr
     best = pl.diagnose(path, "H100", overrides={"search.pipeline": 1}).recommended
     assert [each.name for each in best.changes if each.old is None and "--" in each.name] == []
     assert "--distribute-checkpointed-activations" in [each.name for each in best.changes]
+    assert read_configuration(path, Supplied())[0].search["recompute"] == ["none", "full"]
     wished = pl.diagnose(path, "H100", overrides={"job.cuda_graphs": "partial"})
     assert "--cuda-graph-impl transformer_engine (needs a newer version)" in str(wished)
 
@@ -184,13 +187,8 @@ def test_a_v100_is_not_given_flash_attention(tmp_path):
     assert "--use-flash-attn" not in str(pl.diagnose(path, "V100-32G", define={"bf16": False}))
 
 
-def test_a_log_gives_its_memory_and_keeps_its_derived_rows(tmp_path):
-    lines = [
-        f"elapsed time per iteration (ms): 900\nmemory (MB) | allocated: 9 | max allocated: {peak}"
-        for peak in (20480.25, 10240.0)
-    ]
-    path = log(tmp_path, f"{WASTEFUL} --expert-tensor-parallel-size 4", *lines)
+def test_a_log_keeps_its_derived_rows(tmp_path):
+    path = log(tmp_path, f"{WASTEFUL} --expert-tensor-parallel-size 4")
     text = str(pl.diagnose(path, "H100", overrides={"search.tensor": 2}))
-    assert "20.0 GiB per GPU," in text
     assert "set --tensor-model-parallel-size 2" in text
     assert "--expert-tensor" not in text

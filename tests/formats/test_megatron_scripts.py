@@ -282,7 +282,7 @@ def test_a_log_has_negated_switches_and_several_runs(read):
         "--gradient-accumulation-fusion False --nccl-ub --enable-mhc-connections --finetune"
     )
     rows = [[*each.replace("-", "_").split(), "True"][:2] for each in flags.split("--")[1:]]
-    run = ["--- arguments ---", *map(" ... ".join, rows), "elapsed time per iteration (ms): 5"]
+    run = ["--- arguments ---", *map(" ... ".join, rows), "elapsed\xa0time per iteration (s): 5"]
     found = read("\n".join(run * 2))
     assert found.layout.sharding == "gradients"
     for part in ("--no-gradient-acc", "--use-nccl-ub", "--enable-mhc", "last one", "torch_dist"):

@@ -168,7 +168,7 @@ def apply(changes, path):
     for change in changes:
         file = path.parent / change.file if change.file else path
         data = holder = yaml.safe_load(file.read_text())
-        *parents, key = change.name.split(".")[bool(change.file) :]
+        *parents, key = change.name.split(".")
         for parent in parents:
             holder = holder.setdefault(parent, {})
         if change.new is None:

@@ -44,9 +44,7 @@ def verdict(diagnosis: Diagnosis) -> str:
         problem = f"{name} {_failure(diagnosis)}."
         if diagnosis.logged_step_time:
             problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-        elif any(
-            each.text.startswith("`--") and "offload" in each.text for each in diagnosis.remarks
-        ):
+        elif any(x.text.startswith("`--") and "offload" in x.text for x in diagnosis.remarks):
             problem = f"Without its offloading, which is not priced, {problem}"
         if best:
             return f"{problem} With the changes below, it fits."
@@ -181,9 +179,6 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
         yield "The layout does not explain that: check data loading, network and kernels."
     else:
         yield "The prediction is too slow: check the GPU type, or calibrate."
-    if peak := diagnosis.logged_memory:
-        ratio = peak / figure(current, "peak_memory")
-        yield f"{peak / GIB:.1f} GiB per GPU, {ratio:.2f} times the prediction."
 
 
 def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
@@ -206,7 +201,7 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
             if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
                 lines.append(f"Yours is priced as if it had {lacking}.")
             if VERSION.startswith(diagnosis.program):
-                lines.append(f"The flags are those of {VERSION}; older versions lack some.")
+                lines.append(f"Flags and speed are those of {VERSION}; older versions differ.")
             own = assumptions(training_instance(diagnosis.current))
             shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else own
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]

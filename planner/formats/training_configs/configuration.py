@@ -55,22 +55,16 @@ class Change(Record):
     """Whether the file shows that its version of the program lacks this setting."""
 
     @property
-    def _key(self) -> str:
-        """The name without the prefix of a linked file."""
-        return self.name.split(".", 1)[-1] if self.file else self.name
-
-    @property
     def setting(self) -> str:
         """The new setting as the file would hold it: a flag, a variable or a key."""
         if self.name.startswith("--"):
             return shlex.join([self.name, *(self.new or "").split()])
-        return (
-            f"export {self.name}={self.new}" if self.name.isupper() else f"{self._key}: {self.new}"
-        )
+        form = "export {}={}" if self.name.isupper() else "{}: {}"
+        return form.format(self.name, self.new)
 
     def __str__(self) -> str:
         if self.new is None:
-            return f"remove {self._key}{_place(self.file, self.line)}"
+            return f"remove {self.name}{_place(self.file, self.line)}"
         if self.old is None:
             note = " (needs a newer version)" * self.needs_upgrade
             return f"add {self.setting}{_place(self.file, self.line)}{note}"
@@ -177,8 +171,6 @@ class Configuration:
     gpus_per_node: int | None = None
     step_time: float | None = None
     """Logged seconds per step, after the warm-up."""
-    peak_memory: float | None = None
-    """Logged bytes on the fullest GPU."""
     is_available: Callable[[str], bool] = lambda _: True
     """Whether the user's version has a setting."""
     remarks: Sequence[Remark] = ()
@@ -189,17 +181,16 @@ class Configuration:
         differing = [name for name in {**after, **before} if before.get(name) != after.get(name)]
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
-        changes = []
-        for name in dict.fromkeys([*differing, *related, *required]):
-            linked = self.files.get(name.partition(".")[0])
-            old, line, file = self.written.get(name, (None, None, linked))
-            if old != (new := after.get(name)):
-                is_new = old is None and not self.is_available(name)
-                changes.append(
-                    Change(name=name, old=old, new=new, file=file, line=line, needs_upgrade=is_new)
-                )
-        return tuple(sorted(changes, key=_importance))
+        names = sorted(dict.fromkeys([*differing, *related, *required]), key=_importance)
+        changes = (self._change(name, after.get(name)) for name in names)
+        return tuple(each for each in changes if each.old != each.new)
+
+    def _change(self, name: str, new: str | None) -> Change:
+        old, line, file = self.written.get(name, (None, None, self.files.get(name.split(".")[0])))
+        key = name.split(".", 1)[-1] if file else name
+        is_absent = old is None and not self.is_available(name)
+        return Change(name=key, old=old, new=new, file=file, line=line, needs_upgrade=is_absent)
 
 
-def _importance(change: Change) -> list[bool]:
-    return [not re.search(pattern, change.name) for pattern in _BY_IMPORTANCE]
+def _importance(name: str) -> list[bool]:
+    return [not re.search(pattern, name) for pattern in _BY_IMPORTANCE]

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, get_args
 
-from planner.formats.launch.megatron_job import VERSION, MegatronJob
+from planner.formats.launch.megatron_job import MegatronJob
 from planner.formats.source import Source, whole
 from planner.formats.training_configs.configuration import (
     UNKNOWN,
@@ -26,11 +26,6 @@ _STRATEGIES: dict[str, Sharding] = {
     "optim": "optimizer",
     "optim_grads": "gradients",
     "optim_grads_params": "parameters",
-}
-_FREE_SWITCHES = {
-    "sequence_parallel": "sequence_parallel",
-    "use_flash_attn": "flash_attention",
-    "overlap_grad_reduce": "overlap_gradients",
 }
 _EXPORTED_NODES = re.compile(r"\(([\d|]+)\)\s+pool=(\S+) gpus=(\d{1,4}) kind=(\S+)")
 _BF16 = ("bf16", "bfloat16", "fp16", "float16")
@@ -64,7 +59,9 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     job |= {"global_batch": batch} if batch else {}
     copies = arguments.needed("num_distributed_optimizer_instances") if layout.uses_fsdp else 1
     job["outer_sharding"] = arguments.text("outer_dp_sharding_strategy") == "optim" or copies == 1
-    free = {field: True for name, field in _FREE_SWITCHES.items() if arguments.is_available(name)}
+    free = ["sequence_parallel"] * arguments.is_available("sequence_parallel")
+    free += ["flash_attention"] * arguments.is_available("use_flash_attn")
+    free += ["overlap_gradients"] * arguments.is_available("overlap_grad_reduce")
     is_as_logged = not (arguments.defined - {"vocab_size", "world_size"} or supplied.sequence)
     _list_unpriced(arguments)
     flags = {f"--{dashed(name)}": each for name, each in arguments.written.items()}
@@ -83,7 +80,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         written=flags | arguments.variables,
         groups=[[f"--{dashed(name)}" for name in group.split()] for group in FLAGS["groups"]],
         required=required,
-        improvements=free | {"outer_sharding": True, "recompute_modules": []},
+        improvements=dict.fromkeys(free, True) | {"outer_sharding": True, "recompute_modules": []},
         search=_supported_search(arguments, layout),
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
@@ -93,7 +90,6 @@ def read(path: Path, supplied: Supplied) -> Configuration:
             for _ in ranks.split("|")
         ],
         step_time=arguments.step_time(batch) if is_as_logged else None,
-        peak_memory=arguments.peak_memory(),
         is_available=lambda name: name == CONNECTIONS or arguments.is_available(name),
         remarks=arguments.remarks,
     )
@@ -199,6 +195,8 @@ def _supported_search(arguments: Arguments, layout: Layout) -> dict[str, Any]:
     if lacks_fsdp and layout.sharding not in FSDP:
         can_shard = arguments.is_available("use_distributed_optimizer")
         search["sharding"] = ["optimizer" if can_shard else "none"]
+    if not arguments.is_available("recompute_granularity"):
+        search["recompute"] = ["none", "full"]
     return search
 
 
@@ -213,8 +211,6 @@ def _list_unpriced(arguments: Arguments) -> None:
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
     if arguments.written.keys() & {"finetune", "pretrained_checkpoint"}:
         arguments.remark("assumed", "the checkpoint loads with any TP and PP, as `torch_dist` does")
-    if not arguments.is_available("use_megatron_fsdp"):
-        arguments.remark("assumed", f"the speed of {VERSION}; the file is of an older version")
 
 
 def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:

@@ -108,19 +108,11 @@ class Arguments(NamedValues):
         name = _canonical(name)
         if self.rows:
             return name.removeprefix("no_") in self.rows
-        return (
-            name in self.written
-            or self.has("use_mcore_models")
-            or not any(
-                re.fullmatch(added, name) and any(re.fullmatch(retired, x) for x in self.written)
-                for retired, added in FLAGS["added_since"].items()
-            )
+        is_later = any(
+            re.fullmatch(added, name) and self.written.keys() & retired.split()
+            for retired, added in FLAGS["added_since"].items()
         )
-
-    def peak_memory(self) -> float | None:
-        """Return the most bytes that a logged rank has allocated."""
-        peaks = re.findall(r"memory \(MB\).{,80}max allocated: (\d{1,9})", self._run)
-        return max((float(peak) * 2**20 for peak in peaks), default=None)
+        return name in self.written or self.has("use_mcore_models") or not is_later
 
     def step_time(self, batch: int | None) -> float | None:
         """Return the median of the later half of the logged steps at the full batch, in seconds."""
@@ -147,7 +139,7 @@ class Arguments(NamedValues):
 
     def _read_table(self) -> None:
         """Read the last run of a log that has steps; every rank may have printed the table."""
-        text = self.source.text
+        text = self.source.text.replace("\N{NO-BREAK SPACE}", " ")
         steps = [step.start() for step in _STEP.finditer(text)]
         headers = [header.start() for header in re.finditer("--- arguments ---", text)]
         start = max((at for at in headers if not steps or at < steps[-1]), default=0)
@@ -163,8 +155,8 @@ class Arguments(NamedValues):
             value = re.sub(r"^(torch|AttnBackend)\.", "", match[2].strip())
             if value.startswith("['"):
                 value = " ".join(re.findall(r"'(.*?)'", value))
-            if value == "False" and name in FLAGS["negations"]:
-                name, value = FLAGS["negations"][name], "True"
+            if value == "False" and f"not {name}" in FLAGS["aliases"]:
+                name, value = FLAGS["aliases"][f"not {name}"], "True"
             if value not in ("None", "False", "[]", FLAGS["defaults"].get(name)):
                 self.written[name] = Written("" if value == "True" else value, line)
         if size := re.search(r"padded vocab \(size: (\d+)\)", self._run):

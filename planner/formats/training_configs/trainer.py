@@ -65,6 +65,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     has_masters = job["master_weights"] and "adapter" not in job
     is_pinned = settings.program == "Axolotl" and has_masters and layout.framework != "deepspeed"
     per_node = settings.count("gpus_per_node")
+    required = map(settings.name, ("sync", "sequence", "accumulation"))
     return Configuration(
         program=settings.program,
         model=model if known else checkpoint or None,
@@ -73,10 +74,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         spell=Speller(settings, layout),
         written=settings.written,
         files=settings.files,
-        required=[
-            *map(settings.name, ("sync", "sequence", "accumulation")),
-            *priced_settings(settings, layout),
-        ],
+        required=[*required, *priced_settings(settings, layout)],
         improvements=improvements,
         search={"sharding": [sharding]} if is_pinned else {},
         is_fp16=settings.precision == "fp16",
