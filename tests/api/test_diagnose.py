@@ -187,8 +187,13 @@ def test_a_v100_is_not_given_flash_attention(tmp_path):
     assert "--use-flash-attn" not in str(pl.diagnose(path, "V100-32G", define={"bf16": False}))
 
 
-def test_a_log_keeps_its_derived_rows(tmp_path):
-    path = log(tmp_path, f"{WASTEFUL} --expert-tensor-parallel-size 4")
+def test_a_log_gives_its_memory_and_keeps_its_derived_rows(tmp_path):
+    lines = [
+        f"elapsed time per iteration (ms): 900\nmemory (MB) | allocated: 9 | max allocated: {peak}"
+        for peak in (20480.25, 10240.0)
+    ]
+    path = log(tmp_path, f"{WASTEFUL} --expert-tensor-parallel-size 4", *lines)
     text = str(pl.diagnose(path, "H100", overrides={"search.tensor": 2}))
+    assert "20.0 GiB per GPU," in text
     assert "set --tensor-model-parallel-size 2" in text
     assert "--expert-tensor" not in text

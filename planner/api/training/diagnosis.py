@@ -158,6 +158,7 @@ def diagnose(
         assumed_settings=configuration.changes(_setup(current), _setup(current)),
         remarks=remarks,
         logged_step_time=logged,
+        logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(_setup(current), instance.clusters, logged) if logged else None,
     )
 

@@ -45,6 +45,8 @@ class Diagnosis(Record):
     """What else was assumed, stayed unknown or is not priced."""
     logged_step_time: float | None
     """Measured seconds per step after the warm-up, from a log."""
+    logged_memory: float | None = None
+    """Measured peak of allocated bytes, over the ranks in that log."""
     run_table: str | None
     """That measurement as CSV for `planner import training-runs`, if its columns can hold it."""
 

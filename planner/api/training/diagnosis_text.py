@@ -179,6 +179,9 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
         yield "The layout does not explain that: check data loading, network and kernels."
     else:
         yield "The prediction is too slow: check the GPU type, or calibrate."
+    if peak := diagnosis.logged_memory:
+        ratio = peak / figure(current, "peak_memory")
+        yield f"{peak / GIB:.1f} GiB per GPU, {ratio:.2f} times the prediction."
 
 
 def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:

@@ -171,6 +171,8 @@ class Configuration:
     gpus_per_node: int | None = None
     step_time: float | None = None
     """Logged seconds per step, after the warm-up."""
+    peak_memory: float | None = None
+    """Logged bytes on the fullest GPU."""
     is_available: Callable[[str], bool] = lambda _: True
     """Whether the user's version has a setting."""
     remarks: Sequence[Remark] = ()

@@ -90,6 +90,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
             for _ in ranks.split("|")
         ],
         step_time=arguments.step_time(batch) if is_as_logged else None,
+        peak_memory=arguments.peak_memory(),
         is_available=lambda name: name == CONNECTIONS or arguments.is_available(name),
         remarks=arguments.remarks,
     )

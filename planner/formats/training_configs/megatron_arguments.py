@@ -114,6 +114,11 @@ class Arguments(NamedValues):
         )
         return name in self.written or self.has("use_mcore_models") or not is_later
 
+    def peak_memory(self) -> float | None:
+        """Return the most bytes that a logged rank has allocated."""
+        peaks = re.findall(r"memory \(MB\).{,80}max allocated: (\d{1,9})", self._run)
+        return max((float(peak) * 2**20 for peak in peaks), default=None)
+
     def step_time(self, batch: int | None) -> float | None:
         """Return the median of the later half of the logged steps at the full batch, in seconds."""
         times = [
