@@ -26,6 +26,8 @@ SCORE_BYTES = 5
 """Kept per attention score: the softmax's output, its dropout mask and the dropout's output."""
 LOGIT_BYTES = {"full": 12, "in_place": 8, "chunked": 3}
 """Per logit at the peak of the loss. `full` holds the log-softmax and two gradients in 32 bits."""
+NATIVE_LOGIT_BYTES = 6
+"""The same for Megatron-LM's own kernel: 16-bit logits beside their 32-bit copy."""
 TILE_TOKENS, TILE_VOCABULARY = 4_096, 32_768
 """The logits that TRL's fused loss computes at a time."""
 
@@ -170,6 +172,8 @@ def logit_bytes(setting: Setting, vocabulary: int) -> Values:
         tile = np.minimum(tokens, TILE_TOKENS) * np.minimum(columns, TILE_VOCABULARY)
         return ACTIVATION_BYTES * tile
     per_logit = LOGIT_BYTES[loss] if loss else setting.fit.logit_memory / setting.loss_chunks
+    if not loss and setting.layout.recipe.native_loss and setting.layout.framework == "megatron":
+        per_logit = max(setting.fit.logit_memory, NATIVE_LOGIT_BYTES)
     return per_logit * tokens * columns
 
 

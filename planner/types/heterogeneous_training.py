@@ -423,6 +423,7 @@ else:
             loss_chunks: int | None = ...,
             outer_sharding: bool | None = ...,
             as_exported: bool | None = ...,
+            native_loss: bool | None = ...,
             adapter: _Adapter | _input.Fields | None = ...,
             frozen_precision: _typing.Literal["bf16", "nf4"] = ...,
             optimizer: _typing.Literal["adamw", "adamw_8bit", "muon"] = ...,

@@ -197,3 +197,17 @@ def test_a_log_gives_its_memory_and_keeps_its_derived_rows(tmp_path):
     assert "20.0 GiB per GPU," in text
     assert "set --tensor-model-parallel-size 2" in text
     assert "--expert-tensor" not in text
+
+
+@pytest.mark.parametrize(
+    ("flags", "per_logit"),
+    [
+        ("", 2 + 4),
+        ("--cross-entropy-loss-fusion", 2 + 4),
+        ("--cross-entropy-fusion-impl te", 2 + 4),
+        ("--cross-entropy-loss-fusion --cross-entropy-fusion-impl te", 4.212),
+    ],
+)
+def test_only_transformer_engine_avoids_a_wide_copy_of_the_logits(tmp_path, flags, per_logit):
+    metrics = evaluated(script(tmp_path, f"{WASTEFUL} {flags}")).metrics
+    assert metrics["memory_logits"] == pytest.approx(per_logit * 4096 * 128_256 / 4)

@@ -183,7 +183,7 @@ def stored(result, folder):
 
 
 def test_a_stored_recommendation_has_the_same_metrics_and_ranking(tmp_path):
-    summary = pl.train("llama-3-8b", "H100:8", batch=128, sequence=8192, tokens="1T", price=2)
+    summary = pl.train("llama-2-7b", "A100-80G:16", batch=256, sequence=4096, tokens="1T", price=2)
     assert summary.fastest is not None
     first, again = outline(summary), outline(summary_of(stored(summary.result, tmp_path)))
     assert [each.label for each in first.metrics] == ["throughput", "duration", "cost", "memory"]

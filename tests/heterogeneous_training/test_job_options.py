@@ -31,6 +31,7 @@ OTHER_VALUES = {
     "loss_chunks": 4,
     "as_exported": False,
     "outer_sharding": False,
+    "native_loss": False,
     "adapter": {"rank": 8},
     "frozen_precision": "nf4",
     "optimizer": "muon",
@@ -52,6 +53,7 @@ NOT_TORCHTITAN = EVERYWHERE | {
 }
 TORCHTITAN = EVERYWHERE | {
     "outer_sharding": "priced only for Megatron-FSDP",
+    "native_loss": "priced only for Megatron-LM",
     "flash_attention": "always on; the export says that the plan has time and memory to spare",
     "overlap_gradients": "FSDP2 always overlaps, as priced",
     "overlap_experts": "TorchTitan cannot, as priced",

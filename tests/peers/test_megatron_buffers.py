@@ -1,4 +1,4 @@
-"""With its distributed optimizer, Megatron-Core keeps the weights and gradients that we count."""
+"""Megatron-Core keeps the weights, gradients and logits that we count."""
 
 from pathlib import Path
 
@@ -22,3 +22,10 @@ def test_weights_and_gradients_are_not_sharded(run_worker, tmp_path):
         counted[path] = 2 + result.metrics["memory_states"] / parameters - sharded_bytes / 4
     run_worker("megatron_buffers.py", *counted)
     assert {path: float(Path(f"{path}.measured").read_text()) for path in counted} == counted
+
+
+def test_the_exported_loss_holds_the_predicted_logits(run_worker, tmp_path):
+    metrics = pl.train("llama-3.2-1b", "H100:1", batch=1, sequence=4096).result.metrics
+    run_worker("megatron_loss_memory.py", tmp_path / "bytes")
+    measured = float((tmp_path / "bytes").read_text()) * 4096 * 128_256
+    assert metrics["memory_logits"] == pytest.approx(measured, rel=0.01)

@@ -160,6 +160,7 @@ def _software_features(launch: "Launch") -> Iterator[Feature]:
         ("precision", "bf16", layout.recipe.precision != "bf16"),
         ("overlap_tensor", "false", layout.recipe.overlap_tensor),
         ("cuda_graphs", "none", layout.recipe.cuda_graphs != "none"),
+        ("native_loss", "true", layout.recipe.native_loss is False),
         ("recompute_modules", "[]", bool(layout.recipe.recompute_modules)),
     )
     for field, default, is_set in settings:

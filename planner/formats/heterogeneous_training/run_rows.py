@@ -81,8 +81,9 @@ _THROUGHPUT = "tokens_per_second_per_gpu"
 _FIGURES = (*_TIMES, _THROUGHPUT, *_BYTES, "nic_gbps", "memory_gib")
 _KERNELS = ("flash_attention", "sequence_parallel")
 _OVERLAPS = ("overlap_gradients", "overlap_tensor", "overlap_experts")
-_SCHEDULES = ("as_exported", "outer_sharding")
-_FLAGS = (*_KERNELS, *_OVERLAPS, *_SCHEDULES, "gated", "tied", "sharded_optimizer", "offload")
+EXPORT_FLAGS = ("as_exported", "outer_sharding", "native_loss")
+"""On for new plans, but not for every measured run."""
+_FLAGS = (*_KERNELS, *_OVERLAPS, *EXPORT_FLAGS, "gated", "tied", "sharded_optimizer", "offload")
 _SOFTWARE = ("framework", "precision", "dispatcher", "cuda_graphs")
 _WORDS = (*_SOFTWARE, "sharding", "recompute", "memory_kind")
 _LISTS = ("dense_layers", "recompute_modules")
@@ -360,7 +361,8 @@ def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
             "loss_chunks",
         )
         | fine_tuning.recipe(row)
-        | {"as_exported": as_exported, "outer_sharding": row.get("outer_sharding", False)},
+        | {name: row.get(name, False) for name in EXPORT_FLAGS}
+        | {"as_exported": as_exported},
         "limits": {"reserved": False},  # A run that ran needs no safety margin.
         "search": {
             "sharding": sharding,

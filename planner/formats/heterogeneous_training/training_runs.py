@@ -5,7 +5,12 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
-from planner.formats.heterogeneous_training.run_rows import NEEDED, NEEDED_WITH_NAME, read_runs
+from planner.formats.heterogeneous_training.run_rows import (
+    EXPORT_FLAGS,
+    NEEDED,
+    NEEDED_WITH_NAME,
+    read_runs,
+)
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
@@ -80,7 +85,9 @@ def read(source: Path, options: Options) -> InstanceData:
         sentences.append("The constants of the other GPUs are in clusters without `nodes`.")
     values: dict[str, Any] = largest.data() | {"clusters": list(clusters.values())}
     # These describe the runs, not the plans to come.
-    del values["training"]["as_exported"], values["training"]["outer_sharding"], values["limits"]
+    del values["limits"]
+    for name in EXPORT_FLAGS:
+        del values["training"][name]
     sharding = by_size[0].plan.effective_sharding
     values["search"] = {"sharding": [sharding]}
     if sharding in ("none", "optimizer"):

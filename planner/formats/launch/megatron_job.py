@@ -228,6 +228,7 @@ class MegatronJob:
             # The mask has the square of the sequence, and fused attention does not read it.
             "no_create_attention_mask_in_dataloader": is_flash,
             "cross_entropy_loss_fusion": True,
+            "cross_entropy_fusion_impl": self.layout.recipe.native_loss is False and "te",
         }
 
     def _cuda_graphs(self, model: "Transformer") -> dict[str, object]:

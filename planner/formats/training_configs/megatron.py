@@ -177,7 +177,11 @@ def _kernels(arguments: Arguments) -> dict[str, Any]:
     scope = "full" if "full_iteration" in graphs else "partial"
     has_flash = arguments.has("use_flash_attn") or not _lacks_engine(arguments)
     is_unfused = arguments.text("attention_backend") in ("unfused", "local")
+    loss = arguments.has("cross_entropy_loss_fusion") and arguments.text(
+        "cross_entropy_fusion_impl"
+    )
     return {
+        "native_loss": loss != "te",
         "sequence_parallel": arguments.has("sequence_parallel"),
         "flash_attention": has_flash and not is_unfused,
         "overlap_gradients": arguments.has("overlap_grad_reduce", "use_torch_fsdp2"),
