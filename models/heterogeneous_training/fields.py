@@ -219,6 +219,9 @@ class Search(Record):
     """
     mixed_stages: bool | None = None
     """Whether the replicas of a stage may span several clusters; allowed by default."""
+    consecutive_ranks: bool = False
+    """With a `model`, whether the search skips plans whose ranks leave a node and return to it;
+    `torchrun` cannot start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
 

@@ -9,7 +9,7 @@ pipeline then stays in one cluster, and all clusters but one hold as many pipeli
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import combinations
+from itertools import combinations, groupby
 from typing import NamedTuple
 
 from planner.models.heterogeneous_training.costs.network import Part, Place
@@ -121,3 +121,13 @@ def is_contiguous_placement(view: View, places: Sequence[Place]) -> bool:
     for place in places[1:]:
         states = [new for state in states for new in rules.after(state) if new.place == place]
     return bool(states)
+
+
+def has_consecutive_ranks(view: View, places: Sequence[Place]) -> bool:
+    """Return whether the ranks of each node follow each other, as launchers number them."""
+    nodes: list[tuple[int, int]] = []
+    for tensor, parts in places:
+        for cluster, first, replicas in parts:
+            width, last = view.clusters[cluster].gpus_per_node, first + replicas * tensor - 1
+            nodes += ((cluster, node) for node in range(first // width, last // width + 1))
+    return len(list(groupby(nodes))) == len(set(nodes))

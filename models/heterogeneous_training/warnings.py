@@ -185,7 +185,7 @@ def _assumed_links(iteration: Iteration) -> Iterator[PlanWarning]:
             yield PlanWarning(
                 code="gpu-link-assumed",
                 field=field,
-                message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at "
+                message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at up to "
                 f"{readable(cluster.gpu.link_bandwidth, RATE)}. "
                 f"{LINK_LIMITS[cluster.gpu.link]} Give the bus bandwidth that nccl-tests "
                 f"measures: `gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",

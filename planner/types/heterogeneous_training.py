@@ -471,6 +471,7 @@ else:
             per_stage: _abc.Sequence[_typing.Literal["tensor", "recompute"]] | _input.Array | _typing.Literal["tensor", "recompute"] = ...,
             extra_warmup: int = ...,
             mixed_stages: bool | None = ...,
+            consecutive_ranks: bool = ...,
             every_cluster: bool = ...,
         ) -> None: ...
 

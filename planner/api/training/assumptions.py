@@ -30,7 +30,8 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
     training = instance.view.training
     hardware, software = "job.memory_share=0.85", "job.overlap_tensor=true"
     if sum(pool.nodes for pool in instance.clusters) > 1:
-        hardware = "'cluster.pools[0].nics[0].count=4'"
+        has_many_nics = any(nic.count > 4 for nic in instance.clusters[0].nics)
+        hardware = f"'cluster.pools[0].nics[0].count={4 if has_many_nics else 8}'"
     if training.adapter:
         software = "'job.adapter.targets=[q,v]'"
     elif training.uses_trainer:

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from planner.api.request import Request
 from planner.api.solve import solve_loaded
@@ -12,6 +12,8 @@ from planner.loading import load_instance
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.hints import hints
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
@@ -63,6 +65,10 @@ def recommend(
             simplest = others.fastest if prefers_fastest else others.simplest()
             chosen = Recommendation(_with_plan(instance, solved, others.fastest))
             chosen = _simplified(instance, chosen.result, simplest.plan, asked, run)
+            if not prefers_fastest and (again := _launchable(instance, chosen.result, asked, run)):
+                return recommend(
+                    *again, asked, run, prefers_fastest=False, with_runners_up=with_runners_up
+                )
         if not with_runners_up:
             return chosen
         shown = (each.plan for each in (chosen.result, chosen.fastest) if each is not None)
@@ -70,6 +76,34 @@ def recommend(
         runners_up = tuple(RunnerUp(plan=each.plan, step_time=each.time) for each in found)
         chosen = chosen._replace(runners_up=runners_up)
     return chosen
+
+
+def _launchable(
+    instance: HeterogeneousTraining, result: Result, asked: Request, run: Run
+) -> tuple[HeterogeneousTraining, Result] | None:
+    """Solve again if no launcher can number the ranks of a plan; `None` if that plan stays."""
+    assert isinstance(result.plan, PipelinePlan)
+    if instance.search.consecutive_ranks or run.stopping():
+        return None
+    places = Iteration(instance.view, result.plan, simulate=False).places
+    if has_consecutive_ranks(instance.view, places):
+        return None
+    narrow, other = _solved_with(instance, {"search.consecutive_ranks": True}, asked, run)
+    return None if other.value is None else (narrow, other)
+
+
+def _solved_with(
+    instance: HeterogeneousTraining, overrides: dict[str, Any], asked: Request, run: Run
+) -> tuple[HeterogeneousTraining, Result]:
+    """Return a narrowed instance and its result, in the time that is left."""
+    with without_notes():
+        narrow = load_instance(instance, overrides=overrides)
+    # With the user's gap, the search might stop at a plan outside the margin.
+    budget = replace(asked.budget, time_limit=run.remaining(), gap=min(asked.budget.gap, 0.001))
+    result = solve_loaded(narrow, _SEARCH_METHOD, replace(asked, budget=budget, progress=None))
+    if result.stopped_by == "interrupt":
+        run.stop()
+    return narrow, result
 
 
 def _simplified(
@@ -90,13 +124,7 @@ def _simplified(
         overrides["training.loss_chunks"] = plan.loss_chunks
     if instance.search.sharded_optimizer is not None:
         overrides["search.sharded_optimizer"] = None
-    with without_notes():
-        narrow = load_instance(instance, overrides=overrides)
-    # With the user's gap, the search might stop at a plan outside the margin.
-    budget = replace(asked.budget, time_limit=run.remaining(), gap=min(asked.budget.gap, 0.001))
-    result = solve_loaded(narrow, _SEARCH_METHOD, replace(asked, budget=budget, progress=None))
-    if result.stopped_by == "interrupt":
-        run.stop()
+    _, result = _solved_with(instance, overrides, asked, run)
     if not isinstance(result.plan, PipelinePlan) or result.value is None:
         return Recommendation(fastest)
     if result.value < fastest.value * (1 - _ROUNDING):

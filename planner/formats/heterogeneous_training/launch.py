@@ -213,9 +213,10 @@ class Launch:
         """Return the ranks of each node; a launcher numbers them node by node."""
         nodes = [list(own) for _, own in groupby(self.ranks(), lambda rank: rank.host)]
         if len({node[0].host for node in nodes}) < len(nodes):
+            field = "consecutive_ranks=true" if self.model else "mixed_stages=false"
             raise self.refusal(
                 "a node whose ranks are not consecutive",
-                "start each rank by `rank-table`, or solve with `--set search.mixed_stages=false`",
+                f"start each rank by `rank-table`, or solve with `--set search.{field}`",
             )
         return nodes
 
