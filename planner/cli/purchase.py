@@ -75,6 +75,9 @@ def _show(sizing: Sizing, *, as_json: bool) -> None:
     show.wrapped(found.study.name)
     show.wrapped(found.headline)
     show_sheet(sheet)
+    if found.decision and found.decision.chosen is not None:
+        premises = dict(training.premises(found[found.decision.chosen].result()))
+        show.facts([("assumed", premises["assumed"])])
     warnings(found.warnings)
     if (largest := found[-1]).row and largest.row.message:
         show.wrapped(f"{largest.labels['GPUs']}: {largest.row.message}")

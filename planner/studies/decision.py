@@ -1,6 +1,6 @@
 """Constrained choice among the stored cases of a study, given the error of their predictions."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from statistics import fmean
@@ -19,6 +19,11 @@ from planner.studies.sheet import Column, Sheet
 if TYPE_CHECKING:
     from planner.studies.run import Series, StudyRun
 
+NOTABLE_GAIN = 0.05
+"""Share of the goal from which a case that narrowly misses a limit is worth naming."""
+_CHOSEN_SCENARIOS = ("node_counts", "mesh_shapes", "demand_removed")
+"""These list alternatives; all other scenarios list what can go wrong."""
+
 
 @dataclass(frozen=True, slots=True)
 class Limit:
@@ -34,33 +39,57 @@ class Limit:
     def excess(self, case: int, *, with_error: bool = False) -> float:
         """Return the relative violation; it is not positive if the case meets the limit."""
         value: float = self.series.values[case]
-        margin = abs(value) * self.series.error(case) if with_error and not self.is_relative else 0
-        return round((self.series.sign * (value - self.value) + margin) / (abs(self.value) or 1), 9)
+        violation = self.series.sign * (value - self.value) / (abs(self.value) or 1)
+        return round(violation + with_error * self.margin(case), 9)
+
+    def margin(self, case: int) -> float:
+        """Return the expected error of `excess`."""
+        error: float = abs(self.series.values[case]) * self.series.error(case)
+        return 0.0 if self.is_relative else error / (abs(self.value) or 1)
+
+
+def _adverse_axes(run: "StudyRun") -> list[str]:
+    axes = run.study.fields.axes
+    scenarios = {name: x.get("scenario") for name, x in axes.items() if isinstance(x, Mapping)}
+    return [
+        name for name, x in scenarios.items() if isinstance(x, str) and x not in _CHOSEN_SCENARIOS
+    ]
 
 
 class Decision:
-    """The answer to the field `choose`. Cases are numbers; the first seed stands for the mean."""
+    """The answer to the field `choose`.
+
+    Cases are numbers. Those that differ only in seed or failure are one choice, which has the
+    number of the first, and the worst of the means over seeds.
+    """
 
     def __init__(self, run: "StudyRun", choose: Choose) -> None:
         self.run = run
-        # A single case is named by its first axis.
-        self.axes = [name for name in run.axes if name != "seed"] or list(run.study.axes)[:1]
-        self._seeds = {seeds[0].number: seeds for seeds in views.grouped(run, self.axes).values()}
-        self.goal = self._mean(choose.goal)
+        adverse = _adverse_axes(run) if choose.worst_over is None else choose.worst_over
+        self._adverse = [name for name in run.axes if name in adverse]
+        # A single choice is named by its first axis.
+        free = [name for name in run.study.axes if name not in ("seed", *self._adverse)]
+        self.axes = [name for name in free if name in run.axes] or free[:1] or ["method"]
+        self._members = {x[0].number: x for x in views.grouped(run, self.axes).values()}
+        self.goal = self._pooled(choose.goal)
         self.limits = list(self._limits(choose))
         self._requirement = joined([limit.text for limit in self.limits])
+        if self._adverse:
+            titles = joined([run.titles[name] for name in self._adverse])
+            self._requirement += f" for every {titles}"
         self.noun = "size" if self.axes == ["GPUs"] else "case"
         limited = [limit.series for limit in self.limits]
         self.compared = list({each.name: each for each in (self.goal, *limited)}.values())
         self.known = [
             case
-            for case in self._seeds
+            for case in self._members
             if all(each.values[case] is not None for each in self.compared)
         ]
         """The cases that have every compared value."""
         costs = views.costs(run, self.goal)
         idle = [training.idle_gpus(entry) for entry in run]
         ranked = sorted(self.known, key=lambda case: (costs[case], self._excess(case), idle[case]))
+        self._ranked = ranked
         self.eligible = [case for case in ranked if self._excess(case) <= 0]
         """The cases that meet the limits, the best first."""
         self.safe = [case for case in ranked if self._excess(case, with_error=True) <= 0]
@@ -68,20 +97,24 @@ class Decision:
         self.chosen = next(iter(self.eligible), None)
         self.closest = min(ranked, key=self._excess, default=None)
 
-    def _mean(self, name: str) -> "Series":
+    def _pooled(self, name: str) -> "Series":
         series = self.run.series(name)
         means: list[float | None] = [None] * len(self.run)
         if series.name != "objective":  # It keeps this name only if the objectives differ.
-            for case, seeds in self._seeds.items():
-                values = [series.values[each.number] for each in seeds]
+            for case, members in self._members.items():
+                values = [series.values[each.number] for each in members]
                 is_numeric = all(isinstance(value, int | float) for value in values)
-                if is_numeric and all(each.holds for each in seeds):
-                    means[case] = fmean(values)
+                if is_numeric and all(each.holds for each in members):
+                    worst = max if series.sense == "min" else min
+                    means[case] = worst(
+                        fmean(series.values[each.number] for each in seeds)
+                        for seeds in views.grouped(members, self._adverse).values()
+                    )
         return replace(series, values=means)
 
     def _limits(self, choose: Choose) -> Iterator[Limit]:
         for (key, name), value in self.run.study.thresholds.items():
-            series = self._mean(f"min:{name}" if key == "at_most" else f"max:{name}")
+            series = self._pooled(f"min:{name}" if key == "at_most" else f"max:{name}")
             written = getattr(choose, key)[name]
             if series.unit == "1" and str(written).endswith("%"):
                 series = replace(series, unit=PERCENT)
@@ -90,7 +123,7 @@ class Decision:
             relation = "within" if key == "at_most" else "at or above"
             yield Limit(series, value, f"{action} {relation} {spelt_out(amount)}")
         for name, share in choose.near_best.items():
-            series = self._mean(name)
+            series = self._pooled(name)
             best = min((series.sign * x for x in series.values if x is not None), default=0.0)
             text = f"keep the {series.label} within {shown.percent(share)} of the best"
             yield Limit(series, series.sign * (best + share * abs(best)), text, is_relative=True)
@@ -106,6 +139,8 @@ class Decision:
         """Return the choice and whether it is safe, or else the closest case."""
         if self.closest is None and any(map(training.is_stalled, self.run)):
             return "The run would never finish: nodes fail too often for the speed of the storage."
+        if self.closest is None and self._adverse and "infeasible" in self.run.statuses:
+            return "Nothing can be chosen: each choice has a case without a plan."
         if self.closest is None:
             lacking = [each for each in self.compared if set(each.values) == {None}]
             names = joined([each.label for each in lacking or self.compared])
@@ -135,6 +170,7 @@ class Decision:
                 yield f"It is tied with {others}, such as {self.name(close[0])}."
             if self.safe and self.chosen not in self.safe:
                 yield f"To be safe, use {self._described(self.safe[0])}."
+            yield from self._near_miss(self.chosen)
             # Where the goal is nearly flat, a much better limited value comes almost free.
             for limit in self.limits:
                 values = limit.series
@@ -144,19 +180,33 @@ class Decision:
                     yield f"Also consider {self._described(best)}."
             with suppress(CapabilityError, InputError):  # A study may store only the metrics.
                 yield self._plan(self.chosen)
-        unknown = sum(self.run[case].holds for case in self._seeds) - len(self.known)
+        unknown = sum(all(x.holds for x in each) for each in self._members.values())
+        unknown -= len(self.known)
         if self.known and unknown:
             yield f"Not compared, for lack of a value: {counted(unknown, 'case')}."
+
+    def _near_miss(self, chosen: int) -> Iterator[str]:
+        """Yield a notably better case that misses the limits by less than the expected error."""
+        value = self.goal.values[chosen]
+        for case in self._ranked:
+            gain = self.goal.sign * (value - self.goal.values[case])
+            is_near = all(each.excess(case) <= each.margin(case) for each in self.limits)
+            if is_near and gain > NOTABLE_GAIN * abs(value):
+                yield f"A near miss that is worth measuring is {self._described(case)}."
+                return
 
     def _described(self, case: int) -> str:
         metrics = [each for each in self.compared if each.name not in self.axes]
         values = ", ".join(f"{each.label} {each.with_error(case)}" for each in metrics)
         values = training.duration_and_cost(metrics, case) or values
+        values += " at worst" if values and self._adverse else ""
         return self.name(case) + (f": {values}" if values else "")
 
     def _plan(self, case: int) -> str:
         result = self.run[case].result()
-        is_mean = len(self._seeds[case]) > 1 or result.value != self.run.series().values[case]
+        if self._adverse:
+            return f"Its plan for {self.run.name_of(case, self._adverse)}: {result.headline}"
+        is_mean = len(self._members[case]) > 1 or result.value != self.run.series().values[case]
         relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
         return f"The chosen {self.noun} {relation}: {result.headline}"
 
@@ -164,7 +214,9 @@ class Decision:
         """Return every case with the compared values and a verdict."""
         run = self.run
         verdicts = {x.number: "unknown" if x.holds else x.status.replace("_", " ") for x in run}
-        verdicts |= {x.number: "no plan" for x in run if x.status == "infeasible"}
+        for case, members in self._members.items():
+            if any(each.status == "infeasible" for each in members):
+                verdicts[case] = "no plan"
         verdicts |= dict.fromkeys(self.known, "misses")
         verdicts |= dict.fromkeys(self.eligible, "marginal")
         verdicts |= dict.fromkeys(self.safe, "meets")
@@ -176,7 +228,7 @@ class Decision:
             Column("verdict", list(verdicts.values())),
             *training.columns(run, without=[each.name for each in self.compared]),
         ]
-        rows = list(self._seeds)
+        rows = list(self._members)
         if len(rows) > views.REPORTED:  # A table that is cut short must keep the best cases.
             rows = list(
                 dict.fromkeys([*self.eligible, *sorted(self.known, key=self._excess), *rows])

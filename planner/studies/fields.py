@@ -69,6 +69,9 @@ class Choose(Record):
     """Lower limits with their units."""
     near_best: dict[str, Share] = Field(default={})
     """Limits relative to the best value of any case, such as `{cost: 5 %}`."""
+    worst_over: Annotated[tuple[Text, ...], BeforeValidator(_listed)] | None = None
+    """Axes that cannot be chosen: each choice gets its worst values over them. By default the
+    scenarios of failures, losses and delays."""
 
     @property
     def goal(self) -> str:

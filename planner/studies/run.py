@@ -159,7 +159,7 @@ class StudyRun:
         """What this run did; `None` where the store was only read."""
         self.axes: list[str] = [name for name, labels in study.axes.items() if len(labels) > 1]
         """The axes that vary, `method` and `seed` among them."""
-        self.titles = axis_titles(study.axes)
+        self.titles: dict[str, str] = axis_titles(study.axes)
         """The display name of each axis."""
         self.rows = [row for row in rows if row is not None]
         self._entries = [

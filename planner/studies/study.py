@@ -336,16 +336,23 @@ class Study:
                 message = f"{quote(name)} is not one of the {what}"
                 self._note("case-unknown", ("show", key), message, suggest(name, names, what))
 
-    def _read_choose(self, choose: Choose) -> None:
+    def _check_choose(self, choose: Choose) -> None:
+        for name in choose.worst_over or ():
+            if name not in self.axes:
+                message, fix = f"{quote(name)} is not an axis", suggest(name, self.axes, "axes")
+                self._note("case-unknown", ("choose", "worst_over"), message, fix)
         if choose.minimise and choose.maximise:
             self._note("one-of", ("choose", "maximise"), "`minimise` is given too", "Keep one.")
+
+    def _read_choose(self, choose: Choose) -> None:
+        self._check_choose(choose)
         measures = measures_of(self.problem.name)
         units: dict[str, Unit] = {"gap": "1", "seconds": "s"}
         for name, labels in self.axes.items():
             if numbers := list(filter(None, map(magnitude, labels))):
                 units[name] = next((unit for _, unit in numbers if unit), "1")
         units |= {name: each.unit_in(self.instance) for name, each in measures.items()}
-        for key, given in choose.model_dump(exclude_none=True).items():
+        for key, given in choose.model_dump(exclude_none=True, exclude={"worst_over"}).items():
             for name in given if isinstance(given, dict) else [given]:
                 place = ("choose", key, name) if isinstance(given, dict) else ("choose", key)
                 if measures and name not in units:

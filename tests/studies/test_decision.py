@@ -150,3 +150,35 @@ def test_each_objective_has_its_own_plots(write):
     mixed = type(run)(run.study, [run.rows[0], other], Store(None), [None], None)
     best = {each.name: each.table[0]["best"] for each in pictures(mixed)}
     assert best == {"lines": "60", "lines-2": "7"}
+
+
+def test_a_failure_is_not_something_to_choose(preloaded_workers, tmp_path):
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "hosts_per_leaf": 4}
+    instance = {
+        "problem": "flow_splitting",
+        "schema_version": 1,
+        "name": "all-to-all",
+        "topology": fabric | {"nic_rate": "100 GB/s", "link_rate": "1 GB/s"},
+        "workload": {
+            "collective": {"operation": "all_to_all", "algorithm": "direct", "size": "1 GB"}
+        },
+    }
+    axes = {"topology.spines": [1, 2, 3], "failure": {"scenario": "single_spine_failures"}}
+    file = {"study": 1, "instance": instance, "axes": axes}
+    # Each leaf sends 4 x 4 x 1/8 GB to the other, which takes 1 s over two spines.
+    choose = {"minimise": "topology.spines", "at_most": {"completion_time": "1.1 s"}}
+    run = pl.study(file, choose=choose).run(1, store=tmp_path / "s.db")
+    assert run.headline.startswith("Use 3 spines: completion time 1 s at worst.")
+    assert "no plan" in str(run)
+    optimistic = pl.study(file, choose=choose | {"worst_over": []}).results(run.store)
+    assert optimistic.headline.startswith("Use 2 spines, failure none")
+    with pytest.raises(pl.InputError, match="is not an axis"):
+        pl.study(file, choose=choose | {"worst_over": "failures"})
+
+
+def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
+    fastest = min(case.row.metrics["duration"] for case in buyer)
+    headline = by_deadline(buyer, 1.05 * fastest).headline
+    assert headline.startswith("Use H200")
+    assert "worth measuring is H100" in headline
+    assert "worth measuring" not in buyer.headline
