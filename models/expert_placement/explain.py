@@ -36,8 +36,10 @@ def explain(
     gpu, mean = int((load[layer] / view.speed).argmax()), load[layer].mean()
     slots = costs.slot_loads(view.profile.loads, placed, shares)[layer, gpu]
     field = "limits.redundant_experts" if instance.balances else "objective"
+    fair_load = mean * view.speed[gpu] / view.speed.mean()
+    fair = "its share, by speed," if view.speed.min() < view.speed.max() else "the mean"
     message = (
-        f"GPU {view.working[gpu]} receives {totals[layer]:.4g} times the mean of {mean:.6g} "
+        f"GPU {view.working[gpu]} receives {totals[layer]:.4g} times {fair} of {fair_load:.6g} "
         f"tokens; its busiest replica, of expert {placed[layer, gpu, slots.argmax()]}, receives "
         f"{slots.max():.6g}"
     )

@@ -14,6 +14,7 @@ from planner.models.costs.layout import Layout, Recompute
 from planner.models.costs.memory import model_activation_bytes, unfused_activation_bytes
 from planner.models.costs.parts import Links
 from planner.models.costs.pricing import layer_kinds, model_costs
+from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.expansion import gpu_value, quantity
 from planner.models.descriptions.job import Job
@@ -82,6 +83,8 @@ def _activation_bytes(model: Transformer, layout: Layout, sequence: int) -> floa
     size = model_activation_bytes(model, layout, sequence)
     if layout.recipe.framework in (None, "deepspeed"):
         size += unfused_activation_bytes(model, layout, sequence)
+    elif layout.recipe.framework == "megatron":  # Its loss also holds the 16-bit logits.
+        size += ACTIVATION_BYTES * sequence * model.vocabulary
     return float(size)
 
 

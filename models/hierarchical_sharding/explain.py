@@ -16,7 +16,7 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES
 
 REASONS = {
     "memory-binds": (
-        "The memory limit rules out faster plans (`planner explain`).",
+        "The memory limit may rule out faster plans (`planner explain`).",
         "79.9 of 80 GB in use",
     ),
     "compute-binds": (
@@ -36,7 +36,7 @@ BINDING_HEADROOM = 0.02
 def explain(
     instance: HierarchicalSharding, plan: ShardingPlan, certificate: ShardingCertificate | None
 ) -> list[Reason]:
-    """Return the bottlenecks of a plan, most important first; none if it is malformed."""
+    """Return the bottlenecks of a plan, memory first; none if it is malformed."""
     evaluation = evaluate(instance, plan)
     if evaluation.objective.value is None:
         return []
@@ -55,9 +55,9 @@ def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -
         constraint="limits.memory",
         where=FIELDS[largest],
         message=(
-            f"Memory is the bottleneck: {readable(used, SIZE)} of {readable(limit, SIZE)} are in "
+            f"Memory is nearly full: {readable(used, SIZE)} of {readable(limit, SIZE)} are in "
             f"use, and the largest part is {largest.replace('_', ' ')} "
-            f"({readable(kinds[largest], SIZE)}). More memory would allow faster plans."
+            f"({readable(kinds[largest], SIZE)}). More memory may allow faster plans."
         ),
     )
 

@@ -119,7 +119,10 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
         or refusing_budget(refuses_operations)(instance) is not None
     ):
         return answer
-    note = "The method `operations` is not limited to the candidate protocols, and may admit more."
+    note = (
+        "The method `operations` is not limited to the candidate protocols, and may admit more "
+        "if one lane per demand is enough."
+    )
     return replace(answer, notes=(*answer.notes, note))
 
 

@@ -21,20 +21,20 @@ def _supports(objectives: tuple[str, ...], extra_check: Refusal = lambda instanc
 
     def refuses(instance: ExpertPlacement) -> str | None:
         if instance.objective not in objectives:
-            return f"it supports {', '.join(objectives)}, not {instance.objective}; use `auto`"
+            return f"it supports {', '.join(objectives)}, not {instance.objective}"
         return extra_check(instance)
 
     return refuses
 
 
 def _refuses_pins(instance: ExpertPlacement) -> str | None:
-    return None if instance.view.allowed is None else "it does not support `pin`; use `auto`"
+    return None if instance.view.allowed is None else "it does not support `pin`"
 
 
 def _refuses_assignment(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.slots > 1 or view.fills_slots or not view.is_uniform or instance.limits.peak_to_average:
-        return "it needs one slot per GPU, equal distances, no replicas and no load cap; use `auto`"
+        return "it needs one slot per GPU, equal distances, no replicas and no load cap"
     return _refuses_pins(instance)
 
 
@@ -80,7 +80,7 @@ def _may_close_gap(instance: ExpertPlacement) -> bool:
 def _refuses_exflow(instance: ExpertPlacement) -> str | None:
     view = instance.view
     if view.fills_slots or view.width != view.experts:
-        return "ExFlow supports neither replicas nor empty slots; use `auto`"
+        return "ExFlow supports neither replicas nor empty slots"
     if (rows := 2 * view.gpus * int((view.profile.transitions > 0).sum())) > 500_000:
         return (
             f"its integer program would have {rows:,} rows, above the limit of 500,000; use "

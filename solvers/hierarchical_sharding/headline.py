@@ -145,7 +145,7 @@ def _unrestricted_remark(view: View, time: float) -> str:
         return "`policy.frameworks: [any]` gives the unrestricted optimum."
     optimum = find_optimum(unrestricted)
     if optimum is None or optimum.time >= time * (1 - TIE):
-        return "No unrestricted plan is faster."
+        return "No other data-parallel sharding is faster."
     gain = f"{readable(optimum.time, DURATION)}, {100 * (1 - optimum.time / time):.2g} % less"
     return f"The unrestricted optimum (`policy.frameworks: [any]`) takes {gain}."
 

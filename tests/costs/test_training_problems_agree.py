@@ -108,7 +108,8 @@ def test_data_parallel_layouts(name):
         instance = question("hierarchical_sharding", model, recipe=recipe, **fields)
         own = pl.solve(instance, method).metrics
         other = pipeline_metrics(model, 1, 64, recompute, method == "zero1", recipe=recipe)
-        assert own["memory"] == pytest.approx(other["peak_memory"], rel=0.01)
+        narrow_logits = 2 * 4096 * model.vocabulary  # Cost model 1 has only their 32-bit copy.
+        assert own["memory"] - narrow_logits == pytest.approx(other["peak_memory"], rel=0.01)
         assert own["compute_time"] == pytest.approx(other["compute_time"], rel=1e-9)
         without_update = other["step_time"] - other["update_time"]
         assert own["step_time"] - ring_steps == pytest.approx(without_update, rel=0.002)
