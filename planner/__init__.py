@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from planner.api.solve import solve
     from planner.api.training.diagnosis import diagnose
     from planner.api.training.diagnosis_record import Diagnosis
-    from planner.api.training.summary import TrainingSummary
+    from planner.api.training.summary.records import TrainingSummary
     from planner.api.training.train import train
     from planner.api.verify import verify
     from planner.catalog import Problem
@@ -139,7 +139,7 @@ _WHERE = {
     "planner.api.solve": ("solve",),
     "planner.api.training.diagnosis": ("diagnose",),
     "planner.api.training.diagnosis_record": ("Diagnosis",),
-    "planner.api.training.summary": ("TrainingSummary",),
+    "planner.api.training.summary.records": ("TrainingSummary",),
     "planner.api.training.train": ("train",),
     "planner.api.verify": ("verify",),
     "planner.catalog": ("Problem",),

@@ -115,7 +115,7 @@ def _training(result: Result) -> tuple[list[Row], list[Row]] | None:
     """Return the question and the metrics as `train` words them, for a job that it can describe."""
     if result.problem != "heterogeneous_training":
         return None
-    from planner.api.training import assumptions, key_metrics, text, words
+    from planner.api.training.summary import assumptions, key_metrics, text, words
 
     if (instance := key_metrics.summarised_instance(result)) is None:
         return None

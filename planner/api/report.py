@@ -72,8 +72,8 @@ def result_report(result: Result) -> Report:
 def _training_outline(result: Result) -> Outline | None:
     if result.problem != "heterogeneous_training":
         return None
-    from planner.api.training.outline import outline
     from planner.api.training.stored import summary_of
+    from planner.api.training.summary.outline import outline
 
     summary = summary_of(result)
     return None if summary is None else outline(summary)

@@ -5,15 +5,15 @@ from dataclasses import replace
 
 from planner.api.evaluate import GIVEN
 from planner.api.request import Request
-from planner.api.training.assumptions import assumptions
+from planner.api.training.advice.fewest_gpus import enlarged
 from planner.api.training.command import exact_tokens
-from planner.api.training.key_metrics import summarised_instance
-from planner.api.training.outline import outline
 from planner.api.training.question import Question, read_prices, read_tokens
 from planner.api.training.recommendation import recommend
-from planner.api.training.sizing import enlarged
 from planner.api.training.stored import question_of, summary_of
-from planner.api.training.summary import TrainingSummary
+from planner.api.training.summary.assumptions import assumptions
+from planner.api.training.summary.key_metrics import summarised_instance
+from planner.api.training.summary.outline import outline
+from planner.api.training.summary.records import TrainingSummary
 from planner.api.training.train import with_notes
 from planner.catalog import get
 from planner.loading.shared.gpus import check_precision, read_gpus

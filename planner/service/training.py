@@ -9,7 +9,7 @@ from planner.api.training.diagnosis import diagnose
 from planner.api.training.diagnosis_text import outline
 from planner.api.training.purchase import Purchase, purchase, study_text
 from planner.api.training.question import Question, job_fields, question, text_of
-from planner.formats.launch.buildable import why_unbuildable
+from planner.formats.frameworks.buildable import why_unbuildable
 from planner.loading.shared.gpus import read_gpus
 from planner.loading.shared.sources import catalog_entry
 from planner.models.descriptions.catalog import model_catalog, model_fields_of

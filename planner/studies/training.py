@@ -78,7 +78,7 @@ def premises(result: Result) -> Iterator[tuple[str, str]]:
     if "duration" not in result.metrics:
         return
     from planner.api.training.question import assumptions_if_trainable
-    from planner.api.training.words import head_lines, short_count
+    from planner.api.training.summary.words import head_lines, short_count
 
     instance = cast("HeterogeneousTraining", instance_of(result))
     tokens = short_count(instance.view.training.tokens or 0)

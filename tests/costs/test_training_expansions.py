@@ -5,8 +5,8 @@ import json
 import pytest
 
 import planner as pl
-from planner.formats.launch.deepspeed import deepspeed_config
-from planner.formats.launch.megatron import arguments, megatron_settings
+from planner.formats.frameworks.huggingface.deepspeed import deepspeed_config
+from planner.formats.frameworks.megatron.layout import arguments, megatron_settings
 from planner.formats.registry import export_file
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.hardware import catalog

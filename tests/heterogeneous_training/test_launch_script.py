@@ -10,9 +10,9 @@ from launch_plans import job, pipeline
 from stand_ins import A100, H100, program, search_path, two_pools
 
 import planner as pl
-from planner.formats.heterogeneous_training.launch import Launch
-from planner.formats.heterogeneous_training.script import launch_script
-from planner.formats.launch.megatron_entry import Command
+from planner.formats.frameworks.launch.ranks import Launch
+from planner.formats.frameworks.launch.script import launch_script
+from planner.formats.frameworks.megatron.entry import Command
 from planner.models.descriptions.hardware import catalog
 from planner.results.instance import instance_of
 

@@ -7,7 +7,11 @@ import yaml
 from launch_plans import job, pipeline
 
 import planner as pl
-from planner.formats.launch.huggingface_model import attention_kernel, checkpoint, target_modules
+from planner.formats.frameworks.huggingface.model import (
+    attention_kernel,
+    checkpoint,
+    target_modules,
+)
 from planner.models.descriptions.job import Adapter
 from planner.models.descriptions.transformer import Transformer
 

@@ -18,7 +18,7 @@ from launch_plans import job, pipeline
 from tiny_models import TINY_MODELS
 
 import planner as pl
-from planner.formats.heterogeneous_training.hf_config import read_model
+from planner.formats.frameworks.huggingface.config import read_model
 from planner.models.costs.layout import ZERO_STAGES
 from planner.models.heterogeneous_training.fields import Model
 

@@ -12,7 +12,7 @@ import pytest
 from fork_plans import FOR_DEEPSPEED, LLAMA, TINY, exportable, placed, two_clusters, two_sites
 
 import planner as pl
-from planner.formats.heterogeneous_training.launch import Launch
+from planner.formats.frameworks.launch.ranks import Launch
 from planner.results.instance import reload_instance
 
 pytest.importorskip("deepspeed")

@@ -26,8 +26,8 @@ from launch_plans import (
 from megatron_command import megatron_command
 
 import planner as pl
-from planner.formats.heterogeneous_training.launch import Launch
-from planner.formats.launch.torchtitan_model import FLAVORS
+from planner.formats.frameworks.launch.ranks import Launch
+from planner.formats.frameworks.torchtitan.model import FLAVORS
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.plan import chunk_layers
 from planner.results.instance import reload_instance

@@ -23,11 +23,11 @@ from planner.api.training.question import (
     question,
     without_notes,
 )
-from planner.api.training.summary import TrainingSummary
+from planner.api.training.summary.records import TrainingSummary
 from planner.api.training.train import train
-from planner.formats.training_configs import reading
-from planner.formats.training_configs.configuration import Change, Configuration, Setup, Supplied
-from planner.formats.training_configs.run_table import run_table
+from planner.formats.frameworks import reading
+from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
+from planner.formats.frameworks.megatron.run_table import run_table
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import InputError, StoppedError, refuse
 from planner.models.descriptions.job import TRAINER_FRAMEWORKS

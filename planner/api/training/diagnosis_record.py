@@ -3,8 +3,8 @@
 from html import escape
 
 from planner.api.training import diagnosis_text
-from planner.api.training.summary import TrainingSummary
-from planner.formats.training_configs.configuration import Change, Remark
+from planner.api.training.summary.records import TrainingSummary
+from planner.formats.frameworks.configuration import Change, Remark
 from planner.models.base.record import Record
 from planner.results.result import Result
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
-from planner.api.training import words
-from planner.api.training.assumptions import assumptions
-from planner.api.training.key_metrics import breakdown_words, run_metrics
-from planner.api.training.text import aligned, metric_rows, wrapped
-from planner.api.training.words import GIB, figure
-from planner.formats.launch.megatron_job import VERSION
-from planner.formats.training_configs.configuration import FULL_LENGTH, UNKNOWN
+from planner.api.training.summary import words
+from planner.api.training.summary.assumptions import assumptions
+from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
+from planner.api.training.summary.text import aligned, metric_rows, wrapped
+from planner.api.training.summary.words import GIB, figure
+from planner.formats.frameworks.configuration import FULL_LENGTH, UNKNOWN
+from planner.formats.frameworks.megatron.job import VERSION
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.results import shown

@@ -17,7 +17,7 @@ from planner.api.training.question import (
     question,
     without_notes,
 )
-from planner.api.training.words import method_words, short_count
+from planner.api.training.summary.words import method_words, short_count
 from planner.formats.yaml_writer import instance_text
 from planner.loading.changes.overrides import Overrides
 from planner.loading.changes.written import for_change

@@ -11,8 +11,8 @@ from typing import Any, cast
 
 from pydantic import TypeAdapter, ValidationError
 
-from planner.api.training.assumptions import assumptions
-from planner.formats.heterogeneous_training import hf_config
+from planner.api.training.summary.assumptions import assumptions
+from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.yaml_writer import InstanceData, instance_text
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from planner.api.request import Request
 from planner.api.solve import solve_loaded
 from planner.api.training.question import without_notes
-from planner.api.training.summary import RunnerUp
+from planner.api.training.summary.records import RunnerUp
 from planner.loading import load_instance
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.hints import hints

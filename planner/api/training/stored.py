@@ -6,11 +6,11 @@ from dataclasses import replace
 from threading import Timer
 from typing import Any
 
-from planner.api.training.assumptions import assumptions
-from planner.api.training.key_metrics import summarised_instance
-from planner.api.training.outline import is_narrowed
 from planner.api.training.question import Question, text_of, without_notes
-from planner.api.training.summary import RunnerUp, TrainingSummary, launch_refusal
+from planner.api.training.summary.assumptions import assumptions
+from planner.api.training.summary.key_metrics import summarised_instance
+from planner.api.training.summary.outline import is_narrowed
+from planner.api.training.summary.records import RunnerUp, TrainingSummary, launch_refusal
 from planner.api.training.train import advice_fields
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides

@@ -11,8 +11,8 @@ from planner.api.interrupts import held
 from planner.api.request import AUTO, request
 from planner.api.solve import solve_loaded
 from planner.api.sources import PlanSource
-from planner.api.training.assumptions import assumptions
-from planner.api.training.outline import notes
+from planner.api.training.advice.fewest_gpus import enlarged, enough
+from planner.api.training.advice.remedies import Change, remedies, solved, speedups
 from planner.api.training.question import (
     ClusterSource,
     ModelSource,
@@ -23,9 +23,9 @@ from planner.api.training.question import (
     text_of,
 )
 from planner.api.training.recommendation import recommend
-from planner.api.training.remedies import Change, remedies, solved, speedups
-from planner.api.training.sizing import enlarged, enough
-from planner.api.training.summary import Remedy, TrainingSummary, launch_refusal
+from planner.api.training.summary.assumptions import assumptions
+from planner.api.training.summary.outline import notes
+from planner.api.training.summary.records import Remedy, TrainingSummary, launch_refusal
 from planner.loading.changes.overrides import Overrides
 from planner.loading.output import unwritable, write_files
 from planner.models.base.errors import StoppedError

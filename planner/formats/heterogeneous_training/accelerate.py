@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.launch import GID_OPTION, HOSTS_OPTION, PROBLEMS, Launch
-from planner.formats.heterogeneous_training.script import assigned
-from planner.formats.heterogeneous_training.trainer import TrainerJob
+from planner.formats.frameworks.huggingface.write import TrainerJob
+from planner.formats.frameworks.launch.ranks import GID_OPTION, HOSTS_OPTION, PROBLEMS, Launch
+from planner.formats.frameworks.launch.script import assigned
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

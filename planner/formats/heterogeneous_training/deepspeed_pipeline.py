@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training import features
-from planner.formats.heterogeneous_training.launch import OPTIONS, PROBLEMS, Launch, save
+from planner.formats.frameworks.huggingface.deepspeed import deepspeed_config
+from planner.formats.frameworks.launch import features
+from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, save
+from planner.formats.frameworks.megatron.forks import MEGATRON_DEEPSPEED, deepspeed_names
+from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.json_text import json_text
-from planner.formats.launch.deepspeed import deepspeed_config
-from planner.formats.launch.megatron import arguments
-from planner.formats.launch.megatron_forks import MEGATRON_DEEPSPEED, deepspeed_names
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

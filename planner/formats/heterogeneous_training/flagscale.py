@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import yaml
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.features import head_limit, lacks_common_rdma, limit
-from planner.formats.heterogeneous_training.launch import (
+from planner.formats.frameworks.launch.features import head_limit, lacks_common_rdma, limit
+from planner.formats.frameworks.launch.ranks import (
     HOSTS_OPTION,
     OPTIONS,
     PLACEHOLDERS,
@@ -17,7 +17,7 @@ from planner.formats.heterogeneous_training.launch import (
     Launch,
     save,
 )
-from planner.formats.launch.megatron_forks import FLAGSCALE
+from planner.formats.frameworks.megatron.forks import FLAGSCALE
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.outputs import refuse_unused
 from planner.formats.format import Format
-from planner.formats.launch.host_order import PROBLEMS, ordered_hosts
-from planner.formats.launch.network_instance import write_network_instance
-from planner.formats.launch.network_job import OPTIONS, job_fields
+from planner.formats.frameworks.launch.host_order import PROBLEMS, ordered_hosts
+from planner.formats.frameworks.launch.network_instance import write_network_instance
+from planner.formats.frameworks.launch.network_job import OPTIONS, job_fields
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.changes.written import unabridged

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.launch import (
+from planner.formats.frameworks.launch.ranks import (
     OPTIONS,
     PROBLEMS,
     Launch,

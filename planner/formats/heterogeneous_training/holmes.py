@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training import features
-from planner.formats.heterogeneous_training.launch import (
+from planner.formats.frameworks.launch import features
+from planner.formats.frameworks.launch.ranks import (
     GID_OPTION,
     OPTIONS,
     PROBLEMS,
@@ -14,9 +14,9 @@ from planner.formats.heterogeneous_training.launch import (
     nccl_variables,
     save,
 )
+from planner.formats.frameworks.megatron.forks import HOLMES
+from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.json_text import json_text
-from planner.formats.launch.megatron import arguments
-from planner.formats.launch.megatron_forks import HOLMES
 from planner.formats.options import Options
 from planner.models.heterogeneous_training.costs.network import INSIDE
 

@@ -5,7 +5,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.launch.host_order import OPTIONS, PROBLEMS, gpus_by_host, shown_path, torchrun
+from planner.formats.frameworks.launch.host_order import (
+    OPTIONS,
+    PROBLEMS,
+    gpus_by_host,
+    shown_path,
+    torchrun,
+)
 from planner.formats.options import Options
 from planner.loading.output import write_file
 

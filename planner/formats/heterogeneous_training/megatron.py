@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training import transports
-from planner.formats.heterogeneous_training.launch import (
+from planner.formats.frameworks.launch import transports
+from planner.formats.frameworks.launch.ranks import (
     GID_OPTION,
     HOSTS_OPTION,
     OPTIONS,
@@ -14,12 +14,12 @@ from planner.formats.heterogeneous_training.launch import (
     Launch,
     save,
 )
-from planner.formats.heterogeneous_training.script import launch_script
-from planner.formats.launch.megatron import arguments
-from planner.formats.launch.megatron_architecture import BALANCING_COEFFICIENT
-from planner.formats.launch.megatron_entry import Command
-from planner.formats.launch.megatron_job import EXPERT_CAPACITY, VERSION, MegatronJob
-from planner.formats.launch.megatron_model import has_sinks, has_window, model_notes, program
+from planner.formats.frameworks.launch.script import launch_script
+from planner.formats.frameworks.megatron.architecture import BALANCING_COEFFICIENT
+from planner.formats.frameworks.megatron.entry import Command
+from planner.formats.frameworks.megatron.job import EXPERT_CAPACITY, VERSION, MegatronJob
+from planner.formats.frameworks.megatron.layout import arguments
+from planner.formats.frameworks.megatron.model import has_sinks, has_window, model_notes, program
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

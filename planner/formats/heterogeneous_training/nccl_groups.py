@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 import yaml
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.launch import GID_OPTION, PROBLEMS, Launch, save
-from planner.formats.heterogeneous_training.transports import pool_variables
-from planner.formats.launch.megatron_job import VERSION
+from planner.formats.frameworks.launch.ranks import GID_OPTION, PROBLEMS, Launch, save
+from planner.formats.frameworks.launch.transports import pool_variables
+from planner.formats.frameworks.megatron.job import VERSION
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

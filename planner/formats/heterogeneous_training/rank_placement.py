@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
-from planner.formats.launch.network_instance import write_network_instance
-from planner.formats.launch.network_job import OPTIONS, job_fields
+from planner.formats.frameworks.launch.network_instance import write_network_instance
+from planner.formats.frameworks.launch.network_job import OPTIONS, job_fields
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
-from planner.formats.heterogeneous_training.launch import HOSTS_OPTION, PROBLEMS, Launch, save
+from planner.formats.frameworks.launch.ranks import HOSTS_OPTION, PROBLEMS, Launch, save
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 

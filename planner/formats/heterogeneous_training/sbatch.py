@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 from planner.formats.fabrics.hosts import hostlist
 from planner.formats.format import Format, Target
+from planner.formats.frameworks.huggingface.write import TrainerJob
+from planner.formats.frameworks.launch.names import by_pool
+from planner.formats.frameworks.launch.ranks import PROBLEMS, Launch, save
+from planner.formats.frameworks.launch.script import launch_script
+from planner.formats.frameworks.launch.transports import pool_variables
+from planner.formats.frameworks.megatron.entry import Command
 from planner.formats.heterogeneous_training import megatron
-from planner.formats.heterogeneous_training.launch import PROBLEMS, Launch, save
-from planner.formats.heterogeneous_training.names import by_pool
-from planner.formats.heterogeneous_training.script import launch_script
-from planner.formats.heterogeneous_training.trainer import TrainerJob
-from planner.formats.heterogeneous_training.transports import pool_variables
-from planner.formats.launch.megatron_entry import Command
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
-from planner.formats.heterogeneous_training.launch import (
+from planner.formats.frameworks.launch.ranks import (
     PROBLEMS,
 )
 from planner.formats.options import Options

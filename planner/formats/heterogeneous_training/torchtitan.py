@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.features import FeatureName
-from planner.formats.heterogeneous_training.launch import OPTIONS, PROBLEMS, Launch, save
-from planner.formats.heterogeneous_training.transports import group_patch
-from planner.formats.launch.torchtitan import TorchTitanJob
-from planner.formats.launch.torchtitan_model import model_notes
-from planner.formats.launch.torchtitan_recipe import VERSION, recipe, recipe_obstacles
+from planner.formats.frameworks.launch.features import FeatureName
+from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, save
+from planner.formats.frameworks.launch.transports import group_patch
+from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
+from planner.formats.frameworks.torchtitan.model import model_notes
+from planner.formats.frameworks.torchtitan.recipe import VERSION, recipe, recipe_obstacles
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
+from planner.formats.frameworks.huggingface import signature as trainer_signature
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
-from planner.formats.training_configs import trainer_signature
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import printable
 from planner.models.base.errors import InputError
@@ -46,8 +46,8 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return an instance whose search holds only the file's layout; raises `InputError`."""
-    from planner.formats.training_configs import reading
-    from planner.formats.training_configs.configuration import Supplied
+    from planner.formats.frameworks import reading
+    from planner.formats.frameworks.configuration import Supplied
     from planner.loading.shared.gpus import cluster_of, read_gpus
     from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 

@@ -5,9 +5,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.launch import GID_OPTION, HOSTS_OPTION, PROBLEMS, Launch
-from planner.formats.heterogeneous_training.trainer import TrainerJob
-from planner.formats.launch.huggingface_model import checkpoint, has_vision_encoder, is_trainable
+from planner.formats.frameworks.huggingface.model import (
+    checkpoint,
+    has_vision_encoder,
+    is_trainable,
+)
+from planner.formats.frameworks.huggingface.write import TrainerJob
+from planner.formats.frameworks.launch.ranks import GID_OPTION, HOSTS_OPTION, PROBLEMS, Launch
 from planner.formats.options import Options
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format, Target
-from planner.formats.heterogeneous_training.launch import Launch
-from planner.formats.heterogeneous_training.trainer import TrainerJob
+from planner.formats.frameworks.huggingface.deepspeed import bucket_settings, deepspeed_config
+from planner.formats.frameworks.huggingface.write import TrainerJob
+from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.hierarchical_sharding import frameworks
-from planner.formats.launch.deepspeed import bucket_settings, deepspeed_config
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError

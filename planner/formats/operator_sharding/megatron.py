@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
-from planner.formats.launch.megatron import arguments, megatron_settings
+from planner.formats.frameworks.megatron.layout import arguments, megatron_settings
 from planner.formats.operator_sharding import script
 from planner.formats.options import Options
 from planner.loading.output import write_file

@@ -1,0 +1,1 @@
+"""Advice beside a training plan. It solves other instances, and never replaces the answer."""

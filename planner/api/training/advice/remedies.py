@@ -1,0 +1,232 @@
+"""Solved variants of a training job: changes that make it fit, and features that make it faster.
+
+The search never makes these changes itself: some alter the trained model, and others need further
+software. Both generators raise `StoppedError` when their run is over.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple, cast
+
+from planner.api.request import AUTO, Request
+from planner.api.solve import solve_loaded
+from planner.api.training.command import command
+from planner.api.training.question import Question, without_notes
+from planner.api.training.recommendation import recommend
+from planner.api.training.summary.records import Remedy, launch_refusal
+from planner.models.base.errors import InputError
+from planner.models.heterogeneous_training.accuracy import needs_fp16
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.judge import Circumstances, judge
+from planner.results.result import Result
+from planner.results.shown import expected_error
+from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.layouts.narrowing import (
+    competitive_fields,
+    narrowed,
+    varied,
+)
+
+ADAPTER_RANK = 16
+"""Of a suggested adapter."""
+SHORTEST_SEQUENCE = 512
+"""Tokens; shorter sequences are not suggested."""
+_SEARCH_STEPS = 300_000
+"""Effort of the search with a feature switched on."""
+
+
+class Change(NamedTuple):
+    """New values for some fields of `job`."""
+
+    label: str
+    job: Mapping[str, Any]
+    changes_training: bool = False
+
+    def plus(self, other: "Change") -> "Change":
+        """Return both changes as one."""
+        changes_training = self.changes_training or other.changes_training
+        return Change(f"{self.label} + {other.label}", {**self.job, **other.job}, changes_training)
+
+
+FUSED_LOSS = Change("fused loss", {"loss": "fused"})
+FUSED_KERNELS = Change("Liger kernels", {"kernels": "fused"})
+OFFLOAD = Change("optimizer offload", {"offload": "optimizer", "framework": "deepspeed"})
+EIGHT_BIT = Change("8-bit AdamW", {"optimizer": "adamw_8bit"}, changes_training=True)
+BF16_STATE = Change("bf16 optimizer state", {"master_weights": False}, changes_training=True)
+LORA = Change("LoRA", {"adapter": {"rank": ADAPTER_RANK}}, changes_training=True)
+QLORA = Change("QLoRA", {"frozen_precision": "nf4"}, changes_training=True)
+NEW_QLORA = QLORA._replace(job={**LORA.job, **QLORA.job})
+"""For a job that has no adapter yet."""
+UNQUANTISED = Change("LoRA", {"frozen_precision": "bf16"}, changes_training=True)
+"""Unlike 4-bit weights, these are sharded before they reach a GPU."""
+FSDP = Change("FSDP2", {"framework": "transformers"})
+"""Its buffers are smaller than DeepSpeed's."""
+
+TENSOR_OVERLAP = Change("overlapped TP", {"overlap_tensor": True})
+EXPERT_OVERLAP = Change("overlapped all-to-all", {"overlap_experts": True})
+DEEPEP = Change("DeepEP", {"dispatcher": "deepep"})
+CUDA_GRAPHS = Change("CUDA graphs", {"cuda_graphs": "partial"})
+
+
+def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iterator[Remedy]:
+    """Yield the smallest changes with which a job fits, first those that keep its result."""
+    training = instance.view.training
+    # Only the Trainer's export has these options.
+    trainer = {} if training.uses_trainer else {"framework": "transformers", "precision": "bf16"}
+    fusions = [] if training.effective_loss == "fused" else [FUSED_LOSS]
+    if trainer or training.effective_kernels != "fused":
+        fusions.append(fusions[0].plus(FUSED_KERNELS) if fusions else FUSED_KERNELS)
+
+    def first_that_fits(changes: Iterable[Change]) -> Iterator[Remedy]:
+        for change in changes:
+            job = {**trainer, **change.job}
+            if remedy := solved(posed.with_job(job), change._replace(job=job), run):
+                yield remedy
+                return
+
+    found: list[Remedy] = []
+    for remedy in first_that_fits(fusions):
+        found.append(remedy)
+        yield remedy
+    extras = [] if found else fusions[-1:]
+    for changes in _state_changes(instance):
+        with_extras = [change.plus(extra) for change in changes for extra in extras]
+        for remedy in first_that_fits([*changes, *with_extras]):
+            found.append(remedy)
+            yield remedy
+    for shorter in () if found else _sequence_changes(instance):
+        if _fitting_instance(posed.with_job({**trainer, **shorter[-1].job}), run):
+            yield from first_that_fits(shorter)
+            return
+
+
+def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
+    """Yield the ways to shrink weights and optimizer state, each with its steps of growing size."""
+    training = instance.view.training
+    if training.effective_framework == "deepspeed" and training.offload == "none":
+        yield [FSDP]
+    if training.adapter is not None:
+        if training.frozen_precision != "nf4":
+            yield [QLORA, QLORA._replace(job={**QLORA.job, "framework": "transformers"})]
+        else:
+            yield [UNQUANTISED]
+        return
+    if training.offload == "none":
+        yield [OFFLOAD]
+    can_narrow = training.master_weights and not needs_fp16(instance.view.clusters)
+    if can_narrow:
+        yield [BF16_STATE]
+    if training.optimizer == "adamw":
+        yield [EIGHT_BIT, EIGHT_BIT.plus(BF16_STATE)] if can_narrow else [EIGHT_BIT]
+    yield [LORA]
+    yield [NEW_QLORA]
+
+
+def _sequence_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
+    """Yield ever shorter sequences, first alone and then with QLoRA."""
+    training, sequence, shorter = instance.view.training, instance.view.prices.sequence, []
+    while (sequence := sequence // 2) >= SHORTEST_SEQUENCE:
+        shorter.append(Change(f"{sequence:,} tokens per sequence", {"sequence": sequence}, True))
+    if shorter:
+        yield shorter
+    if shorter and training.frozen_precision != "nf4":
+        yield [(QLORA if training.adapter else NEW_QLORA).plus(change) for change in shorter]
+
+
+def _fitting_instance(posed: Question, run: Run) -> HeterogeneousTraining | None:
+    instance = _valid_instance(posed)
+    has_plan = instance is not None and quick_search(instance, run, steps=0).solution is not None
+    return instance if has_plan else None
+
+
+def solved(posed: Question, change: Change, run: Run) -> Remedy | None:
+    """Return the plan that `train` recommends for a changed question; `None` if there is none."""
+    if (instance := _fitting_instance(posed, run)) is None:
+        return None
+    # Under a time limit a search would use all of it, and leave none for the other remedies.
+    if run.remaining() is not None:
+        result = _briefly_solved(instance, run)
+    else:
+        result = solve_loaded(instance, AUTO, Request())
+        if result.stopped_by == "interrupt":
+            run.stop()
+        result = recommend(
+            instance, result, Request(), run, prefers_fastest=False, with_runners_up=False
+        ).result
+    return _remedy(posed, change, result)
+
+
+def speedups(
+    posed: Question, instance: HeterogeneousTraining, result: Result, run: Run
+) -> Iterator[Remedy]:
+    """Yield the switched-off features that each gain more than the expected error of a plan."""
+    error = expected_error(result.metrics)
+    if error is None:
+        return
+    plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
+    training = instance.view.training
+    for change in _features(instance):
+        run.check()
+        within = {}
+        if change not in (DEEPEP, FUSED_LOSS, FUSED_KERNELS):
+            # Unlike those, this feature is not worth a search unless it helps the present layout.
+            view = varied(instance, training=training.model_copy(update=change.job)).view
+            if seconds / Iteration(view, plan).time < 1 + error / 2:
+                continue
+            within = competitive_fields(instance, seconds, run)
+        changed = posed.with_job(change.job)
+        if (other := _valid_instance(changed)) is None:
+            continue
+        faster = _briefly_solved(other, run, seconds / (1 + error), **within)
+        if remedy := _remedy(changed, change, faster):
+            yield remedy
+
+
+def _features(instance: HeterogeneousTraining) -> Iterator[Change]:
+    """Yield the features of the job's framework that are switched off."""
+    training = instance.view.training
+    if training.uses_trainer:
+        if training.effective_loss != "fused":
+            yield FUSED_LOSS
+        if training.effective_kernels != "fused":
+            yield FUSED_KERNELS
+        return
+    if not training.overlap_tensor:
+        yield TENSOR_OVERLAP
+    if training.cuda_graphs == "none":
+        yield CUDA_GRAPHS
+    if instance.view.transformer.moe_layers:
+        if training.dispatcher == "alltoall":
+            yield DEEPEP
+        if not training.overlap_experts:
+            yield EXPERT_OVERLAP
+
+
+def _valid_instance(posed: Question) -> HeterogeneousTraining | None:
+    """Return the instance of a variant; `None` if the change contradicts the job's options."""
+    try:
+        with without_notes():
+            return posed.instance()
+    except InputError:
+        return None
+
+
+def _briefly_solved(
+    instance: HeterogeneousTraining, run: Run, cutoff: float = float("inf"), **search: object
+) -> Result | None:
+    """Return a verified plan below a cutoff in seconds, without a bound; `search` narrows it."""
+    plan = quick_search(
+        narrowed(instance, search) if search else instance, run, _SEARCH_STEPS, cutoff
+    ).solution
+    if plan is None:
+        return None
+    return judge(instance, Answer(plan=plan), Circumstances(method="chain"))
+
+
+def _remedy(posed: Question, change: Change, result: Result | None) -> Remedy | None:
+    if result is None or result.value is None:
+        return None
+    refusal = launch_refusal(result)
+    return Remedy(**change._asdict(), result=result, command=command(posed), launch_refusal=refusal)

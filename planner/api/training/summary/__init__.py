@@ -1,0 +1,1 @@
+"""Describes a training result as records, tables and text."""

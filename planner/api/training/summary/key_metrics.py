@@ -1,0 +1,172 @@
+"""Throughput, duration, cost and memory of a training result, as every view shows them."""
+
+from collections.abc import Iterator
+from typing import cast
+
+from planner.api.training.summary.words import (
+    GIB,
+    figure,
+    host_memory,
+    layout_words,
+    rounded,
+    short_count,
+    tokens_per_second,
+)
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.costs.pricing import reserved_bytes
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration, StageCosts
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import View
+from planner.results import shown
+from planner.results.instance import instance_of, known_instance
+from planner.results.messages import is_outdated, lacks_memory, warnings_of
+from planner.results.outline import KeyMetric
+from planner.results.result import Result
+
+_MOMENTS = {
+    "loading": ", while the model is loaded",
+    "forward": ", in the forward pass",
+    "loss": ", in the loss",
+    "backward": ", in the backward pass",
+    "update": ", in the optimizer step",
+}
+
+
+def summarised_instance(result: Result) -> HeterogeneousTraining | None:
+    """Return the instance of a result that has a training summary: a `model` under cost model 2."""
+    instance = known_instance(result)
+    if not isinstance(instance, HeterogeneousTraining) or instance.cost_model != 2:
+        return None
+    is_malformed = result.plan is not None and result.value is None
+    return None if is_malformed or is_outdated(warnings_of(result)) else instance
+
+
+def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
+    """Return the metrics of a result and its `shown_iteration`; without a plan, only the memory."""
+    if iteration is None:
+        return []
+    if result.value is None:
+        return [_needed_memory(iteration)]
+    return [_throughput(result, iteration.view), *run_metrics(result), _memory(result, iteration)]
+
+
+def shown_iteration(result: Result, view: View) -> Iteration | None:
+    """Return a step of the plan or, if nothing fits, of the layout that comes closest."""
+    plan = result.plan if result.value is not None else None
+    if lacks_memory(result):
+        from planner.models.heterogeneous_training.layouts.least_memory import least_memory_plan
+
+        plan = least_memory_plan(view)
+    return Iteration(view, plan, simulate=False) if isinstance(plan, PipelinePlan) else None
+
+
+def _throughput(result: Result, view: View) -> KeyMetric:
+    per_gpu = tokens_per_second(result, 1 / figure(result, "gpus"))
+    teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s per GPU"
+    mfu = f"MFU {100 * figure(result, 'mfu'):.0f} % of bf16 peak"
+    details = [f"{shown.error_words(result.metrics).strip()}, {per_gpu} per GPU"]
+    if view.training.uses_trainer or view.training.adapter:
+        details.append(f"{teraflops}, {mfu}")
+    else:
+        details.append(f"{teraflops}, as Megatron-LM logs it")
+        details.append(f"{mfu}, masked attention included (as in PaLM)")
+    return KeyMetric("throughput", f"{tokens_per_second(result)} tokens/s", details)
+
+
+def run_metrics(result: Result) -> Iterator[KeyMetric]:
+    """Yield the duration and the cost of the whole run."""
+    metrics = result.metrics
+    overhead = cast("float | None", metrics.get("checkpoint_overhead"))
+    if "duration" in metrics:
+        tokens, duration = duration_words(result)
+        omitted = "restarts and checkpoints" if overhead is None else "restarts"
+        scope = f"{shown.error_words(metrics).strip()} for {tokens}, without {omitted}"
+        hours = f"{rounded(result, figure(result, 'gpu_hours'))} GPU-hours"
+        yield KeyMetric("duration", duration, [scope, hours])
+    if overhead == 1:
+        yield KeyMetric(
+            "failures", "too frequent", ["for this storage: the run would not progress"]
+        )
+    elif overhead is not None:
+        interval = readable(figure(result, "checkpoint_interval"), DURATION, 2)
+        use = f"of the time, for lost work and a checkpoint every {interval}"
+        yield KeyMetric("failures", f"{100 * overhead:.2g} %", [use])
+    if metrics.get("cost_per_billion_tokens") is not None:
+        pools = cast("HeterogeneousTraining", instance_of(result)).clusters
+        prices = dict.fromkeys(
+            f"{x.price:g} per {x.gpu.name}" for x in pools if x.price is not None
+        )
+        cost, unit = rounded(result, figure(result, "cost_per_billion_tokens")), "per 1B tokens"
+        if metrics.get("cost") is not None:
+            cost, unit = rounded(result, figure(result, "cost")), f"for the run, {cost} {unit}"
+        yield KeyMetric("cost", cost, [unit, f"at an hourly price of {' and '.join(prices)}"])
+
+
+def duration_words(result: Result) -> tuple[str, str]:
+    """Return the tokens of a result with a duration, and how long they take."""
+    tokens = cast("HeterogeneousTraining", instance_of(result)).view.training.tokens
+    assert tokens is not None
+    days = figure(result, "duration") / 86_400
+    lengths = {"days": days, "hours": 24 * days, "minutes": 24 * 60 * days}
+    unit = next((unit for unit, length in lengths.items() if length >= 2), "minutes")
+    return f"{short_count(tokens)} tokens", f"{rounded(result, lengths[unit])} {unit}"
+
+
+def _memory(result: Result, iteration: Iteration) -> KeyMetric:
+    """Return the fullest GPU of each pool, in descending order."""
+    view = iteration.view
+    fullest: dict[int, tuple[float, float]] = {}
+    for stage, place in zip(iteration.stages, iteration.places, strict=True):
+        for at, _, _ in place.parts:
+            reserved = float(reserved_bytes(stage.memory, view.constants[at]))
+            fullest[at] = max(fullest.get(at, (0.0, 0.0)), (stage.memory, reserved))
+    lines = []
+    is_tight = False
+    for at, (allocated, reserved) in sorted(fullest.items(), key=lambda x: x[1], reverse=True):
+        pool = view.clusters[at]
+        is_tight |= reserved > pool.gpu.memory
+        lines.append(
+            f"{allocated / GIB:.1f} GiB allocated, about {reserved / GIB:.1f} reserved, of "
+            f"{pool.gpu.memory / GIB:.1f}" + f" on {pool.name}" * (len(view.alive) > 1)
+        )
+    lines.insert(1, breakdown_words(iteration))
+    if result.metrics.get("host_memory"):
+        lines.append(host_memory(result))
+    if is_tight and not result.violations:
+        lines.append(
+            "The allocation fits, but PyTorch's cache would reserve more than the GPU has. If it "
+            "runs out, plan with --set limits.reserved=true."
+        )
+    peak = f"{max(stage.memory for stage in iteration.stages) / GIB:.1f} GiB"
+    return KeyMetric("memory", peak, [lines[0].removeprefix(f"{peak} "), *lines[1:]])
+
+
+def _needed_memory(iteration: Iteration) -> KeyMetric:
+    stage = max(iteration.stages, key=lambda stage: stage.memory - stage.memory_limit)
+    details = [
+        f"needed per GPU, {stage.memory_limit / GIB:.1f} usable",
+        breakdown_words(iteration, stage),
+        f"in the closest layout: {layout_words(iteration.view, iteration.plan)}",
+    ]
+    return KeyMetric("memory", f"{stage.memory / GIB:.1f} GiB", details)
+
+
+def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> str:
+    """Return the GiB of a stage at its peak, by default of the fullest, and when that is."""
+    stage = stage or max(iteration.stages, key=lambda stage: stage.memory)
+    sizes = stage.breakdown
+    assert sizes is not None
+    moment = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
+    if len(iteration.stages) > 1:
+        moment = f" of stage {iteration.stages.index(stage)}"
+    if iteration.view.training.offload != "none":
+        moment += ", without what is offloaded"
+    elif stage.peak_moment in ("loss", "backward") and not sizes.gradients:
+        moment = ", before the backward pass creates gradients"
+    parts = (
+        f"{part} <0.1" if 0 < size < GIB / 20 else f"{part} {size / GIB:.1f}"
+        for part, size in sizes._asdict().items()
+    )
+    return f"at the peak{moment}: {', '.join(parts)}"

@@ -1,0 +1,242 @@
+"""The content of a training summary, in the order in which every view shows it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, cast
+
+from planner.api.training.summary.key_metrics import (
+    duration_words,
+    key_metrics,
+    run_metrics,
+    shown_iteration,
+)
+from planner.api.training.summary.words import (
+    GIB,
+    figure,
+    gpu_words,
+    head_lines,
+    host_memory,
+    layout_rows,
+    layout_words,
+    method_words,
+    model_words,
+    tokens_per_second,
+)
+from planner.loading.changes.written import for_result
+from planner.models.base.readable import counted
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import View
+from planner.results import shown
+from planner.results.instance import instance_of
+from planner.results.messages import lacks_memory, reasons_of, warnings_of
+from planner.results.outline import Outline, Row, Section, under
+from planner.results.proof import algorithm_line
+from planner.results.result import Result
+from planner.results.wording import plans_with
+from planner.solvers.heterogeneous_training.headline import ONE_POOL
+from planner.solvers.heterogeneous_training.layouts.alternatives import (
+    RUNNER_UP_MARGIN,
+    SIMPLICITY_MARGIN,
+)
+
+if TYPE_CHECKING:
+    from planner.api.training.summary.records import Enough, Remedy, TrainingSummary
+
+NARROWED = "The instance is narrowed to the layout of this plan"
+"""Starts the note that marks the result of a recommended plan."""
+_SIMPLEST = f"simplest within {100 * SIMPLICITY_MARGIN:.0f} % of the fastest"
+
+
+def outline(summary: TrainingSummary) -> Outline:
+    """Return everything that a summary says."""
+    result = summary.result
+    instance = cast("HeterogeneousTraining", instance_of(result))
+    iteration = shown_iteration(result, instance.view)
+    if iteration is None or result.value is None:
+        answer = [Section("Why there is no plan", rows=list(_no_plan(summary, iteration)))]
+    else:
+        rows = [*layout_rows(iteration), *_advice(summary)]
+        answer = [Section("Plan", rows=rows), _ranking(summary, instance.view)]
+    # The export's refusal has the same cause as that warning.
+    repeated = summary.launch_refusal and "needs-modified-software"
+    warnings = [str(each) for each in warnings_of(result) if each.code != repeated]
+    basis = [*under("assumed", summary.assumptions), _proof(summary)]
+    basis.append(("method", algorithm_line(result)))
+    return Outline(
+        headline=_does_not_fit(summary, instance) if lacks_memory(result) else result.headline,
+        warnings=list(filter(None, [summary.launch_refusal, *warnings])),
+        question=list(head_lines(instance, iteration)),
+        metrics=key_metrics(result, iteration),
+        answer=[section for section in (*answer, _remedies(summary)) if section.rows],
+        basis=[Section("Assumptions and proof", rows=basis)],
+    )
+
+
+def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> str:
+    view = instance.view
+    verdict = f"{method_words(view)} of {model_words(instance)} does not fit on {gpu_words(view)}"
+    if for_result(instance).get("search", {}).keys() - {"micro_batch_tokens"}:
+        verdict += " in the layouts that `search` allows"
+    return f"{verdict}." + " Each change below makes it fit." * bool(summary.remedies)
+
+
+def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Row]:
+    """Yield what the memory of the closest layout and the remedies leave unsaid."""
+    if closest and closest.stages[0].peak_moment == "loading":
+        yield (
+            "no plan",
+            "Each GPU loads the whole 4-bit model before it is sharded, so more GPUs do not help. "
+            "Take larger GPUs, or enough of these for LoRA.",
+        )
+    elif closest and not summary.remedies and summary.enough is None:
+        yield "no plan", "No change that fits was found. Try more GPUs or a shorter sequence."
+    reasons = [x for x in reasons_of(summary.result) if x.code != "nothing-fits" or not closest]
+    yield from under("no plan", (f"{reason.where}: {reason.message}" for reason in reasons))
+    if summary.enough is not None and all(remedy.job for remedy in summary.remedies):
+        yield "would fit", _enough_words(summary.enough)
+
+
+def _advice(summary: TrainingSummary) -> Iterator[Row]:
+    result = summary.result
+    for broken in result.violations:
+        yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
+    if summary.mixing and ONE_POOL not in result.headline:
+        yield "mixing", summary.mixing
+    if summary.idle:
+        yield "idle" if result.metrics["idle_gpus"] else "batch", summary.idle
+    if summary.runners_up is None and not result.violations:
+        yield "runners-up", "unknown: the search was stopped"
+    elif summary.runners_up == () and result.metrics["gpus"] != 1:
+        yield "runners-up", f"none of another kind found within {100 * RUNNER_UP_MARGIN:.0f} %"
+
+
+def _ranking(summary: TrainingSummary, view: View) -> Section:
+    """Return the plan among its alternatives, the fastest first; no rows if it has none."""
+    result, fastest = summary.result, summary.fastest
+    plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
+    times = {plan: seconds} | {each.plan: each.step_time for each in summary.runners_up or ()}
+    if fastest is not None and fastest.value != seconds:
+        times[cast("PipelinePlan", fastest.plan)] = cast("float", fastest.value)
+    ranked = sorted(times, key=times.__getitem__)
+    margin = SIMPLICITY_MARGIN if is_narrowed(result) else 0
+    is_recommended = seconds <= times[ranked[0]] * (1 + margin)
+    peaks = {
+        each.plan: figure(each, "peak_memory") for each in (result, fastest) if each is not None
+    }
+    labels = {ranked[0]: "fastest", plan: "recommended" if is_recommended else "this plan"}
+    rows = []
+    for each in ranked if len(ranked) > 1 else ():
+        ratio = seconds / times[each]
+        rate = tokens_per_second(result, ratio)
+        gain = "" if each == plan else f"{100 * (ratio - 1):+z.1f} %"
+        peak = peaks.get(each) or max(
+            x.memory for x in Iteration(view, each, simulate=False).stages
+        )
+        label = labels.get(each, "runner-up")
+        rows.append((label, rate, gain, f"{peak / GIB:.1f}", layout_words(view, each)))
+    hint = "" if fastest is None else "; `--fastest` overrides it"
+    note = f"Recommended: the {_SIMPLEST}{hint}." if is_recommended and ranked[0] != plan else ""
+    head = ("ranking", "tokens/s", "speed", "GiB/GPU", "layout")
+    return Section("Layouts by speed", head, rows, note, chosen=ranked.index(plan))
+
+
+def _remedies(summary: TrainingSummary) -> Section:
+    """Return each change with its speed, memory, layout and command."""
+    seconds, remedies = summary.result.value, summary.remedies
+    rows = []
+    for remedy in remedies:
+        result = remedy.result
+        label = remedy.label + " *" * remedy.changes_training
+        gain = [f"{100 * (seconds / result.value - 1):+.0f} %"] if seconds and result.value else []
+        rate = tokens_per_second(result)
+        peak = f"{figure(result, 'peak_memory') / GIB:.1f}"
+        rows.append((label, rate + shown.error_words(result.metrics), *gain, peak))
+    return Section(
+        "Changes that make it faster" if seconds else "Changes that make it fit",
+        ("faster with", "tokens/s", "speed", "GiB/GPU")
+        if seconds
+        else ("fits with", "tokens/s", "GiB/GPU"),
+        rows,
+        note="* changes the training result" * any(each.changes_training for each in remedies),
+        details=["; ".join(_remedy_details(remedy)) for remedy in remedies],
+        commands=[remedy.command for remedy in remedies],
+    )
+
+
+def _remedy_details(remedy: Remedy) -> Iterator[str]:
+    result = remedy.result
+    view = cast("HeterogeneousTraining", instance_of(result)).view
+    if not remedy.job:
+        yield "the fewest found" + " in whole nodes" * (sum(x.nodes for x in view.clusters) > 1)
+    yield layout_words(view, cast("PipelinePlan", result.plan))
+    yield from (
+        f"{each.label} {each.value}" for each in run_metrics(result) if view.training.tokens
+    )
+    if result.metrics.get("host_memory"):
+        yield f"needs {host_memory(result)}"
+    if remedy.job and remedy.command is None:
+        yield "set " + ", ".join(f"`job.{name}={json.dumps(x)}`" for name, x in remedy.job.items())
+    if remedy.launch_refusal:
+        yield remedy.launch_refusal
+
+
+def _proof(summary: TrainingSummary) -> Row:
+    result = summary.fastest or summary.result
+    scope = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
+    if result.is_infeasible:
+        verdict = "verified" if result.verified else "not verified"
+        return "proof", f"no plan exists{scope}, {verdict}"
+    if result.gap is None:
+        proof = "unknown: there is no bound"
+    else:
+        gap = "optimal" if result.is_optimal else f"at most {100 * result.gap:.2g} % from the best"
+        if result.gap >= 0.995:
+            gap = f"at most {1 + result.gap:.1f} times the best"
+        proof = f"{gap}{scope}, {'verified' if result.bound_verified else 'not verified'}"
+    if summary.fastest is not None:
+        proof = f"of the fastest plan: {proof}"
+    elif is_narrowed(result):
+        proof = f"with the degrees of this plan: {proof}"
+    return "gap", proof + (f"; stopped by {result.stopped_by}" if result.stopped_by else "")
+
+
+def is_narrowed(result: Result) -> bool:
+    """Return whether `train` restricted the instance of a result to the recommended layout."""
+    return any(note.startswith(NARROWED) for note in result.provenance.notes)
+
+
+def notes(summary: TrainingSummary) -> Iterator[str]:
+    """Yield what was assumed and advised, for the provenance of the result."""
+    result = summary.result
+    yield from (f"Assumed: {each}" for each in summary.assumptions)
+    if summary.launch_refusal:
+        yield summary.launch_refusal
+    if summary.fastest is not None:
+        gain = 1 - cast("float", summary.fastest.value) / cast("float", result.value)
+        yield (
+            f"{NARROWED}, the {_SIMPLEST}; status and bound refer to that layout. The fastest plan "
+            f"takes {100 * gain:.1f} % less time, and `planner train --fastest` selects it."
+        )
+    if "duration" in result.metrics:
+        yield f"{' take '.join(duration_words(result))}{shown.error_words(result.metrics)}."
+    table = _remedies(summary)
+    for remedy, row, details in zip(summary.remedies, table.rows, table.details, strict=True):
+        change = remedy.label + " (changes the training result)" * remedy.changes_training
+        values = ", ".join(map(" ".join, zip(table.head[1:], row[1:], strict=True)))
+        command = f" Command: {remedy.command}" if remedy.command else ""
+        yield f"{table.head[0].capitalize()} {change}: {values}; {details.rstrip('.')}.{command}"
+    if summary.enough is not None:
+        yield _enough_words(summary.enough)
+
+
+def _enough_words(enough: Enough) -> str:
+    """Return what would fit, in a sentence."""
+    how = f"{counted(enough.nodes, 'node')} in the pool `{enough.pool}`"
+    if enough.argument is not None:
+        how = f"--gpus {enough.argument}"
+    unit = "" if enough.argument and enough.nodes == 1 else " in whole nodes"
+    return f"{enough.gpus:,} GPUs are the fewest{unit} with which a plan was found: {how}"

@@ -1,0 +1,116 @@
+"""What `train` returns."""
+
+from contextlib import suppress
+from typing import Any, cast
+
+from pydantic import Field
+
+from planner.api.training.summary.assumptions import how_to_change
+from planner.api.training.summary.outline import outline
+from planner.api.training.summary.text import text
+from planner.catalog import get
+from planner.formats.applicable import refusal_of
+from planner.formats.registry import format_for
+from planner.models.base.record import Record
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.html import outline_html
+from planner.results.instance import instance_of
+from planner.results.result import Result
+
+DAY = 86_400
+
+
+class RunnerUp(Record):
+    """A plan that differs from the chosen one in kind; `evaluate` takes it."""
+
+    plan: PipelinePlan
+    step_time: float
+    """Predicted seconds."""
+
+
+class Enough(Record):
+    """The fewest GPUs with which a plan was found; beyond one node, in whole nodes."""
+
+    gpus: int
+    """Of all pools."""
+    pool: str
+    """The pool that grew."""
+    nodes: int
+    """Its new size."""
+    argument: str | None = None
+    """The same as a value of `gpus`, where the question had one."""
+
+
+class Remedy(Record):
+    """A change of the job or of its GPUs, and the verified plan after it."""
+
+    label: str
+    """The change in a few words, such as `LoRA`."""
+    job: dict[str, Any]
+    """The fields of `job` that change; none if GPUs are added."""
+    changes_training: bool
+    """Whether the trained model differs, beyond the order of rounding."""
+    result: Result
+    command: str | None
+    """The `planner train` command; `None` if the model or the cluster was given as an object."""
+    launch_refusal: str | None = None
+    """If the plan has no launch file: why."""
+
+
+class TrainingSummary(Record):
+    """A training plan with what surrounds it; `print` shows it as `planner train` does."""
+
+    result: Result
+    """The recommended plan as an ordinary result, for `verify`, `explain`, `export` and `save`."""
+    fastest: Result | None = None
+    """The result of the whole search, if a simpler plan is recommended. `result` is then that of a
+    search narrowed to the degrees of that plan."""
+    instance_text: str = Field(repr=False)
+    """A YAML file with the whole search space, for which `solve` gives the fastest plan."""
+    assumptions: tuple[str, ...]
+    """About nodes, network and software, one sentence each."""
+    tokens: float | None = None
+    """Of the whole training run, if they were given."""
+    runners_up: tuple[RunnerUp, ...] | None = None
+    """The best of other kinds, in order; `None` without a plan, or if the run was stopped."""
+    idle: str | None = None
+    """Which GPUs the plan leaves out, and a nearby batch that uses them or is clearly faster."""
+    enough: Enough | None = None
+    """If nothing fits: what would."""
+    mixing: str | None = None
+    """If the plan uses several kinds of GPU: what it gains over the fastest kind alone."""
+    launch_refusal: str | None = None
+    """If the launch file of the job's framework cannot be written: why, and what to change."""
+    remedies: tuple[Remedy, ...] = ()
+    """If nothing fits: the smallest changes that do. Otherwise the switched-off features that gain
+    more than the expected error."""
+
+    @property
+    def days(self) -> float | None:
+        """Days that `tokens` take, without checkpoints, evaluations and restarts."""
+        rate = self.result.metrics.get("tokens_per_second")
+        if self.tokens is None or not isinstance(rate, float):
+            return None
+        return self.tokens / rate / DAY
+
+    def __str__(self) -> str:
+        instance = cast("HeterogeneousTraining", instance_of(self.result))
+        return text(outline(self), ("to change", how_to_change(instance)))
+
+    def __repr__(self) -> str:
+        return f"<TrainingSummary {self.result.summary}>"
+
+    def _repr_html_(self) -> str:
+        """Return the tables that Jupyter shows."""
+        return outline_html(outline(self))
+
+
+def launch_refusal(result: Result) -> str | None:
+    """Return the cause and fix if the export for the job's framework refuses a plan."""
+    name = cast("HeterogeneousTraining", instance_of(result)).launch_format
+    if name in get(result.problem).main_exports and result.value and not result.violations:
+        with suppress(OSError):  # No folder to write to, which says nothing of the plan.
+            if refusal := refusal_of(format_for(result.problem, name), result):
+                return f"No launch file: {refusal.reason.rstrip('.')}."
+    return None

@@ -1,0 +1,1 @@
+"""Hugging Face's `config.json` and Trainer, and DeepSpeed's configuration."""

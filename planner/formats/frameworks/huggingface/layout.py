@@ -1,0 +1,50 @@
+"""The settings with which Hugging Face's Trainer runs a layout, for exports and edited files."""
+
+from typing import TYPE_CHECKING, Any
+
+from planner.formats.frameworks.huggingface.deepspeed import bucket_settings, deepspeed_config
+
+if TYPE_CHECKING:
+    from planner.models.costs.layout import Layout
+
+DTYPES = {"bf16": "bfloat16", "fp16": "float16"}
+
+
+def is_mixed_precision(layout: "Layout") -> bool:
+    """Return whether `bf16` or `fp16` must be on; otherwise the loaded 16 bits are trained."""
+    recipe = layout.recipe
+    return bool(recipe.master_weights or recipe.adapter or layout.framework == "deepspeed")
+
+
+def loaded_dtype(layout: "Layout", precision: str) -> str:
+    """Return the type in which the weights are loaded."""
+    # FSDP and DeepSpeed make their own master weights; otherwise the loaded ones are trained.
+    return "float32" if layout.uses_autocast and not layout.recipe.adapter else DTYPES[precision]
+
+
+def optimizer_name(layout: "Layout") -> str:
+    """Return the value of `optim` for AdamW."""
+    if layout.recipe.optimizer == "adamw_8bit":
+        # That of bitsandbytes cannot update FSDP2's DTensors; torchao's can.
+        return "adamw_torch_8bit" if layout.uses_trainer_fsdp else "adamw_bnb_8bit"
+    return "adamw_torch_fused" if layout.recipe.fused_optimizer else "adamw_torch"
+
+
+def fsdp_settings(layout: "Layout") -> dict[str, Any]:
+    """Return the entries of `fsdp_config` that decide the sharding."""
+    reshards = layout.sharding == "parameters"
+    return {"auto_wrap_policy": "TRANSFORMER_BASED_WRAP", "reshard_after_forward": reshards}
+
+
+def deepspeed_settings(layout: "Layout", precision: str) -> dict[str, Any]:
+    """Return DeepSpeed's configuration; the optimizer comes from Trainer."""
+    zero = bucket_settings(layout.zero_stage, overlap=layout.recipe.overlap_gradients)
+    if layout.sharding == "parameters":
+        zero["stage3_gather_16bit_weights_on_model_save"] = True
+    if layout.recipe.offload == "optimizer":
+        zero["offload_optimizer"] = {"device": "cpu", "pin_memory": True}
+    config: dict[str, Any] = deepspeed_config(layout, zero) | {"gradient_clipping": "auto"}
+    if layout.recipe.moment_bytes == 2:
+        config["bf16"] |= {"bf16_master_weights_and_grads": True, "bf16_optimizer_states": True}
+    config[precision] = config.pop("bf16")
+    return config

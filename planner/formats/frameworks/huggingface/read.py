@@ -1,0 +1,235 @@
+"""Reads the YAML of TRL, Axolotl and LLaMA-Factory, which all configure Hugging Face's Trainer."""
+
+import re
+from pathlib import Path
+from typing import Any, get_args
+
+from planner.formats.frameworks.configuration import (
+    FULL_LENGTH,
+    UNKNOWN,
+    Configuration,
+    RemarkKind,
+    Supplied,
+)
+from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
+from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
+from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
+from planner.models.descriptions.job import AdapterTarget, Job
+from planner.models.descriptions.transformer import Transformer
+
+_PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
+_TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
+_ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
+
+
+def read(path: Path, supplied: Supplied) -> Configuration:
+    """Return the job and layout of a file; raises `InputError`."""
+    settings = Settings(path, supplied)
+    _remark_on_keys(settings)
+    checkpoint = settings.text("model") or ""
+    model, is_quantised = _PREQUANTISED.subn("", checkpoint)
+    try:
+        known = Transformer.named(model)
+    except ValueError:  # The caller looks for its `config.json`.
+        known = None
+    job: dict[str, Any] = {
+        "framework": "transformers",
+        # Left unset, it depends on the GPU.
+        **({"flash_attention": False} if settings.is_on("eager_attention") else {}),
+        "kernels": "fused" if settings.is_on("fused_kernels") else "eager",
+        "loss": _loss(settings),
+        **_sequence(settings),
+        **_adapter(settings, supplied.model or known, is_quantised=bool(is_quantised)),
+        **_optimizer(settings),
+        **_deepspeed(settings),
+    }
+    sharding = _sharding(settings, job)
+    job["master_weights"] = _has_master_weights(settings, job, sharding)
+    micro_batch = settings.count("micro_batch") or 1
+    implied_accumulation = (settings.count("replica_batch") or 0) // micro_batch
+    recomputes = "no_checkpointing" in settings.roles and not settings.is_on("no_checkpointing")
+    is_hybrid = sharding != "none" and (settings.count("shard_copies") or 1) > 1
+    layout = Layout(
+        micro_batch=micro_batch,
+        micro_batches=settings.count("accumulation") or implied_accumulation or 1,
+        sharding=sharding,
+        shard_group=settings.count("shard_group") if is_hybrid else None,
+        recompute="full" if settings.is_on("checkpointing") or recomputes else "none",
+        recipe=Job.model_validate(job),
+    )
+    improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
+    # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
+    if job["loss"] == "full" and "lm_head" not in (settings.text("targets") or ""):
+        improvements |= {"loss": "fused", "kernels": "fused"}
+    # Without DeepSpeed, Axolotl has master weights only under FSDP1, which is not written.
+    has_masters = job["master_weights"] and "adapter" not in job
+    is_pinned = settings.program == "Axolotl" and has_masters and layout.framework != "deepspeed"
+    per_node = settings.count("gpus_per_node")
+    required = map(settings.name, ("sync", "sequence", "accumulation"))
+    return Configuration(
+        program=settings.program,
+        model=model if known else checkpoint or None,
+        job=job,
+        layout=layout,
+        spell=Speller(settings, layout),
+        written=settings.written,
+        files=settings.files,
+        required=[*required, *priced_settings(settings, layout)],
+        improvements=improvements,
+        search={"sharding": [sharding]} if is_pinned else {},
+        is_fp16=settings.precision == "fp16",
+        gpus=per_node * (settings.count("nodes") or 1) if per_node else settings.count("gpus"),
+        gpus_per_node=per_node,
+        remarks=settings.remarks,
+    )
+
+
+def _remark_on_keys(settings: Settings) -> None:
+    """Name the settings that are unsupported, unpriced or unknown, and the defaults that matter."""
+    listed = settings.roles | KEYS["unsupported"] | KEYS["unpriced"]
+    known = set(settings.matching(" ".join([KEYS["harmless"], *listed.values()])))
+    for feature, patterns in KEYS["unsupported"].items():
+        for name in settings.active(patterns)[:1]:
+            settings.remark("unsupported", f"{feature} cannot be planned", name)
+    for effect, patterns in KEYS["unpriced"].items():
+        for name in settings.active(patterns):
+            settings.remark("unpriced", effect, name)
+    unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
+    for name in unknown:
+        settings.remark("unpriced", UNKNOWN, name)
+    lookalikes = {settings.name(role): each for role, each in KEYS["lookalikes"].items()}
+    settings.refuse_lookalikes(unknown, lookalikes)
+    if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
+        settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
+    shown = settings.defaults.keys() - settings.names("nested_quantisation")
+    if settings.supplied.sequence:
+        shown.discard(settings.name("sequence"))
+    if not settings.is_on("lora"):
+        shown -= set(map(settings.name, ("rank", "targets", "dropout")))
+    if defaults := ", ".join(map(settings.shown, sorted(shown))):
+        settings.remark("assumed", f"the defaults of {settings.program}: {defaults}")
+
+
+def _sequence(settings: Settings) -> dict[str, Any]:
+    name = settings.name("sequence")
+    if name in settings.written and name in settings.defaults:
+        return {}  # An explicit null switches truncation off, so the user must give a length.
+    if not settings.is_on("packing"):
+        settings.remark("assumed", FULL_LENGTH, None if settings.supplied.sequence else name)
+    return {"sequence": settings.count("sequence")}
+
+
+def _loss(settings: Settings) -> str:
+    if "fused_loss" not in settings.roles:
+        return "fused"  # TRL 1.20 has no other.
+    if settings.is_on("cut_loss") and settings.text("cut_loss") != "false":
+        return "fused"
+    kinds = (kind for kind in ("chunked", "in_place", "fused") if settings.is_on(f"{kind}_loss"))
+    return next(kinds, "full")
+
+
+def _adapter(
+    settings: Settings, model: Transformer | None, *, is_quantised: bool
+) -> dict[str, Any]:
+    is_nf4 = is_quantised or settings.is_on("nf4")
+    if not settings.is_on("lora"):
+        if is_nf4:
+            settings.remark("unsupported", "4-bit weights cannot be trained without LoRA")
+        if (name := settings.name("rank")) not in settings.defaults and settings.text("rank"):
+            settings.remark("assumed", "no effect, since LoRA is not switched on", name)
+        return {}
+    if is_nf4 and not (is_quantised or settings.is_on("nested_quantisation")):
+        settings.remark("unpriced", "without nested quantisation, 4-bit weights are 9 % larger")
+    rank = settings.count("rank", most=4096)
+    if rank is None:
+        settings.stop(settings.name("rank"), "leaves the adapter without a rank")
+    dropout, trained = settings.text("dropout") or "0", settings.text("trained_modules") or ""
+    if not re.fullmatch(r"0|0?\.\d{1,15}|\de-0?[1-9]", dropout):
+        settings.stop(settings.name("dropout"), "is no probability below 1", code="import-syntax")
+    adapter = {
+        "rank": rank,
+        "targets": _targets(settings, model),
+        "also_trained": [table for table, name in _TABLES.items() if re.search(name, trained)],
+        "dropout": float(dropout),
+    }
+    return {"adapter": adapter, "frozen_precision": "nf4" if is_nf4 else "bf16"}
+
+
+def _targets(settings: Settings, model: Transformer | None) -> list[str]:
+    name = settings.name("targets")
+    text = "all" if settings.is_on("all_targets") else settings.text("targets")
+    if text is None:
+        settings.remark("assumed", "adapters on `q_proj` and `v_proj`, PEFT's usual default")
+        return ["q", "v"]
+    # A user's regular expression could run for hours, so only its words are read.
+    words = set(re.findall(r"(?:attn|mlp)\.c_proj|\w+", text))
+    targets = [
+        target
+        for target in get_args(AdapterTarget)
+        if words & {"all", target, f"{target}_proj", *KEYS["modules"][target].split()}
+    ]
+    if not targets:
+        settings.remark("unsupported", "these modules are unknown; list them, as in `q_proj`", name)
+    elif re.search(r"[*|+]|lm_head|embed|in_proj|router|\d\.", text):
+        settings.remark("assumed", f"adapters on {', '.join(targets)} of every layer only", name)
+    if model and model.moe_layers and "." not in text and {"gate", "up", "down"} & set(targets):
+        settings.remark("unpriced", "PEFT may also put adapters on all routed experts")
+    return targets or ["q"]
+
+
+def _optimizer(settings: Settings) -> dict[str, Any]:
+    role = "deepspeed_optimizer" if settings.text("deepspeed_optimizer") else "optimizer"
+    name = (settings.text(role) or "adamw_torch_fused").lower()
+    if name == "muon" or settings.is_on("muon"):
+        return {"optimizer": "muon"}
+    if not _ADAMW.fullmatch(name):
+        # The state of adapters is small with any optimizer.
+        kind: RemarkKind = "unpriced" if settings.is_on("lora") else "unsupported"
+        settings.remark(kind, "only AdamW, 8-bit AdamW and Muon have costs", settings.name(role))
+    optimizer = "adamw_8bit" if name.endswith("8bit") else "adamw"
+    return {"optimizer": optimizer, "fused_optimizer": name != "adamw_torch"}
+
+
+def _deepspeed(settings: Settings) -> dict[str, Any]:
+    if not settings.names("deepspeed") and settings.text("backend") != "DEEPSPEED":
+        return {}
+    overlaps_by_default = settings.text("overlap") is None and settings.text("stage") == "3"
+    return {
+        "framework": "deepspeed",
+        "offload": "optimizer" if settings.names("offload") else "none",
+        "overlap_gradients": overlaps_by_default or settings.is_on("overlap"),
+        **({"gradient_bytes": 4} if settings.is_on("wide_gradients") else {}),
+    }
+
+
+def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
+    if job["framework"] == "deepspeed":
+        return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
+    if settings.supplied.has_one_gpu:
+        return "none"
+    if not settings.is_on("fsdp"):
+        if not (settings.names("launcher") or settings.names("gpus_per_node")):
+            hint = "if you launch with an Accelerate file, add `--define accelerate_config=FILE`"
+            settings.remark("assumed", f"no sharding (DDP); {hint}")
+        return "none"
+    strategy = (settings.text("resharding") or "").lower()
+    if re.search("no_shard|^3$", strategy):
+        return "none"
+    if re.search("hybrid|^[45]$", strategy):
+        settings.remark("unpriced", "priced as sharded over all nodes", settings.name("resharding"))
+    if settings.text("fsdp_version") != "2" and settings.value("fsdp") != "true":
+        settings.remark("unpriced", "FSDP1 is priced as FSDP2, and can need more memory")
+    return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
+
+
+def _has_master_weights(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:
+    if job["framework"] == "deepspeed":
+        return not settings.is_on("half_state")
+    is_half, has_autocast = settings.is_on("half_weights"), settings.is_on("autocast")
+    if not (is_half or has_autocast):
+        settings.remark("unsupported", "training in 32 bits cannot be planned; set `bf16: true`")
+    if "adapter" in job:
+        return True
+    # Accelerate converts sharded weights to 32 bits, but Axolotl has its own set-up of FSDP2.
+    keeps_half = settings.program == "Axolotl" and settings.text("fsdp_version") == "2"
+    return not is_half or (sharding != "none" and has_autocast and not keeps_half)

@@ -1,0 +1,151 @@
+"""A plan as settings of Hugging Face's Trainer, for `trl`, `accelerate` and `deepspeed`."""
+
+import logging
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from planner.formats.frameworks.huggingface import layout as rules
+from planner.formats.frameworks.huggingface.model import attention_kernel, lora_settings
+from planner.formats.frameworks.launch.ranks import Launch, save
+from planner.formats.frameworks.launch.script import assigned
+from planner.formats.frameworks.launch.transports import pool_variables
+from planner.formats.frameworks.megatron.model import has_sinks
+from planner.formats.frameworks.obstacles import Obstacle, other_bytes
+from planner.formats.options import Options
+from planner.loading.words import printable
+
+log = logging.getLogger(__name__)
+
+
+class TrainerJob:
+    """A data-parallel plan; raises `CapabilityError` unless Trainer runs it as it was priced."""
+
+    def __init__(self, launch: Launch, options: Options) -> None:
+        from planner.models.heterogeneous_training.accuracy import trains_in_fp16
+
+        self.layout = launch.costs.layouts[0]
+        self.recipe = self.layout.recipe
+        if not (launch.model and launch.sequence and self.recipe.uses_trainer):
+            fix = "plan with `--framework transformers` (`training.framework` in a file)"
+            raise launch.refusal("a plan for another framework, or for `profiles`", fix)
+        self.model, self.sequence, self.nodes = launch.model, launch.sequence, launch.nodes()
+        self.uses_deepspeed = self.layout.framework == "deepspeed"
+        self.uses_fsdp = self.layout.uses_trainer_fsdp
+        self.is_distributed = self.layout.data > 1 or self.uses_deepspeed
+        self.is_quantised = self.recipe.frozen_precision == "nf4"
+        self.is_mixed_precision = rules.is_mixed_precision(self.layout)
+        self.precision = "fp16" if trains_in_fp16(launch.costs.view, launch.costs) else "bf16"
+        self.needs_sockets = launch.costs.transports.is_mixed
+        self.pool_variables = pool_variables(launch, options)
+        launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
+
+    def _obstacles(self) -> Iterator[Obstacle]:
+        layout, recipe = self.layout, self.recipe
+        implied = recipe.implied_bytes
+        if self.uses_deepspeed and recipe.gradient_bytes == 4:
+            del implied["gradient_bytes"]  # The only width with a setting of its own.
+        wrong = [name for name in implied if getattr(recipe, name) != implied[name]]
+        if changes := tuple(f"training.{name}={implied[name]:g}" for name in wrong):
+            yield Obstacle(other_bytes(*layout.byte_widths), changes)
+        if self.precision == "fp16" and not (recipe.master_weights or recipe.adapter):
+            yield Obstacle("optimizer state in fp16", ("training.master_weights=true",))
+        if self.precision == "fp16" and recipe.flash_attention:
+            yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
+        if self.needs_sockets and layout.shards < layout.data:
+            yield Obstacle("HSDP across fabrics", (f"search.shard_group={layout.data}",))
+
+    def environment(self) -> dict[str, str]:
+        """Return the variables of all nodes."""
+        # Plans fill the allocated memory, which leaves little for fragmentation.
+        variables = {"PYTORCH_ALLOC_CONF": "expandable_segments:True"}
+        if self.recipe.offload == "optimizer":
+            variables["OMP_NUM_THREADS"] = "8"  # The launchers would give the update one core.
+        return variables | ({"NCCL_NET": "Socket"} if self.needs_sockets else {})
+
+    def arguments(self) -> dict[str, Any]:
+        """Return how the model is loaded and trained, by the names of TRL's arguments."""
+        layout, recipe, settings = self.layout, self.recipe, self.model.settings
+        # On GPUs without bf16, SDPA stores the scores too, but in 32 bits, which do not overflow.
+        is_plain = not (has_sinks(self.model) or (settings and settings.attention_soft_cap))
+        unfused = "sdpa" if self.precision == "fp16" and is_plain else "eager"
+        attention = attention_kernel(self.model) if recipe.flash_attention else unfused
+        arguments: dict[str, Any] = {
+            "dtype": rules.loaded_dtype(layout, self.precision),
+            self.precision: self.is_mixed_precision,
+            "attn_implementation": attention,
+            "use_liger_kernel": recipe.effective_kernels == "fused",
+            "max_length": self.sequence,
+            "packing": True,
+            "packing_strategy": "bfd",
+            "per_device_train_batch_size": layout.micro_batch,
+            "gradient_accumulation_steps": layout.micro_batches,
+            "gradient_checkpointing": layout.recompute == "full" and not self.uses_fsdp,
+            "optim": rules.optimizer_name(layout),
+        }
+        if self.uses_fsdp:
+            # Otherwise each GPU accumulates the gradients of the whole model.
+            accumulation = {"sync_each_batch": True}
+            arguments["accelerator_config"] = {"gradient_accumulation_kwargs": accumulation}
+        if recipe.adapter:
+            arguments |= {"use_peft": True, **lora_settings(self.model, recipe.adapter)}
+        if self.is_quantised:
+            arguments |= {"load_in_4bit": True, "use_bnb_nested_quant": True}
+        if self.is_quantised and self.uses_fsdp:
+            arguments["bnb_4bit_quant_storage"] = arguments["dtype"]  # FSDP shards no integers.
+        return arguments
+
+    def fsdp(self) -> dict[str, Any]:
+        """Return Trainer's `fsdp_config`."""
+        return {
+            "version": 2,
+            **rules.fsdp_settings(self.layout),
+            "activation_checkpointing": self.layout.recompute == "full",
+            "cpu_ram_efficient_loading": not self.is_quantised,
+            "state_dict_type": "FULL_STATE_DICT",
+        }
+
+    def mesh(self) -> dict[str, int]:
+        """Return Accelerate's `parallelism_config`, which only HSDP needs."""
+        copies = self.layout.data // self.layout.shards
+        sizes = {"dp_replicate_size": copies, "dp_shard_size": self.layout.shards}
+        return {f"parallelism_config_{key}": size for key, size in sizes.items() if copies > 1}
+
+    def deepspeed(self) -> dict[str, Any]:
+        """Return DeepSpeed's configuration; the optimizer comes from Trainer."""
+        return rules.deepspeed_settings(self.layout, self.precision)
+
+    def script_note(self) -> str:
+        """Return what a script of the user must set, for a file that holds only the sharding."""
+        settings = yaml.safe_dump(self.arguments(), sort_keys=False).rstrip()
+        return (
+            f"The plan also needs a `{self.recipe.effective_loss}` loss and these settings in your "
+            f"script, by TRL's names:\n{textwrap.indent(settings, '  ')}"
+        )
+
+    def start(self, command: str, rank_flag: str, address_flag: str) -> str:
+        """Return the instruction to run a launcher, which has these flags for several nodes."""
+        if len(self.nodes) == 1:
+            return f"Start it with:\n  {command}"
+        first = self.nodes[0][0].host
+        address = "FIRST_HOST" if first.startswith("<") else first
+        return (
+            f"Start it on each node I, from 0 to {len(self.nodes) - 1} in the order of the export "
+            f"`hostfile`:\n  {command} {rank_flag} I {address_flag} {address}"
+        )
+
+    def write(
+        self, path: Path, config: dict[str, Any], notes: list[str], **beside: str
+    ) -> list[Path]:
+        """Write a YAML file that starts with the notes, and log them."""
+        pools = self.pool_variables.items()
+        notes = notes + [f"In pool {pool}, set {assigned(own)}" for pool, own in pools if own]
+        lines = "\n".join(notes).splitlines()  # Not wrapped, so that commands can be copied.
+        header = "".join(f"# {printable(line)}\n" for line in lines)
+        written = save(path, f"{header}\n{yaml.safe_dump(config, sort_keys=False)}", **beside)
+        for note in notes:
+            log.warning("%s", note)
+        return written

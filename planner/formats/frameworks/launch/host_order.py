@@ -1,0 +1,86 @@
+"""The nodes of a result in rank order, and the commands that start a job in that order."""
+
+import logging
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from planner.catalog import get
+from planner.formats.frameworks.launch.names import is_host_name
+from planner.formats.frameworks.launch.ranks import HOSTS_OPTION, PLACEHOLDERS, Launch
+from planner.formats.options import Options
+from planner.loading.shared.expand import descriptions_in
+from planner.loading.words import quote
+from planner.models.base.errors import CapabilityError
+
+if TYPE_CHECKING:
+    from planner.results.result import Result
+
+PROBLEMS = ("heterogeneous_training", "rank_placement")
+OPTIONS = HOSTS_OPTION | {
+    "gpus_per_node": (
+        "for `rank_placement`: GPUs per node (default: those of its `cluster`, else one per port)"
+    )
+}
+
+log = logging.getLogger(__name__)
+
+
+def ordered_hosts(result: "Result") -> tuple[str, ...]:
+    """Return the order of a `rank_placement` result; raises `CapabilityError` without one."""
+    hosts: tuple[str, ...] = getattr(result.plan, "hosts", ())
+    if not hosts or result.violations:
+        raise CapabilityError("This format needs a feasible rank order, and the result has none")
+    return hosts
+
+
+def gpus_by_host(result: "Result", instance: Any, options: Options) -> dict[str, int]:
+    """Return the GPUs that the job uses on each node, in rank order, under shell-safe names."""
+    is_training = instance.problem == "heterogeneous_training"
+    if (foreign := "gpus_per_node" if is_training else "hosts") in options:
+        raise options.refuse(foreign, "the plan has its own", "Leave it out.")
+    if is_training:
+        launch = Launch(result, instance, "A hostfile", options)
+        if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
+            log.warning(PLACEHOLDERS)
+        return {node[0].host: len(node) for node in launch.nodes()}
+    hosts = ordered_hosts(result)
+    for host in hosts:
+        if not is_host_name(host):
+            raise CapabilityError(
+                f"{quote(host)} is not a host name or an IP address. Name the node as the "
+                "launcher knows it, or leave it out of `workload.training.hosts`, and solve again."
+            )
+    if "gpus_per_node" in options:
+        return dict.fromkeys(hosts, options.whole("gpus_per_node", 1, least=1, most=1024))
+    cluster = descriptions_in(result.instance.written or {}, get(instance.problem)).cluster
+    pools = cluster.selected if cluster else ()
+    known = {host: pool.gpus_per_node for pool in pools for host in pool.host_names}
+    if known.keys() >= set(hosts):
+        return {host: known[host] for host in hosts}
+    assumed = 1
+    if instance.topology.kind != "groups":
+        from planner.models.topologies.fabrics.servers import server_ports
+
+        assumed = len(server_ports(instance.topology)[hosts[0]])
+    log.warning(
+        "warning: assumed `gpus_per_node=%d`%s, because the instance does not describe the GPUs",
+        assumed,
+        " (one per port)" * (assumed > 1),
+    )
+    return dict.fromkeys(hosts, assumed)
+
+
+def shown_path(path: Path) -> str:
+    """Return a written file as a word of a command; a word without `/` may be taken for a host."""
+    return shlex.quote(str(path) if len(path.parts) > 1 else f"./{path}")
+
+
+def torchrun(gpus: dict[str, int], node_rank: str) -> str:
+    """Return the torchrun command; its static rendezvous keeps the order, which c10d sorts."""
+    counts = set(gpus.values())
+    per_node = min(counts) if len(counts) == 1 else "GPUS_OF_THIS_NODE"
+    return (
+        f"torchrun --nnodes {len(gpus)} --nproc-per-node {per_node} \\\n"
+        f"  --node-rank {node_rank} --master-addr {next(iter(gpus))} PROGRAM"
+    )

@@ -1,0 +1,1 @@
+"""The arguments of Megatron-LM, read from a job and written for a plan."""

@@ -1,0 +1,170 @@
+"""From a configuration file of any supported program to its model, its job and its plan."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
+from planner.formats.frameworks.huggingface import config as hf_config
+from planner.formats.frameworks.huggingface import read as trainer
+from planner.formats.frameworks.huggingface import signature as trainer_signature
+from planner.formats.frameworks.huggingface.model import with_checkpoint
+from planner.formats.frameworks.huggingface.settings import KEYS
+from planner.formats.frameworks.megatron import read as megatron
+from planner.formats.sample import Sample
+from planner.loading.shared.sources import catalog_entry
+from planner.loading.words import quote
+from planner.models.base.errors import Finding, InputError, refuse
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage, chunk_layers
+
+MOST_STAGES = 512
+_LONGEST_NAME = 300
+
+
+class Placed(NamedTuple):
+    """A configuration on given GPUs."""
+
+    job: dict[str, Any]
+    plan: PipelinePlan
+    remarks: tuple[Remark, ...]
+
+
+def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, Transformer]:
+    """Return what a file says, completed by the user's values; raises `InputError`."""
+    sample = Sample(path)
+    is_yaml = sample.suffix in (".yaml", ".yml") and not sample.has("--micro-batch-size")
+    read = trainer.read if is_yaml or trainer_signature.signature(sample) else megatron.read
+    found = read(path, supplied)
+    code, fix = "import-unsupported", "Remove it, or change it with `--define NAME=VALUE`."
+    if errors := [
+        Finding(code=code, message=each.text, fix=fix, file=each.file or str(path), line=each.line)
+        for each in found.remarks
+        if each.kind == "unsupported"
+    ]:
+        raise InputError(errors)
+    given = {"global_batch": supplied.batch, "sequence": supplied.sequence}
+    job = {**found.job, **{name: value for name, value in given.items() if value}}
+    if not job.get("sequence"):
+        raise refuse("import-unresolved", f"{path} has no sequence length", "Give `--sequence`.")
+    remarks = list(found.remarks)
+    try:
+        model = find_model(supplied.model or found.model or "", path.parent, supplied)
+    except InputError as error:
+        parent = _parent_model(str(found.model))
+        if not parent or error.findings[0].code not in ("hub-unavailable", "import-unresolved"):
+            raise
+        model = with_checkpoint(find_model(parent, path.parent, supplied), str(found.model))
+        text = f"{quote(str(found.model))} has the shape of {parent}; if not, give its config.json"
+        remarks.append(Remark(kind="assumed", text=text))
+    model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
+    return replace(found, job=job, remarks=remarks), model
+
+
+def _parent_model(checkpoint: str) -> str | None:
+    """Return the model of the catalog from which a checkpoint derives, to judge by its name."""
+    for pattern, template in KEYS["parents"].items():
+        for match in re.finditer(pattern, checkpoint.lower()[-_LONGEST_NAME:]):
+            if known := names.matches(match.expand(template), model_catalog()):
+                return known[0]
+    return None
+
+
+def find_model(model: Transformer | str | Path, folder: Path, supplied: Supplied) -> Transformer:
+    """Return a model from a local file, the catalog or the Hub, in this order."""
+    if isinstance(model, Transformer):
+        return model
+    paths = [base / model / end for base in (folder, Path()) for end in (hf_config.FILE, "")]
+    local = next(filter(supplied.may_read, paths), None)
+    known = names.matches(Path(model).name, model_catalog())
+    if local is None and len(known) == 1:
+        shape = Transformer.model_validate(catalog_entry(model_fields_of, known[0]))
+        return with_checkpoint(shape, model) if "/" in str(model) else shape
+    if local or (supplied.root is None and hf_config.REPOSITORY.fullmatch(str(model))):
+        shape = hf_config.read_checkpoint(local or model)
+        return shape.model_copy(update={"name": shape.name or hf_config.name_of(Path(model))})
+    message = f"the model {quote(str(model))} is neither in the catalog nor a local folder"
+    fix = "Name the model too: a name of the catalog, or its config.json."
+    raise refuse("import-unresolved", message if model else "the file names no model", fix)
+
+
+def completed_gpus(configuration: Configuration, gpus: str | None) -> str | None:
+    """Return a value of `--gpus`, with the types and counts that the file has and `gpus` lacks."""
+    if gpus is None:
+        return ",".join(f"{node.gpu}:{node.gpus}" for node in configuration.nodes) or None
+    count, per_node = configuration.gpus, configuration.gpus_per_node
+    if re.search("[:=,]", gpus):
+        return gpus
+    if not count:
+        message = "the file does not say how many GPUs it runs on"
+        raise refuse("gpus-invalid", message, f"Add the count: {quote(gpus + ':8')}.", "gpus")
+    if per_node and count > per_node:
+        return f"{gpus}:{count // per_node}x{per_node}"
+    return f"{gpus}:{count}"
+
+
+def place(configuration: Configuration, model: Transformer, pools: Mapping[str, int]) -> Placed:
+    """Return the job and the plan of a file on pools of so many GPUs; raises `InputError`."""
+    layout, remarks = configuration.layout, list(configuration.remarks)
+    ranks = _rank_pools(configuration, pools)
+    width = layout.tensor * layout.context
+    data, spare = divmod(len(ranks), width * layout.pipeline)
+    if spare or not data:
+        message = f"TP x CP x PP is {width * layout.pipeline}, and there are {len(ranks)} GPUs"
+        raise refuse("gpus-invalid", message, "Give a multiple of that product.", "gpus")
+    chunks = list(configuration.chunks or [model.layers])
+    layers = [sum(chunks[stage :: layout.pipeline]) for stage in range(layout.pipeline)]
+    if 0 in layers or len(layers) > MOST_STAGES:
+        message = f"a plan has at most {MOST_STAGES} stages, and a layer in each"
+        raise refuse("import-unsupported", message, "Divide the layers differently.")
+    replicas = ranks[::width]
+    stages = tuple(
+        Stage(
+            hosts=_hosts(replicas[at * data : (at + 1) * data]),
+            layers=count,
+            tensor=layout.tensor,
+            recompute=layout.recompute,
+        )
+        for at, count in enumerate(layers)
+    )
+    copies = configuration.state_copies
+    shared = ("micro_batch", "interleave", "context", "expert", "expert_tensor", "sharding")
+    plan = PipelinePlan(
+        stages=stages,
+        data=data,
+        shard_group=max(data * layout.context // copies, 1) if copies > 1 else layout.shard_group,
+        **{name: getattr(layout, name) for name in shared},
+    )
+    assumptions = {
+        f"{len(ranks)} GPUs, although the file has {configuration.gpus}": (
+            configuration.gpus not in (None, len(ranks))
+        ),
+        "the layers of a stage are spread evenly over its chunks": chunk_layers(plan) != chunks,
+        f"ranks fill the pools in the order {', '.join(dict.fromkeys(ranks))}": len(set(ranks)) > 1,
+    }
+    remarks += [Remark(kind="assumed", text=text) for text, holds in assumptions.items() if holds]
+    job = {"global_batch": replace(layout, data=data).global_batch, **configuration.job}
+    return Placed(job, plan, tuple(remarks))
+
+
+def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[str]:
+    """Return the pool of each rank."""
+    stated = [node.pool for node in configuration.nodes for _ in range(node.gpus)]
+    if stated and all(stated.count(pool) <= pools.get(pool, 0) for pool in set(stated)):
+        return stated
+    ranks = [pool for pool, gpus in pools.items() for _ in range(gpus)]
+    # A script's count is often a default that the launcher replaces; a measured run's is a fact.
+    layout = configuration.layout
+    data, spare = divmod(len(ranks), layout.stage_gpus * layout.pipeline)
+    batch = configuration.job.get("global_batch", 0)
+    is_fixed = configuration.step_time or spare or batch % (data * layout.micro_batch)
+    return ranks[: configuration.gpus] if is_fixed else ranks
+
+
+def _hosts(replicas: Sequence[str]) -> tuple[Host, ...]:
+    return tuple(Host(cluster=pool, replicas=len(list(own))) for pool, own in groupby(replicas))

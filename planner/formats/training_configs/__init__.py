@@ -1,1 +1,0 @@
-"""Readers for the launch scripts, logs and configuration files of training frameworks."""

@@ -1,0 +1,289 @@
+"""Megatron-LM's arguments from scripts, commands and logs."""
+
+import shlex
+
+import pytest
+
+import planner as pl
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.megatron.job import MegatronJob
+from planner.formats.frameworks.reading import read_configuration
+from planner.loading.shared.gpus import cluster_of, read_gpus
+from planner.models.costs.layout import Layout
+from planner.models.descriptions.catalog import model_catalog
+from planner.models.descriptions.transformer import Transformer
+
+MODEL = (
+    "--num-layers 8 --hidden-size 1024 --num-attention-heads 16 --vocab-size 32000 --bf16 "
+    "--seq-length 2048 --micro-batch-size 1 --hidden-dropout 0 --attention-dropout 0.0"
+)
+RUN = f"torchrun pretrain_gpt.py {MODEL}"
+TP = "--tensor-model-parallel-size"
+PP = "--pipeline-model-parallel-size"
+
+
+@pytest.fixture
+def read(tmp_path):
+    def configuration(text, **values):
+        (tmp_path / "run.sh").write_text(text)
+        return read_configuration(tmp_path / "run.sh", Supplied(values=values, root=tmp_path))[0]
+
+    return configuration
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "T=4 # T=8",
+        "T=4; (T=8; cd x)",
+        "T=4; T=8 python prepare.py",
+        "T=4; bash -c 'T=8; echo $T'",
+        "T=8; [ -f x ] || (echo missing; exit 1); T=4",
+        'export T="${T:-${1:-4}}"',
+        ": ${T:=4}",
+        "N=9; T=$(( (N - 1) / 2 ))",
+        "T=`expr 2 \\* 2`",
+        "T=2; ((T *= 2))",
+        "S=7B; if [ $S = 1B ]; then T=1; elif [[ $S == 7* && 2 -gt 1 ]]; then T=4; else T=8; fi",
+        'S=b\ncase "$S" in\n a) T=1;;\n b|c) T=4 ;;\n *) T=8\nesac',
+        'T=$1; [ -z "$T" ] && T=4',
+        "if [ -f x ]; then T=4; else T=8; exit 1; fi",
+        "if [ -f x ]; then T=4; else T=4; fi",
+        "f() { T=$1; return; T=8; }; g() { T=2; }; f 4",
+        "T=4; function f { local T=8; }; f",
+        "for T in 2 4 8; do [ $T = 4 ] && break; done",
+        "T=4; while [[ $# -gt 0 ]]; do T=$1; shift; done",
+        "T=4\ncat > x <<EOF\nT=8 isn't run\nEOF",
+        "DATA=<Specify path>_text\nT=4",
+    ],
+)
+def test_a_known_value_is_followed(read, lines):
+    assert read(f"{lines}\n{RUN} {TP} $T 2>&1 | tee log").layout.tensor == 4
+
+
+@pytest.mark.parametrize(
+    ("lines", "name"),
+    [
+        ("T=$1", "T"),
+        ("A=(2 4 8); T=${A[1]}", "T"),
+        ("T=$([ a = b ] && echo 8 || echo 4)", "T"),
+        ("T=$(nproc)", "T"),
+        ("T=$((N * 1))", "N"),
+        ("if [ $S = 4 ]; then T=4; else T=8; fi", "S"),
+        ("case $S in 4) T=4;; *) T=8;; esac", "S"),
+        ("f() { if [ $S = 4 ]; then T=4; return; fi; T=8; }; f", "S"),
+        ("T=8; [ -f x ] && T=2", TP[2:]),
+        ("T=1; while [ $T -lt 4 ]; do T=$((T * 2)); done", TP[2:]),
+    ],
+)
+def test_an_unknown_value_is_asked_for(read, lines, name):
+    script = f"{lines}\n{RUN} {TP} $T"
+    with pytest.raises(pl.InputError) as raised:
+        read(script)
+    (error,) = raised.value.findings
+    assert (error.line, error.fix) == (2, f"Give `--define {name}=VALUE`.")
+    assert read(script, **{name: "4"}).layout.tensor == 4
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f'A=(\n {TP} 2 # it\'s small\n # {TP} 8\n)\nA+=("{TP} 4")\n{RUN} "${{A[@]}}"',
+        f'A="{TP}=4"\nA="$A --lr 1"\nC="{RUN} $A > log"\necho $C\neval $C',
+        f"srun bash -c 'T=4; {RUN} {TP} $T'",
+        f"sbatch <<EOF\n{RUN} {TP} 4\nEOF",
+        f"$ {RUN}\n   {TP} 4",
+        f"{RUN} \\ \r\n {TP} 4\r\n",
+        f"{MODEL} {TP} 4",
+    ],
+)
+def test_forms_of_the_command(read, script):
+    found = read(script)
+    assert (found.layout.tensor, found.remarks) == (4, [])
+
+
+@pytest.mark.parametrize(
+    ("script", "message"),
+    [
+        (f"{RUN} --deepspeed", "Megatron-DeepSpeed"),
+        (RUN.replace("gpt", "bert"), "pretrain_bert.py"),
+        (RUN.replace("--bf16", ""), "32 bits"),
+        (RUN.replace("--vocab-size 32000", ""), "vocab-size"),
+        (f"{RUN} {PP} 3", "does not divide 8 layers"),
+        (f"for T in 1 2; do {RUN} {TP} $T; done", "only known"),
+        (f"[ -f x ] && A=--swiglu\n{RUN} $A", "only known"),
+        (f'A="\n{RUN}', "never closed"),
+        (f"f() {{ f; }}; f; {RUN}", "too deep"),
+    ],
+)
+def test_refusals(read, script, message):
+    with pytest.raises(pl.InputError, match=message):
+        read(script)
+
+
+@pytest.mark.parametrize(
+    "flags", ["--vocab-file nordic/vocab.json", "--tokenizer-type Llama2Tokenizer --vocab-size 320"]
+)
+def test_a_doubtful_vocabulary_is_asked_for(read, flags):
+    script = RUN.replace("--vocab-size 32000", flags)
+    with pytest.raises(pl.InputError, match="define vocab-size"):
+        read(script)
+    assert read(script, vocab_size="8000").model.vocabulary == 8000
+
+
+def test_a_variable_of_mpirun_a_forks_flag_and_a_substitution(read):
+    found = read(
+        f"mpirun -x CUDA_DEVICE_MAX_CONNECTIONS=1 python pretrain_gpt.py {MODEL} "
+        "--overlapped-distributed-optimizer $(cat more)"
+    )
+    assert found.written["CUDA_DEVICE_MAX_CONNECTIONS"].value == "1"
+    assert found.layout.sharding == "optimizer"
+    assert [each.kind for each in found.remarks] == ["unresolved"]
+
+
+def test_fp16_takes_twenty_bytes_per_parameter(read, tmp_path):
+    model = read(RUN.replace("bf16", "fp16")).model
+    imported = pl.import_(tmp_path / "run.sh")
+    metrics = pl.evaluate(imported, imported.plan).metrics
+    state = sum(metrics[f"memory_{part}"] for part in ("weights", "gradients", "optimizer"))
+    assert state == pytest.approx(20 * model.parameters, rel=0.01)
+
+
+def test_defaults_counts_and_remarks(read):
+    found = read(
+        f"#SBATCH -N 3\n#SBATCH --gres=gpu:h100:4\n{RUN} --lr 1 --new-kernel $MORE \\\n# x\n{TP} 2"
+    )
+    assert (found.gpus, found.layout.tensor, found.layout.sharding) == (12, 1, "none")
+    assert not found.job["overlap_gradients"]
+    assert list(map(str, found.remarks)) == [
+        f"the command ends before {TP}: a \\ is missing (line 5)",
+        "$MORE may hold further arguments (line 3)",
+        "`--new-kernel`: unknown setting (line 3)",
+    ]
+
+
+def test_nothing_is_run_or_read_outside_the_root(tmp_path):
+    (inside := tmp_path / "upload").mkdir()
+    (tmp_path / "outer.sh").write_text("T=8")
+    (inside / "inner.sh").write_text("T=4")
+    lines = f"X=$(touch {inside}/ran)\n. $(dirname $0)/inner.sh\n. ../outer.sh\n{RUN} {TP} $T"
+    (inside / "run.sh").write_text(lines)
+    for root, tensor in ((inside, 4), (None, 8)):
+        assert read_configuration(inside / "run.sh", Supplied(root=root))[0].layout.tensor == tensor
+    assert not (inside / "ran").exists()
+
+
+@pytest.mark.parametrize(
+    ("flags", "chunks"),
+    [
+        ("2 --num-layers-per-virtual-pipeline-stage 2", [2, 2, 2, 2]),
+        ("3 --decoder-last-pipeline-num-layers 2", [3, 3, 2]),
+        ("3 --account-for-embedding-in-pipeline-split", [2, 3, 3]),
+        ("2 --pipeline-model-parallel-layout 'Et*3|(tt|)*2t,L'", [3, 2, 2, 1]),
+    ],
+)
+def test_pipeline_chunks(read, flags, chunks):
+    assert read(f"{RUN} {PP} {flags}").chunks == chunks
+
+
+@pytest.mark.parametrize(
+    ("model", "gpus", "job", "search"),
+    [
+        ("llama-3-8b", "H100:8", {}, {"tensor": 2, "context": 2, "recompute": "selective"}),
+        ("llama-3-8b", "H100:6", {"precision": "fp8"}, {"pipeline": 3, "recompute": "full"}),
+        ("qwen3-8b", "H100:8", {"gradient_bytes": 2}, {"pipeline": 4, "interleave": 2}),
+        ("llama-3-8b", "H100:16", {}, {"sharding": "parameters", "shard_group": 8}),
+        ("llama-3-8b", "A100-80G:8,H100:8", {}, {"pipeline": 2, "every_cluster": True}),
+        ("qwen3-30b-a3b", "H100:16", {"dispatcher": "deepep"}, {"expert": 8, "tensor": 2}),
+        ("deepseek-v3", "B200:256", {"recompute_modules": ["mlp"]}, {"expert": 32, "pipeline": 8}),
+        ("qwen3-next-80b-a3b", "B200:32", {"cuda_graphs": "partial"}, {"expert": 32}),
+        ("nemotron-3-nano", "B200:8", {}, {"pipeline": 2, "expert": 4}),
+        ("gpt2-xl", "H100:2", {"sequence": 1024}, {"pipeline": 2}),
+        ("gpt-oss-20b", "B200:8", {"optimizer_bytes": 8}, {"expert": 8}),
+    ],
+)
+def test_an_export_imports_to_the_same_plan(tmp_path, model, gpus, job, search):
+    single = dict.fromkeys(("tensor", "pipeline", "context", "interleave", "micro_batch"), 1)
+    result = pl.solve(
+        {
+            "problem": "heterogeneous_training",
+            "schema_version": 1,
+            "name": "job",
+            "cluster": cluster_of(read_gpus(gpus)),
+            "model": model,
+            "job": {"sequence": 4096, "global_batch": 64, **job},
+            "search": {**single, "sharding": "optimizer", **search},
+        },
+        gap=0.5,
+    )
+    pl.export(result, "megatron", tmp_path / "run.sh")
+    imported = pl.import_(tmp_path / "run.sh")
+    again = pl.evaluate(imported, imported.plan)
+    assert not again.violations
+    assert again.value == pytest.approx(result.value, rel=1e-12)
+    assert again.metrics == result.metrics
+
+
+def test_every_model_that_can_be_exported_keeps_its_parameters(read):
+    for name in (name for name, fields in model_catalog().items() if "layers" in fields):
+        model = Transformer.named(name)
+        job = MegatronJob(Layout(), [model.layers], model, 1024)
+        if not any(job.obstacles()):
+            words = [
+                f"--{key}" if x is True else f"--{key}={x}" for key, x in job.settings().items()
+            ]
+            assert read(shlex.join(words)).model.parameters == model.parameters, name
+
+
+def test_the_environment_is_that_of_the_command(read):
+    name = "CUDA_DEVICE_MAX_CONNECTIONS"
+    assert read(f"(export {name}=1; {RUN})").written[name].value == "1"
+    assert name not in read(f"(export {name}=1); {RUN}").written
+
+
+def test_a_forks_names_for_the_shape_are_asked_for_together(read):
+    script = f"{RUN} --n-routed-experts 16 --expert-top-k 1 --multi-query-attention"
+    with pytest.raises(pl.InputError) as raised:
+        read(script)
+    values = {"num-experts": "16", "moe-router-topk": "1", "num-query-groups": "1"}
+    assert all(name in x.fix for name, x in zip(values, raised.value.findings, strict=True))
+    model = read(script, **values).model
+    assert (model.experts, model.experts_per_token, model.key_value_heads) == (16, 1, 1)
+
+
+def test_a_block_of_no_layers_recomputes_nothing(read):
+    script = f"{RUN} --recompute-granularity full --recompute-method block --recompute-num-layers"
+    assert [read(f"{script} {count}").layout.recompute for count in (0, 8)] == ["none", "full"]
+
+
+@pytest.mark.parametrize(
+    ("name", "size"), [("gpt2", 50257), ("/m/Llama-3-8B/tokenizer.model", 128256)]
+)
+def test_a_named_tokenizer_gives_the_vocabulary(read, name, size):
+    assert read(RUN.replace("vocab-size 32000", f"tokenizer-model {name}")).model.vocabulary == size
+
+
+def test_a_sourced_file_is_found_from_the_top_of_the_repository(tmp_path):
+    for name, text in {
+        "jobs": ". models/small.sh; python x.py $A",
+        "models": f"A='{MODEL}'",
+    }.items():
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "small.sh").write_text(text)
+    path = tmp_path / "jobs" / "small.sh"
+    assert read_configuration(path, Supplied())[1].layers == 8
+    with pytest.raises(pl.InputError, match=r"models/small\.sh is missing"):
+        read_configuration(path, Supplied(root=path.parent))
+
+
+def test_a_log_has_negated_switches_and_several_runs(read):
+    flags = (
+        f"{MODEL} --world-size 2 --use-torch-fsdp2 --torch-fsdp2-reshard-after-forward False "
+        "--gradient-accumulation-fusion False --nccl-ub --enable-mhc-connections --finetune"
+    )
+    rows = [[*each.replace("-", "_").split(), "True"][:2] for each in flags.split("--")[1:]]
+    run = ["--- arguments ---", *map(" ... ".join, rows), "elapsed\xa0time per iteration (s): 5"]
+    found = read("\n".join(run * 2))
+    assert found.layout.sharding == "gradients"
+    for part in ("--no-gradient-acc", "--use-nccl-ub", "--enable-mhc", "last one", "torch_dist"):
+        assert part in str(found.remarks)
