@@ -24,6 +24,7 @@ from planner.models.heterogeneous_training.machines import (
     Preset,
     Scattered,
 )
+from planner.models.heterogeneous_training.measurement_fields import Measurement
 
 Recompute = Literal["none", "selective", "full"]
 RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
@@ -268,6 +269,12 @@ class Fields(Instance):
     """
     limits: Limits = Limits()
     """The memory limit."""
+    measurements: tuple[Measurement, ...] = Field(default=(), max_length=1024)
+    """Trial runs of a `model`. A plan that ran keeps its time and is known to fit; one that ran out
+    of memory is excluded, with similar plans that need about as much. Other predictions are scaled
+    by measured over predicted time: the highest ratio of the runs with the same TP, PP, EP and use
+    of FSDP, or else the median of all.
+    """
     storage_bandwidth: Rate | None = None
     """Aggregate rate at which checkpoints are written; counts where the clusters have an `mtbf`."""
     sailor_network: tuple[BandwidthFit, ...] = ()

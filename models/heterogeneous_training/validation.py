@@ -59,6 +59,7 @@ def find_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
             "this problem needs times and sizes in physical units",
             "Remove it, and write units.",
         )
+    yield from _measurement_issues(given)
     others = "clusters", "links", "model", "profiles", "training", "search", "limits", "cost_model"
     if given.scattered is not None:
         yield from _unused(given, (*others, "sailor_network", "graph"), "scattered")
@@ -68,6 +69,17 @@ def find_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:
         yield from _graph_issues(given.graph)
     else:
         yield from _job_issues(given, costs)
+
+
+def _measurement_issues(given: Fields) -> Iterator[Issue]:
+    if given.measurements and (given.model is None or given.cost_model != 2):
+        message = "`measurements` need a `model` under cost model 2"
+        yield issue("choice-unsupported", ("measurements",), message, "Remove them.")
+    for index, run in enumerate(given.measurements):
+        if run.out_of_memory == (run.step_time is not None):
+            message = "exactly one of `step_time` and `out_of_memory: true` is needed"
+            fix = "Give the time of a run that succeeded, as in `step_time: 13 s`."
+            yield issue("one-of", ("measurements", index), message, fix)
 
 
 def _job_issues(given: Fields, costs: type[CostModel]) -> Iterator[Issue]:

@@ -1,0 +1,39 @@
+"""Input schema of a trial run: its plan, its outcome, and what it was measured on."""
+
+from typing import Annotated
+
+from pydantic import Field
+
+from planner.models.base.quantities import Duration
+from planner.models.base.record import Record, Text
+from planner.models.heterogeneous_training.plan import PipelinePlan
+
+StepTime = Annotated[Duration, Field(ge=1e-6, le=1e6)]
+
+
+class MeasuredOn(Record):
+    """The system and the job of a run, and what was predicted for it there."""
+
+    systems: tuple[Text, ...] = Field(min_length=1)
+    """Each GPU type with the framework and a digest of its `calibration`. An instance that lacks
+    one of them does not use the run, and warns of that."""
+    parameters: int
+    """The size of the model. A run of another model counts only towards the median ratio."""
+    predicted_time: StepTime
+    """The step time without any measurement or margin."""
+    predicted_memory: float = Field(gt=0)
+    """The allocated share of the fullest GPU."""
+
+
+class Measurement(Record):
+    """A run of one plan, with either `step_time` or `out_of_memory: true`."""
+
+    plan: PipelinePlan
+    """The plan that was started, as in a result. It need not lie within `search`."""
+    step_time: StepTime | None = None
+    """Time of one optimizer step after warm-up. Of several runs of a plan, the median counts."""
+    out_of_memory: bool = False
+    """Whether the run failed for lack of GPU memory. The last run of a plan decides."""
+    measured_on: MeasuredOn | None = None
+    """Leave it out for a run of this very instance: loading fills it in, before any override.
+    After a change of the instance, the run gives its ratio to `predicted_time`, not its time."""
