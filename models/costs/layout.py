@@ -110,6 +110,12 @@ class Layout:
         first_stage = 3 if self.framework == "deepspeed" else 2
         return self.zero_stage >= first_stage or self.follows_torchtitan
 
+    @property
+    def margin(self) -> float:
+        """The share that is added to all predicted times."""
+        is_charged = self.framework == "megatron" and self.uses_fsdp
+        return (self.recipe.megatron_fsdp_margin or 0.0) if is_charged else 0.0
+
     @cached_property
     def uses_trainer_fsdp(self) -> bool:
         """Whether FSDP2 runs the replicas as Accelerate sets it up."""

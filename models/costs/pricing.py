@@ -134,12 +134,13 @@ def _part(
     reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
     last_cover = 0.0 if reduces_after else repeats * passes.backward_cover
     last_wait = groups.exposed(transfers.last_backward, last_cover, share)
+    scale = 1 + layout.margin
     return PartCosts(
-        forward=passes.forward + forward_wait,
-        backward=passes.backward + backward_wait,
-        communication=passes.communication + forward_wait + backward_wait,
-        sync=first_wait + last_wait,
-        update=state.update,
+        forward=scale * (passes.forward + forward_wait),
+        backward=scale * (passes.backward + backward_wait),
+        communication=scale * (passes.communication + forward_wait + backward_wait),
+        sync=scale * (first_wait + last_wait),
+        update=scale * state.update,
         state=state.size,
         kept=kept,
         buffers=buffers,

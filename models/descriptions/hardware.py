@@ -2,7 +2,7 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 from pydantic import BeforeValidator, ConfigDict, Field, model_serializer, model_validator
 
@@ -41,6 +41,10 @@ LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6, "efa": 20e-6, "tcpx": 40e-6, 
 """Seconds one way of a NIC whose `latency` is not given. Stored results depend on these. EFA's is
 the default of the tuner in aws/aws-ofi-nccl 2daf7d3; TCPX is assumed to have TCP's, and Slingshot
 RoCE's."""
+
+CLOUD_RING_STEP = {"efa": 2e-6, "tcpx": 5e-6}
+"""Mean seconds per step of a ring, of which only one in eight leaves a node. EFA's is the value
+with which nanotron's runs on AWS were fitted; TCPX's is an eighth of its latency."""
 
 SLINGSHOT_RING_STEP = 134e-6
 """Seconds per step of a layer's ring on Slingshot, where RCCL scales poorly (arXiv 2504.18658).
@@ -339,10 +343,12 @@ class Nic(Preset):
     bandwidth: LinkRate
     """Bandwidth per NIC and direction."""
     efficiency: Efficiency = 0.9
-    """Fraction of `bandwidth` that transfers reach."""
+    """Fraction of `bandwidth` that transfers reach. For the layout or sharding of a `model`, the
+    default of tcp is that of NCCL's sockets: 0.55 at 25 Gbit/s and 0.4 at 100 Gbit/s."""
     latency: Duration | None = None
     """One-way latency; the default is 2 us (ib), 4 us (roce, slingshot), 20 us (efa) or 40 us
-    (tcp, tcpx)."""
+    (tcp, tcpx). Layouts and shardings pay it in every step of a ring, and so take 2 us for efa and
+    5 us for tcpx."""
     devices: tuple[Name, ...] = ()
     """Device names on a node (`mlx5_0`, `eth0`), for the NCCL settings of ib, roce and tcp."""
 
@@ -351,6 +357,25 @@ class Nic(Preset):
         """Return the figures of the `profile`."""
         name = values.get("profile")
         return {} if name is None else look_up("nics", name)
+
+    @model_serializer(mode="wrap")
+    def _as_given(self, write: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
+        """Keep a given efficiency of TCP even if it is 0.9, which `under_nccl` would replace."""
+        values = super()._as_given(write)
+        if self.protocol == "tcp" and "efficiency" in self.model_fields_set:
+            values.setdefault("efficiency", self.efficiency)
+        return values
+
+    def under_nccl(self) -> Self:
+        """Return the NICs with the efficiency and latency of NCCL's rings, unless given."""
+        if self.protocol == "tcp" and "efficiency" not in self.model_fields_set:
+            # A power law through 55 % of 25 Gbit/s (nccl-tests issue 83) and 40 % of 100 Gbit/s
+            # (NCCL issue 450).
+            share = round(0.55 * (8 * self.bandwidth / 25e9) ** -0.23, 3)
+            return self.model_copy(update={"efficiency": min(share, self.efficiency)})
+        if self.protocol in CLOUD_RING_STEP and self.latency is None:
+            return self.model_copy(update={"latency": CLOUD_RING_STEP[self.protocol]})
+        return self
 
     @property
     def fsdp_latency_factor(self) -> float:

@@ -8,7 +8,7 @@ from pydantic import Field, SerializationInfo, model_serializer
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Count, Record
-from planner.models.descriptions.hardware import Efficiency
+from planner.models.descriptions.hardware import Efficiency, Share
 
 Bytes = Annotated[float, Field(ge=0, le=64), NUMBER]
 Tokens = Annotated[float, Field(ge=1, le=1e15), COUNT]
@@ -34,6 +34,8 @@ Kernels = Literal["eager", "fused"]
 
 TRAINER_FRAMEWORKS: tuple[Framework, ...] = ("transformers", "deepspeed")
 """Hugging Face's Trainer with DDP or FSDP2, and with DeepSpeed ZeRO: data parallelism only."""
+MEGATRON_FSDP_MARGIN = 0.05
+"""The default of version 2; without it, Megatron-FSDP wins near ties against validated layouts."""
 _FINE_TUNING = (
     "adapter",
     "frozen_precision",
@@ -108,6 +110,9 @@ class Recipe(Record):
     outer_sharding: bool | None = None
     """Megatron-FSDP: whether the optimizer state is sharded over all replicas, also where weights
     and gradients have a smaller `shard_group`. True for files; unset in older results."""
+    megatron_fsdp_margin: Share | None = None
+    """Share that is added to the predicted time of Megatron's ZeRO-2 and ZeRO-3, which few
+    measurements support. It is 5 % in version 2."""
     as_exported: bool | None = None
     """Whether FSDP, the loss and TorchTitan's recomputation are priced as the launch files for
     Megatron-LM 0.21 and TorchTitan 0.4 run them. True for files; unset in older results. If false,

@@ -1,8 +1,9 @@
-"""The defaults of `schema_version: 2`: short sequences get micro-batches of more than 8."""
+"""The defaults of `schema_version: 2`: larger micro-batches, and a margin on Megatron-FSDP."""
 
 from planner.models.base.defaults import Default
-from planner.models.costs.layout import Layout
+from planner.models.costs.layout import FSDP, Layout
 from planner.models.costs.memory import model_activation_bytes
+from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
 from planner.models.heterogeneous_training.fields import Fields
 
 SHORT_SEQUENCE = 4096
@@ -30,11 +31,22 @@ def _could_use_larger_micro_batch(given: Fields) -> bool:
     )
 
 
+def _margin(given: Fields) -> float | None:
+    is_megatron = given.training is not None and given.training.effective_framework == "megatron"
+    return MEGATRON_FSDP_MARGIN if is_megatron and given.model and given.cost_model != 1 else None
+
+
 DEFAULTS = (
     Default(
         path="search.micro_batch_tokens",
         value=_micro_batch_tokens,
         meaning="micro-batches of more than 8 short sequences",
         matters=_could_use_larger_micro_batch,
+    ),
+    Default(
+        path="training.megatron_fsdp_margin",
+        value=_margin,
+        meaning="a margin of 5 % on the time of Megatron-FSDP",
+        matters=lambda given: any(kind in FSDP for kind in given.search.sharding or ()),
     ),
 )

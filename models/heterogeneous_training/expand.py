@@ -122,7 +122,7 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
         fields["price"] = pool.gpu_price
     gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
     nics = []
-    for nic in pool.nics:
+    for nic in (each.under_nccl() for each in pool.nics):
         network = network_of(cluster, nic)
         efficiency = nic.large_efficiency * network.share
         # `profile` stays, so that `--set` of another has its effect; results store its values.

@@ -67,6 +67,10 @@ class HeterogeneousTraining(Fields):
             unset = [name for name in _ON_FOR_FILES if getattr(self.training, name) is None]
             if unset:
                 changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))
+            changes["clusters"] = tuple(
+                pool.model_copy(update={"nics": tuple(nic.under_nccl() for nic in pool.nics)})
+                for pool in self.clusters
+            )
         if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
             changes["search"] = self.search.model_copy(update={"mixed_stages": True})
         if has_layouts and self.limits.reserved is None:

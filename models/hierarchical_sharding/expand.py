@@ -139,11 +139,12 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
     if len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1:
         levels[1]["efficiency"] = list(_mesh_curves(tiers))
     if (network := tiers.network) is not None:
-        efficiency = network.nic.model_dump(mode="json")["efficiency"]
-        latency = network.nic.one_way_latency
+        nic = network.nic.under_nccl()
+        efficiency = nic.model_dump(mode="json")["efficiency"]
+        latency = nic.one_way_latency
         if isinstance(efficiency, float):  # Measured curves include the software's losses.
             efficiency *= pool.fit.network_efficiency
-            latency *= network.nic.fsdp_latency_factor
+            latency *= nic.fsdp_latency_factor
         levels.append(
             {
                 "name": tiers.outer_name,

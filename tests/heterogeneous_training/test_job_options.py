@@ -31,6 +31,7 @@ OTHER_VALUES = {
     "loss_chunks": 4,
     "as_exported": False,
     "outer_sharding": False,
+    "megatron_fsdp_margin": 0.2,
     "native_loss": False,
     "adapter": {"rank": 8},
     "frozen_precision": "nf4",
@@ -43,6 +44,7 @@ OTHER_VALUES = {
 }
 
 EVERYWHERE = {
+    "megatron_fsdp_margin": "changes the prices alone",
     "pad": "the file has the padded global batch",
     "collectives": "a plan that uses a hierarchical reduction is refused",
 }

@@ -130,6 +130,8 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
         )
     else:
         yield from _switches(instance)
+    if training.effective_framework == "megatron" and (margin := training.megatron_fsdp_margin):
+        yield f"ZeRO-2 and ZeRO-3 are charged {100 * margin:g} % more time (megatron_fsdp_margin)."
     parameter = "trained parameter" if training.adapter else "parameter"
     yield (
         f"Bytes per {parameter}: {training.parameter_bytes:g} weight, {training.gradient_bytes:g} "
