@@ -39,6 +39,11 @@ class LayerPartitions(ArrayForm):
         self.axes = {"stage": range(pipeline.stages)}
         self.limits = (1, view.layers)
         self.work_size = pipeline.chunks * pipeline.fixed.size
+        self._measured = [
+            (self.array(trial.plan), evaluate(instance, trial.plan))
+            for trial, *_ in view.corrections.ran.values()
+            if self._layout(trial.plan) == self._layout(around)
+        ]
 
     def score(self, plans: IntArray) -> Scores:
         """Simulate the partitions that hold every layer; the others have no time."""
@@ -49,6 +54,9 @@ class LayerPartitions(ArrayForm):
             costs = pipeline.stage_costs(plans[valid], self._recompute)
             value[valid] = pipeline.simulate(costs)
             feasible[valid] = (costs.overflow <= 0).all(axis=0)
+        for layers, evaluation in self._measured:
+            rows = (plans == layers).all(axis=1)
+            value[rows], feasible[rows] = evaluation.objective.value, not evaluation.violations
         return Scores(value, feasible)
 
     def plan(self, array: IntArray) -> PipelinePlan:

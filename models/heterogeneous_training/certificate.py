@@ -19,6 +19,7 @@ from planner.models.heterogeneous_training.graphs.exhaustion import has_faster_g
 from planner.models.heterogeneous_training.grids.costs import neighbour_bound
 from planner.models.heterogeneous_training.grids.exhaustion import faster_grid
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.placements import SCOPE
 from planner.models.heterogeneous_training.profiles.pooled.labelling import has_faster_pooled
 from planner.models.heterogeneous_training.profiles.pooled.pools import Pools
@@ -95,6 +96,8 @@ def check_certificate(
                 return refusal
         except SpentError:
             return refused("certificate-value", f"too many plans may be faster than {value!r} s")
+    # A certificate covers the untried plans; those that ran are evaluated.
+    value = min([value, *(seconds for seconds, _ in measured_plans(instance))])
     is_infeasible = math.isinf(value)
     is_contiguous_only = certificate.kind == "exhaustion" and bool(instance.clusters)
     return CheckedBound(

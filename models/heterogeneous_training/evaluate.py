@@ -99,7 +99,7 @@ def _violation(code: str, constraint: str, where: str) -> Violation:
 
 def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]:
     """Yield the inconsistencies that prevent a plan from being simulated."""
-    unknown = {host.cluster for stage in plan.stages for host in stage.hosts} - view.index.keys()
+    unknown = plan.clusters - view.index.keys()
     if unknown:
         yield _violation("gpus-unavailable", "clusters", f"there is no cluster {min(unknown)}")
         return
@@ -207,7 +207,9 @@ def _memory_violations(iteration: Iteration) -> Iterator[Violation]:
         if stage.memory > stage.memory_limit:
             yield Violation(
                 code="memory-over-limit",
-                constraint=iteration.view.binding_memory_limit(iteration.places[index]),
+                constraint=iteration.view.binding_memory_limit(
+                    iteration.places[index], stage.memory_limit
+                ),
                 where=f"stage {index}",
                 amount=stage.memory - stage.memory_limit,
                 unit="B",
@@ -246,6 +248,9 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "sync_time": max(stage.sync for stage in stages),
         "update_time": max(stage.update for stage in stages),
     }
+    if view.corrections.has_times:
+        metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
+        metrics["time_ratio"] = iteration.ratio
     if passes := busiest.passes:
         end = stages[0].passes[-1].end
         metrics["stall_time"] = math.fsum(b.start - a.end for a, b in pairwise(passes))

@@ -224,7 +224,8 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
     if stage.memory:
         used = readable(stage.memory, MEMORY)
         limit = readable(stage.memory_limit, MEMORY)
-        field = iteration.view.binding_memory_limit(iteration.places[list(stages).index(where)])
+        place = iteration.places[list(stages).index(where)]
+        field = iteration.view.binding_memory_limit(place, stage.memory_limit)
         is_reserved = field == "limits.reserved"
         because = ", above which its reserved memory would not fit" if is_reserved else ""
         message = f"Each GPU allocates {used} of at most {limit}{because}."

@@ -10,6 +10,7 @@ from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.costs.layout import Sharding
+from planner.models.descriptions.hardware import Share
 from planner.models.descriptions.job import Recipe, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer
@@ -226,6 +227,9 @@ class Search(Record):
     `torchrun` cannot start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
+    untried_margin: Share = 0.03
+    """Share added to the time of plans that have not run, if `measurements` has others that ran at
+    this cluster size; a smaller predicted gain does not displace a measured plan."""
 
     @property
     def is_pinned(self) -> bool:

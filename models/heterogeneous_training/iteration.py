@@ -11,10 +11,11 @@ import functools
 import math
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
+from statistics import median
 from typing import NamedTuple
 
 from planner.models.costs.parts import Memory, Moment
-from planner.models.heterogeneous_training.costs.network import Part, Place, Ring, sharing_stages
+from planner.models.heterogeneous_training.costs.network import Place, Ring, sharing_stages
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
@@ -74,23 +75,7 @@ class StageCosts:
         return sum(self.forward) + sum(self.backward)
 
 
-def places_of(view: View, plan: PipelinePlan) -> list[Place]:
-    """Return the GPUs of each stage, with defaults filled in; context ranks are replicas."""
-    next_gpu, places = [0] * len(view.clusters), []
-    for stage in plan.stages:
-        parts = []
-        for host in stage.hosts:
-            cluster = view.index[host.cluster]
-            replicas = (host.replicas or plan.data) * plan.context
-            first = (
-                next_gpu[cluster] + -next_gpu[cluster] % stage.tensor
-                if host.first_gpu is None
-                else host.first_gpu
-            )
-            next_gpu[cluster] = max(next_gpu[cluster], first + replicas * stage.tensor)
-            parts.append(Part(cluster, first, replicas))
-        places.append(Place(stage.tensor, tuple(parts)))
-    return places
+places_of = View.places
 
 
 def replica_error(plan: PipelinePlan, index: int, place: Place) -> str | None:
@@ -108,16 +93,30 @@ class Iteration:
         self.batches = view.batches(plan.data, plan.micro_batch)
         self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
         """The range of layers of each chunk."""
-        degrees = Degrees.of(plan)
+        degrees, trials = Degrees.of(plan), view.corrections.trials_of(plan)
+        training = view.uncorrected.training if trials else view.training
         self.layouts = [
-            degrees.layout(view.training, stage.tensor, stage.recompute) for stage in plan.stages
+            degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
         ]
         self.sharing = sharing_stages(self.places)
         """How many stages share the trunks that the gradients of each stage cross."""
         self.stages = [view.costs.stage(self, index) for index in range(len(plan.stages))]
+        for stage, place in zip(self.stages, self.places, strict=True):
+            limit = min(stage.memory_limit, view.corrections.memory_limit(degrees, place))
+            stage.memory_limit = (
+                max(limit, view.corrections.known_fit(trials, place)) if trials else limit
+            )
         self.exchange = view.costs.embedding_exchange(self.places)
         self.stages[0].sync += self.exchange  # The first stage is the last to have its gradient.
         self.boundaries = [] if view.sailor_fits else self._boundaries()
+        self.ratio, measured = view.corrections.factor(degrees), []
+        """The factor that the measurements put on all predicted times."""
+        if trials:
+            predicted = Iteration(view.uncorrected, plan).time
+            measured = [trial for trial in trials if trial.is_current(predicted)]
+            self.ratio = median(trial.ratio for trial in measured or trials)
+        self.is_measured = bool(measured)
+        self._scale_times(self.ratio)
         self.time = math.nan
         if simulate and view.sailor_fits:
             self.time = self._sailor_time()
@@ -125,6 +124,20 @@ class Iteration:
             self.time = self.simulate_blocking()
         elif simulate:
             self.time = self._simulate_overlapping()
+        if measured:  # The simulation gives the same, up to rounding.
+            self.time = median(trial.seconds for trial in measured)
+
+    def _scale_times(self, ratio: float) -> None:
+        self.exchange *= ratio
+        self.boundaries = [
+            x._replace(busy=ratio * x.busy, delay=ratio * x.delay) for x in self.boundaries
+        ]
+        for stage in self.stages:
+            stage.forward = [ratio * seconds for seconds in stage.forward]
+            stage.backward = [ratio * seconds for seconds in stage.backward]
+            stage.collectives *= ratio
+            stage.sync *= ratio
+            stage.update *= ratio
 
     @functools.cached_property
     def transports(self) -> Transports:

@@ -17,6 +17,8 @@ class MeasuredOn(Record):
     systems: tuple[Text, ...] = Field(min_length=1)
     """Each GPU type with the framework and a digest of its `calibration`. An instance that lacks
     one of them does not use the run, and warns of that."""
+    gpus: int
+    """The GPUs of the instance. Runs at the present size take precedence over others."""
     parameters: int
     """The size of the model. A run of another model counts only towards the median ratio."""
     predicted_time: StepTime

@@ -60,6 +60,11 @@ class PipelinePlan(Plan):
     """TorchTitan: the chunks of the loss, unless `training.loss_chunks` gives them."""
 
     @property
+    def clusters(self) -> set[str]:
+        """The names of the clusters in use."""
+        return {host.cluster for stage in self.stages for host in stage.hosts}
+
+    @property
     def effective_sharding(self) -> Sharding:
         """`sharding` or its default."""
         return self.sharding or ("optimizer" if self.sharded_optimizer else "none")

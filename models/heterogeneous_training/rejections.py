@@ -4,6 +4,7 @@ The causes are degrees that do not divide the batch or the model, too little mem
 without a common fabric. Each reason names the field to change.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations
@@ -99,6 +100,17 @@ def layout_reasons(view: View) -> tuple[Reason, ...]:
     """Return why there is no plan under cost model 2."""
     if nearest := closest(table_of(view)):
         lacking, degrees = nearest
+        if not lacking and math.isfinite(view.corrections.common_share):
+            message = (
+                "The remaining plans need about as much memory as one that ran out of it. Add "
+                f"nodes, or allow more values in `search`.{_remedies(view.training)}"
+            )
+            where = str(degrees)
+            return (
+                Reason(
+                    code="nothing-fits", constraint="measurements", where=where, message=message
+                ),
+            )
         if lacking:
             return _out_of_memory(
                 view, lacking, degrees, _remedies(view.training)

@@ -70,6 +70,8 @@ METRICS = {
         label="FLOP/s per GPU",
         is_predicted=True,
     ),
+    "time_source": Measure(meaning="With `measurements`: `measured`, or `scaled` by other runs."),
+    "time_ratio": Measure(meaning="Step time over its prediction without `measurements`."),
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory per GPU in each stage.", unit=MEMORY),

@@ -30,6 +30,11 @@ INPUT_ERRORS = {
         "`interleave: [2]` with `profiles`",
         "Remove it.",
     ),
+    "measurement-mismatch": (
+        "The plan of a measurement cannot have run on this instance.",
+        "a plan for 16 GPUs in an instance with 8",
+        "Add the run to the instance on which it was made.",
+    ),
     "training-too-large": (
         "The job exceeds the supported size.",
         "600 layers",

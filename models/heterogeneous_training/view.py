@@ -16,7 +16,8 @@ from planner.models.costs.layout import Layout, Sharding
 from planner.models.costs.memory import state_bytes
 from planner.models.costs.setting import constants_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.costs.network import Network, Place
+from planner.models.heterogeneous_training.corrections import Corrections
+from planner.models.heterogeneous_training.costs.network import Network, Part, Place
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.layouts.part_costs import PartCostModel
@@ -95,6 +96,7 @@ class View:
             else sum(layer.count for layer in given.profiles[0].layers)
         )
         self.constants = [self.costs.constants(cluster) for cluster in self.clusters]
+        self.corrections = Corrections(self)
         self.memory = [
             min(self.memory_limits(index).values()) for index in range(len(self.clusters))
         ]
@@ -151,6 +153,34 @@ class View:
         """Return the view of the instance with some fields replaced, under the same cost model."""
         return View(self.given.model_copy(update=changes), type(self.costs))
 
+    @functools.cached_property
+    def uncorrected(self) -> "View":
+        """The view without measurements and margins, to which measured ratios refer."""
+        training = self.training.model_copy(update={"megatron_fsdp_margin": 0.0})
+        return self.with_fields(measurements=(), training=training)
+
+    def places(self, plan: PipelinePlan) -> list[Place]:
+        """Return the GPUs of each stage, with defaults filled in; context ranks are replicas."""
+        next_gpu, places = [0] * len(self.clusters), []
+        for stage in plan.stages:
+            parts = []
+            for host in stage.hosts:
+                cluster = self.index[host.cluster]
+                replicas = (host.replicas or plan.data) * plan.context
+                first = (
+                    next_gpu[cluster] + -next_gpu[cluster] % stage.tensor
+                    if host.first_gpu is None
+                    else host.first_gpu
+                )
+                next_gpu[cluster] = max(next_gpu[cluster], first + replicas * stage.tensor)
+                parts.append(Part(cluster, first, replicas))
+            places.append(Place(stage.tensor, tuple(parts)))
+        return places
+
+    def capacity(self, place: Place) -> float:
+        """Return the memory of the smallest GPU of a stage."""
+        return min(self.clusters[part.cluster].gpu.memory for part in place.parts)
+
     def hosts(self, place: Place, context: int = 1) -> tuple[Host, ...]:
         """Return the GPUs of a stage as a plan names them; `context` ranks form one replica."""
         return tuple(
@@ -169,11 +199,13 @@ class View:
             # The estimate does not apply to a made-up GPU smaller than the fixed parts.
             if allocated > 0:
                 limits["limits.reserved"] = allocated
-        return limits
+        return limits | {"measurements": capacity * self.corrections.common_share}
 
-    def binding_memory_limit(self, place: Place) -> str:
-        """Return the field that limits the memory of a stage."""
+    def binding_memory_limit(self, place: Place, limit: float) -> str:
+        """Return the field that limits the memory of a stage to `limit` bytes."""
         smallest = min((part.cluster for part in place.parts), key=self.memory.__getitem__)
+        if limit < self.memory_limit(smallest, place.tensor):
+            return "measurements"
         limits = self.memory_limits(smallest)
         return min(limits, key=limits.__getitem__)
 

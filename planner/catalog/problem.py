@@ -72,6 +72,8 @@ class Problem:
     """Name -> `module:name` of a `solvers.formulation.Builder`: the solver models that `formulate`
     offers and the method `formulation` solves, the default first. One called `linear` brings the
     exports `mps` and `lp`."""
+    anchor: str | None = None
+    """Records in a valid instance what its `measurements` were made on; also returns issues."""
     array_form: str | None = None
     """`module:class` of an `ArrayForm`: the plans as arrays, which `evaluator` scores in stacks."""
     labelled: str | None = None

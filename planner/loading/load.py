@@ -18,7 +18,11 @@ from planner.loading.documents.paths import format_path
 from planner.loading.documents.tree import exists
 from planner.loading.shared.keys import sets_description, shared_paths
 from planner.loading.validation.spelling import respelled, respelled_head
-from planner.loading.validation.validate import folder_reader, validate_document
+from planner.loading.validation.validate import (
+    folder_reader,
+    has_new_measurements,
+    validate_document,
+)
 from planner.loading.validation.versions import (
     description_kind,
     migrate,
@@ -169,6 +173,11 @@ def _changed(
         from planner.loading.shared.model_rows import with_model_rows
 
         document = with_model_rows(document, problem)
+    keeps_runs = problem.anchor and rest and ("measurements",) not in dict(rest)
+    if keeps_runs and has_new_measurements(document):
+        # The runs were made on the instance as it is written, before the changes.
+        runs = validate_document(document, problem, sidecars, Origin()).data()["measurements"]
+        document = document.changed({**document.data, "measurements": runs})
     if rest and (shared_paths(document.data, problem) or sets_description(rest, problem)):
         from planner.loading.shared.overrides import apply_shared_overrides
 

@@ -54,6 +54,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     }
     scope = "the layers of each stage, for the degrees, GPUs and warm-up of one plan"
     estimates = list(filter(None, [program.estimate, program.schedule.estimate]))
+    estimates += ["measured plans are priced as untried ones"] * bool(view.corrections.ran)
     return Formulation(
         library="pulp",
         model=program.problem,

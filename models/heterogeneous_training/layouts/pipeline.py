@@ -204,11 +204,20 @@ class PlacedPipeline:
         self.memory_limit = np.array([stage.memory_limit for stage in coefficients])
         # A transfer occupies its boundary for `busy`, and arrives after a further `delay`.
         self.busy, self.delay = np.array(boundaries).reshape(-1, 2).T
+        if self.view.given.measurements:
+            self._apply_corrections()
         depths = usual_depth(np.arange(self.stages), self.stages, self.chunks) + self.extra_warmup
         """The chunks in flight on each stage."""
         self.depths = np.minimum(depths, self.batches * self.chunks)
         self.min_layers = np.full(self.stages, self.chunks)
         self.min_layers[[0, -1]] = self.view.costs.least_layers(self.chunks)
+
+    def _apply_corrections(self) -> None:
+        corrections = self.view.corrections
+        for times in (self.part_costs[..., :RESIDENT], self.handoff, self.busy, self.delay):
+            times[...] *= corrections.factor(self.degrees)
+        limits = [corrections.memory_limit(self.degrees, place) for place in self.places]
+        self.memory_limit = np.minimum(self.memory_limit, limits)
 
     @functools.cached_property
     def fixed(self) -> FloatArray:

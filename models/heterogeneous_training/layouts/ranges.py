@@ -4,9 +4,9 @@
 has: context and expert parallelism, sharding and loss chunks.
 """
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Self
 
-from planner.models.costs.layout import LOSS_CHUNKS, Layout, Recompute, Sharding, Values
+from planner.models.costs.layout import FSDP, LOSS_CHUNKS, Layout, Recompute, Sharding, Values
 from planner.models.heterogeneous_training.frameworks import offered_shardings
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -98,6 +98,42 @@ class Degrees(NamedTuple):
             f"sharding {self.sharding}",
         ]
         return ", ".join(words)
+
+
+class Kind(NamedTuple):
+    """The choices that make a plan a different strategy, not a retuning of the same."""
+
+    tensor: int | None
+    """`None` where each stage chooses its own."""
+    stages: int
+    expert: int
+    is_fsdp: bool
+
+    @classmethod
+    def of(cls, view: "View", degrees: Degrees) -> Self:
+        """Return the kind of a configuration."""
+        tensor = None if "tensor" in view.search.per_stage else degrees.tensors[0]
+        return cls(tensor, degrees.stages, degrees.expert, _adds_fsdp(view, degrees))
+
+    def search_fields(self, view: "View") -> dict[str, tuple[object, ...]]:
+        """Return the fields of `search` that allow this kind alone."""
+        fields: dict[str, tuple[object, ...]] = {
+            "pipeline": (self.stages,),
+            "expert": (self.expert,),
+        }
+        if self.tensor is not None:
+            fields["tensor"] = (self.tensor,)
+        if view.training.framework == "torchtitan":
+            return fields
+        if shardings := tuple(x for x in view.ranges.shardings if (x in FSDP) == self.is_fsdp):
+            return fields | {"sharding": shardings}
+        return fields | {"data": (1,), "context": (1,)}  # FSDP shards nothing over one replica.
+
+
+def _adds_fsdp(view: "View", degrees: Degrees) -> bool:
+    """Return whether FSDP is used by choice; TorchTitan has it under every `sharding`."""
+    is_sharded = degrees.sharding in FSDP and degrees.data * degrees.context > 1
+    return is_sharded and view.training.framework != "torchtitan"
 
 
 class Ranges:

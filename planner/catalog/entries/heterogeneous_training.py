@@ -13,6 +13,7 @@ PROBLEM = Problem(
     models=_PACKAGE,
     solvers="planner.solvers.heterogeneous_training",
     expand="planner.models.heterogeneous_training.expand:expand",
+    anchor=f"{_PACKAGE}.measured_plans:anchored",
     array_form=f"{_PACKAGE}.array_form:LayerPartitions",
     samples=f"{_PACKAGE}.samples:draw",
     enumerate_optimum=f"{_PACKAGE}.enumeration:optimum",

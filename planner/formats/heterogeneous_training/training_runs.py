@@ -19,6 +19,9 @@ from planner.models.base.readable import counted
 if TYPE_CHECKING:
     from planner.solvers.heterogeneous_training.calibration import Fit, Measurement
 
+KEPT_RUNS = 64
+"""The most runs that become `measurements`, so that the file stays readable."""
+
 FORMAT = Format(
     name="training-runs",
     summary=(
@@ -92,10 +95,29 @@ def read(source: Path, options: Options) -> InstanceData:
     values["search"] = {"sharding": [sharding]}
     if sharding in ("none", "optimizer"):
         values["search"] = {"sharded_optimizer": sharding == "optimizer"}
+    values["measurements"] = _as_measurements(by_size, values)
     return InstanceData(
         values | {"name": source.stem, "source": source.name, "description": " ".join(sentences)},
         header=sentences,
     )
+
+
+def _as_measurements(runs: list["Measurement"], values: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the runs with the first one's GPU and framework, as the fitted constants see them."""
+    from planner.models.heterogeneous_training.machines import Calibration
+    from planner.models.heterogeneous_training.measured_plans import measured_on
+
+    fitted = {"calibration": Calibration.model_validate(values["clusters"][0]["calibration"])}
+    entries = []
+    for run in runs[:KEPT_RUNS]:
+        cluster = run.instance.clusters[0].model_copy(update=fitted)
+        on = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
+        plan = run.plan.model_dump(mode="json", exclude_defaults=True)
+        entry = {"plan": plan, "step_time": f"{run.seconds} s"}
+        entries.append((on.systems, entry | {"measured_on": on.model_dump(mode="json")}))
+    if len(runs) > KEPT_RUNS:
+        note(f"All runs are fitted, but only the {KEPT_RUNS} largest keep their measured times.")
+    return [entry for systems, entry in entries if systems == entries[0][0]]
 
 
 def _report(fit: "Fit", *, has_groups: bool) -> list[str]:

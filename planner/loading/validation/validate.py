@@ -7,11 +7,13 @@ from typing import Any
 from pydantic_core import PydanticCustomError
 
 from planner.catalog import Problem
+from planner.catalog.problem import resolve
 from planner.loading.changes.written import abridged
 from planner.loading.data_files.columns import Columns
 from planner.loading.data_files.sidecars import FolderReader
 from planner.loading.documents.document import Document, from_data
 from planner.loading.documents.objects import mark_normalised
+from planner.loading.documents.tree import inside
 from planner.loading.limits import FINDINGS
 from planner.loading.shared.keys import shared_paths
 from planner.loading.validation.records import build_record, log
@@ -86,6 +88,11 @@ def validate_document(
             _require_figures(document, instance)
         instance = instance._with_defaults().corrected() if edition == "current" else instance
         findings += _cross_check(document, instance)
+        if problem.anchor and not findings and has_new_measurements(document):
+            instance, issues = resolve(problem.anchor)(instance)
+            findings += [document.finding(x.code, x.loc, x.message, x.fix) for x in issues]
+            anchored = {"measurements": instance.data()["measurements"]}
+            written = abridged({**(written or document.data), **anchored})
     findings = document.report(findings)
     if instance is None or findings:
         raise InputError(findings)
@@ -101,6 +108,12 @@ def validate_document(
     )
     instance._written = written or abridged(document.data)
     return instance
+
+
+def has_new_measurements(document: Document) -> bool:
+    """Return whether an entry of `measurements` does not yet say what it was measured on."""
+    runs = inside(document.data, "measurements")
+    return isinstance(runs, list) and not all(inside(run, "measured_on") for run in runs)
 
 
 def _require_figures(document: Document, instance: Instance) -> None:

@@ -6,6 +6,7 @@ raise `StoppedError` when their run is over.
 
 from planner.models.heterogeneous_training.hints import idle_gpus, idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.method import quick_search
@@ -44,6 +45,8 @@ def mixing_advice(
     gpus = f"{other.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
+    if view.corrections.ran:  # The margin of an untried plan applies on the whole cluster.
+        search.objective = Iteration(view, search.solution).time
     view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.
     gain = search.objective / seconds - 1
     if gain < 0:

@@ -15,13 +15,12 @@ from typing import NamedTuple, Self
 
 import numpy as np
 
-from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.hints import idle_gpus
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.contract import Run
@@ -51,47 +50,11 @@ class TimedPlan(NamedTuple):
     plan: PipelinePlan
 
 
-class Kind(NamedTuple):
-    """The choices that make a runner-up a different strategy, not a retuning of the same."""
-
-    tensor: int | None
-    """`None` where each stage chooses its own."""
-    stages: int
-    expert: int
-    is_fsdp: bool
-
-    @classmethod
-    def of(cls, view: View, degrees: Degrees) -> Self:
-        """Return the kind of a configuration."""
-        tensor = None if "tensor" in view.search.per_stage else degrees.tensors[0]
-        return cls(tensor, degrees.stages, degrees.expert, _adds_fsdp(view, degrees))
-
-    def search_fields(self, view: View) -> dict[str, tuple[object, ...]]:
-        """Return the fields of `search` that allow this kind alone."""
-        fields: dict[str, tuple[object, ...]] = {
-            "pipeline": (self.stages,),
-            "expert": (self.expert,),
-        }
-        if self.tensor is not None:
-            fields["tensor"] = (self.tensor,)
-        if view.training.framework == "torchtitan":
-            return fields
-        if shardings := tuple(x for x in view.ranges.shardings if (x in FSDP) == self.is_fsdp):
-            return fields | {"sharding": shardings}
-        return fields | {"data": (1,), "context": (1,)}  # FSDP shards nothing over one replica.
-
-
-def _adds_fsdp(view: View, degrees: Degrees) -> bool:
-    """Return whether FSDP is used by choice; TorchTitan has it under every `sharding`."""
-    is_sharded = degrees.sharding in FSDP and degrees.data * degrees.context > 1
-    return is_sharded and view.training.framework != "torchtitan"
-
-
 def parallelism_count(view: View, degrees: Degrees) -> int:
     """Return how many of TP, PP, CP, EP and FSDP a configuration adds to plain data parallelism."""
     tensor = max(*degrees.tensors, degrees.expert_tensor)
     sizes = tensor, degrees.stages, degrees.context, degrees.expert
-    return [*(size > 1 for size in sizes), _adds_fsdp(view, degrees)].count(True)
+    return [*(size > 1 for size in sizes), Kind.of(view, degrees).is_fsdp].count(True)
 
 
 class Complexity(NamedTuple):
@@ -127,6 +90,7 @@ class Alternatives:
         self.found = [given]
         """Every plan that was simulated."""
         self._shortlist(_FIRST_MARGIN)
+        self.found += map(TimedPlan._make, self._search.measured)
         self._effort = _STEPS * min(self._search.cluster_count, 4)
         self._candidate_cache: dict[Degrees, list[Candidate]] = {}
         self._best_of_kind: dict[Kind, TimedPlan | None] = {}
@@ -142,17 +106,17 @@ class Alternatives:
         """Return the best plans of the fastest kinds other than those of `shown`, in order."""
         taken = {Kind.of(self.view, Degrees.of(plan)) for plan in shown}
         best: list[TimedPlan] = []
+        measured = [Kind.of(self.view, Degrees.of(plan)) for _, plan in self._search.measured]
+        for kind in dict.fromkeys(x for x in measured if x not in taken):
+            taken.add(kind)
+            best = self._ranked(best, kind, None)
         for _ in range(_KINDS_SEARCHED):
             leader = self._leader(taken, best[-1].time if len(best) == RUNNERS_UP else math.inf)
             if leader is None:
                 break
             kind = Kind.of(self.view, leader.pipeline.degrees)
             taken.add(kind)
-            if kind not in self._best_of_kind:
-                self._best_of_kind[kind] = self._search_kind(kind, leader)
-            found = self._best_of_kind[kind]
-            if found and found.time <= self.fastest.time * (1 + RUNNER_UP_MARGIN):
-                best = heapq.nsmallest(RUNNERS_UP, [*best, found], key=by_time)
+            best = self._ranked(best, kind, leader)
         return best
 
     def simplest(self) -> TimedPlan:
@@ -206,12 +170,27 @@ class Alternatives:
             return self._leader(taken, cutoff)
         return leader
 
-    def _search_kind(self, kind: Kind, leader: Candidate) -> TimedPlan | None:
+    def _ranked(
+        self, best: list[TimedPlan], kind: Kind, start: Candidate | None
+    ) -> list[TimedPlan]:
+        """Return the runners-up with the best plan of a further kind, if that is fast enough."""
+        if kind not in self._best_of_kind:
+            self._best_of_kind[kind] = self._search_kind(kind, start)
+        found = self._best_of_kind[kind]
+        if found and found.time <= self.fastest.time * (1 + RUNNER_UP_MARGIN):
+            return heapq.nsmallest(RUNNERS_UP, [*best, found], key=by_time)
+        return best
+
+    def _search_kind(self, kind: Kind, leader: Candidate | None) -> TimedPlan | None:
         """Return the best plan that a brief search finds within a kind."""
         instance = narrowed(self.instance, kind.search_fields(self.view))
         search = LayoutSearch(instance, self.run.part())
-        search.improve_and_submit(leader)
-        search_within(search, self._search, np.array([x == kind for x in self._kinds.values()]))
+        search.submit_measured()
+        if leader:
+            search.improve_and_submit(leader)
+        search_within(
+            search, self._search, np.array([x == kind for x in self._kinds.values()], bool)
+        )
         if search.solution is None or Kind.of(self.view, Degrees.of(search.solution)) != kind:
             return None
         self.found.append(TimedPlan(search.objective, search.solution))

@@ -125,8 +125,9 @@ class ClosedForm(Baseline):
         estimate = work.sum() + 2 * transfers + (pipeline.batches - 1) * work.max()
         estimate += costs.closing.max()
         if estimate < self.best_estimate:
+            seconds = float(pipeline.simulate(costs, self.tick)[0])
             self.best_estimate, self.solution = estimate, candidate.plan()
-            self.objective = float(pipeline.simulate(costs, self.tick)[0])
+            self.objective = self.corrected(self.solution, seconds)
 
 
 def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
@@ -134,6 +135,9 @@ def in_one_cluster(instance: HeterogeneousTraining, run: Run) -> LayoutSearch:
     overall = LayoutSearch(instance, run)
     with contextlib.suppress(StoppedError):
         certify_work_bound(overall)
+        for seconds, plan in overall.measured:
+            if len(plan.clusters) == 1:
+                overall.submit(plan, seconds)
         for kept in sorted(instance.view.alive, key=lambda index: -_peak(instance.clusters[index])):
             if known := instance.view.best_alone.get(frozenset({kept})):
                 overall.submit(*known)

@@ -50,6 +50,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
 def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_SCALES) -> Answer:
     """Run the initial stages, and rounds with these multiples of the usual effort."""
     run = search.run
+    search.submit_measured()
     if isinstance(run.previous, PipelinePlan):
         previous = evaluate(search.instance, run.previous)
         if not previous.violations and previous.objective.value is not None:
@@ -100,7 +101,7 @@ def quick_search(
     """Return a search that has spent about `steps` on plans below a cutoff, and none on a proof."""
     search = LayoutSearch(instance, run.part(), cutoff)
     search.tick()
-    search.run_stages(INITIAL_STAGES)
+    search.run_stages((*INITIAL_STAGES, LayoutSearch.submit_measured))
     if steps and search.has_cutoff:
         search.run_stages(HEURISTIC_STAGES, StepBudget(exploration=steps))
     return search

@@ -20,6 +20,7 @@ from planner.models.heterogeneous_training.certificate import (
     PeriodCertificate,
 )
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.bounds.table import FamilyTable
 from planner.models.heterogeneous_training.layouts.exhaustion import COST_MODEL_STEPS
 from planner.models.heterogeneous_training.layouts.families import Configurations
@@ -30,6 +31,7 @@ from planner.models.heterogeneous_training.layouts.pipeline import (
     PlacedPipeline,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.solvers.contract import Run
@@ -86,6 +88,7 @@ class LayoutSearch(PipelineSearch):
         """Lower bound for all configurations outside the shortlist."""
         self.simulated: dict[Degrees, Candidate] = {}
         """The fastest simulated plan of each configuration."""
+        self.measured = list(measured_plans(instance))
         self._explored: set[Degrees] = set()
         self._pending: list[Candidate] = []
         self._steps = 0
@@ -118,7 +121,7 @@ class LayoutSearch(PipelineSearch):
 
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
         """Keep and report a plan if it is the best; `in_scope` if its placement is contiguous."""
-        to_beat = self.objective
+        objective, to_beat = self.corrected(solution, objective), self.objective
         if self.solution is not None and in_scope != self.best_in_scope:
             # Outside the exhaustion's scope the bound is weaker, so a plan must be clearly faster.
             margin = 1 + parameters.OUT_OF_SCOPE_MARGIN
@@ -129,10 +132,21 @@ class LayoutSearch(PipelineSearch):
         self.report("search")
         return True
 
+    def corrected(self, plan: PipelinePlan, seconds: float) -> float:
+        """Return a plan's time, given that of the vectorised costs, which take it as untried."""
+        return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
+
+    def submit_measured(self) -> None:
+        """Submit the plans that ran, which the bounds do not cover."""
+        for seconds, plan in self.measured:
+            in_scope = is_contiguous_placement(self.view, self.view.places(plan))
+            self.submit(plan, seconds, in_scope=in_scope)
+
     def certify(self, certificate: PeriodCertificate | ExhaustionCertificate) -> None:
         """Take the bound of a certificate; one without a value proves infeasibility."""
         self.certificate = certificate
-        self.bound = math.inf if certificate.value is None else certificate.value
+        untried = math.inf if certificate.value is None else certificate.value
+        self.bound = min([untried, *(seconds for seconds, _ in self.measured)])
 
     def by_bound(self, configs: Configurations) -> Iterator[tuple[Degrees, float]]:
         """Yield configurations by ascending bound, alternating between plain and interleaved."""
@@ -174,7 +188,8 @@ class LayoutSearch(PipelineSearch):
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
-        for arrangement in arranger.initial_arrangements(seconds):
+        predicted = seconds / self.view.corrections.factor(degrees)
+        for arrangement in arranger.initial_arrangements(predicted):
             if candidate := self.candidate_on(arranger, arrangement):
                 yield candidate
 

@@ -87,7 +87,7 @@ class FamilyTable:
                 works.append(work)
         none = Families(*np.zeros((len(Families._fields), 0), np.int64))
         self.families = Families._make(map(np.concatenate, zip(none, *parts, strict=True)))
-        self.bounds = np.concatenate([[], *bounds])
+        self.bounds = np.concatenate([[], *bounds]) * view.corrections.least_factor
         """The work bound of each family in seconds; infinite where no cluster can run it."""
         self.work = np.concatenate([[], *works])
         """Lower bound on the busy seconds of all stages together."""
@@ -123,7 +123,8 @@ class FamilyTable:
         dual = 1 / model_gpu_seconds.min(axis=(0, 2))
         pure = np.where(is_possible[PURE, :, :, None], gpu_seconds[PURE], np.inf).min(axis=1)
         for index, needed in zip(self.alone, (counts * pure).sum(axis=1).min(axis=1), strict=True):
-            self.alone[index] = min(self.alone[index], needed / view.clusters[index].gpus)
+            least = view.corrections.least_factor * needed / view.clusters[index].gpus
+            self.alone[index] = min(self.alone[index], least)
         is_in_island = np.array([np.isin(self.best_case.clusters, list(x)) for x in view.islands])
         supply = (is_in_island * self.best_case.gpus @ dual).max(axis=0, initial=1 / NEVER)
         dual_bound = model_minimum(gpu_seconds * dual[:, None, None]) / supply
@@ -142,7 +143,15 @@ class FamilyTable:
         """Return the configurations of some families, with bounds from their work alone."""
         configs = configurations_of(self.view, self.families, families, self.bounds[families])
         work_per_stage = self.work[configs.family] / configs.stages
-        return configs._replace(bound=np.maximum(configs.bound, work_per_stage))
+        predicted = np.maximum(configs.bound / self.view.corrections.least_factor, work_per_stage)
+        return configs._replace(bound=predicted * self._factors(configs))
+
+    def _factors(self, configs: Configurations) -> FloatArray:
+        """Return the factor that the measurements put on the time of each configuration."""
+        corrections = self.view.corrections
+        if not corrections.ran:
+            return np.full(len(configs.bound), corrections.least_factor)
+        return np.array([corrections.factor(degrees) for degrees in self.degrees(configs)])
 
     def degrees(self, configs: Configurations) -> Iterator[Degrees]:
         """Yield the degrees of each configuration."""
@@ -201,15 +210,16 @@ class FamilyTable:
         batches = []
         for batch in self.batches(configs.take(configs.bound < seconds), positions):
             tick()
-            relaxation = self.relaxation(batch, positions)
+            relaxation, factors = self.relaxation(batch, positions), self._factors(batch)
             if math.isinf(seconds):
                 survives = fits_memory(relaxation)
             else:
-                survives = is_open(relaxation, np.full(len(batch.bound), seconds), tick)
+                survives = is_open(relaxation, seconds / factors, tick)
             survivors = batch.take(survives)
             if math.isfinite(precision):
-                relaxation = relaxation.take(survives)
-                bounds = _bisect_bounds(relaxation, survivors.bound, seconds, precision, tick)
+                relaxation, factors = relaxation.take(survives), factors[survives]
+                low, high = survivors.bound / factors, seconds / factors
+                bounds = factors * _bisect_bounds(relaxation, low, high, precision, tick)
                 survivors = survivors._replace(bound=bounds)
             batches.append(survivors)
         return Configurations.concatenate(batches)
@@ -223,10 +233,10 @@ class FamilyTable:
 
 
 def _bisect_bounds(
-    relaxation: Relaxation, low: FloatArray, cutoff: float, precision: float, tick: Tick
+    relaxation: Relaxation, low: FloatArray, cutoff: FloatArray, precision: float, tick: Tick
 ) -> FloatArray:
     """Return period bounds between `low` and `cutoff`, by galloping and geometric multisection."""
-    low, high = low.copy(), np.full(len(low), min(cutoff, NEVER))
+    low, high = low.copy(), np.minimum(cutoff, NEVER)
     growth = _FIRST_GROWTH
     while len(index := np.flatnonzero(high > low * (1 + precision))):
         probes = max(_FREE_PROBES // len(index), 1)

@@ -1,0 +1,52 @@
+"""The plans of `measurements`: what was predicted for them, and which of them are feasible."""
+
+from collections.abc import Iterator
+
+from planner.models.base.errors import Issue
+from planner.models.heterogeneous_training.corrections import system_of
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.measurement_fields import MeasuredOn
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.validation import issue
+from planner.models.heterogeneous_training.view import View
+
+_CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
+
+
+def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
+    """Return the record of a run of a well-formed plan on an instance."""
+    iteration = Iteration(view.uncorrected, plan)
+    stages = zip(iteration.stages, iteration.places, strict=True)
+    return MeasuredOn.model_construct(
+        systems=tuple(sorted({system_of(view, view.index[name]) for name in plan.clusters})),
+        gpus=view.gpus,
+        parameters=view.transformer.parameters,
+        predicted_time=float(iteration.time),
+        predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
+    )
+
+
+def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, list[Issue]]:
+    """Fill in each missing `measured_on`; also return the plans that cannot have run here."""
+    runs, issues, probe = list(instance.measurements), [], instance.model_copy()
+    for index, run in enumerate(runs):
+        if run.measured_on is not None:
+            continue
+        violations = evaluate(probe, run.plan).violations
+        if cause := next((x for x in violations if x.code in _CANNOT_START), None):
+            message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
+            fix = "Add the run to the instance on which it was made, and change that with --set."
+            issues.append(issue("measurement-mismatch", ("measurements", index), message, fix))
+        else:
+            runs[index] = run.model_copy(update={"measured_on": measured_on(probe.view, run.plan)})
+    return instance.model_copy(update={"measurements": tuple(runs)}), issues
+
+
+def measured_plans(instance: HeterogeneousTraining) -> Iterator[tuple[float, PipelinePlan]]:
+    """Yield the plans that ran and that the instance allows, each after its seconds."""
+    for trial, *_ in instance.view.corrections.ran.values() if instance.measurements else ():
+        evaluation = evaluate(instance, trial.plan)
+        if not evaluation.violations and evaluation.objective.value is not None:
+            yield evaluation.objective.value, trial.plan
