@@ -21,6 +21,8 @@ from planner.models.heterogeneous_training.plan import PipelinePlan
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.view import View
 
+NOISE = 0.03
+"""The least spread that is assumed between the ratios of runs."""
 MEMORY_BACKOFF = 0.95
 """Plans may need this share of the predicted memory of one that ran out of it."""
 LEAST_COMMON_SHARE = 0.75
@@ -47,9 +49,10 @@ class Trial(NamedTuple):
 
 def system_of(view: "View", index: int) -> str:
     """Return the entry of `MeasuredOn.systems` for a cluster."""
-    constants = {name: f"{x:.6g}" for name, x in view.constants[index] if isinstance(x, float)}
-    gpu, framework = view.clusters[index].gpu.name, view.training.effective_framework
-    return f"{gpu} {framework} {digest(constants)[:8]}"
+    gpu = view.clusters[index].gpu
+    figures = [*view.constants[index], ("peak", gpu.peak), ("bandwidth", gpu.memory_bandwidth)]
+    rounded = {name: f"{x:.6g}" for name, x in figures if isinstance(x, int | float)}
+    return f"{view.training.effective_framework}-{digest(rounded)[:8]}"
 
 
 class Corrections:
@@ -86,8 +89,10 @@ class Corrections:
         sample = rivals or successes or [x for x in trials if math.isfinite(x.seconds)]
         self.has_times, self.has_rivals = bool(sample), bool(rivals)
         """Whether any run has a time, and whether one of this model and cluster size has."""
-        self.median = median([trial.ratio for trial in sample] or [1.0])
-        self.margin = view.search.untried_margin if rivals else 0.0
+        ratios = [trial.ratio for trial in sample] or [1.0]
+        spread = max(max(ratios) / min(ratios) - 1, NOISE)
+        self.median = median(ratios)
+        self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
         self.least_factor = min([self.median, *self._ratios.values()]) * (1 + self.margin)
         failed = min(self._shares.values(), default=math.inf)
         fitted = (trial.on.predicted_memory for trial in successes)

@@ -227,9 +227,9 @@ class Search(Record):
     `torchrun` cannot start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
-    untried_margin: Share = 0.03
-    """Share added to the time of plans that have not run, if `measurements` has others that ran at
-    this cluster size; a smaller predicted gain does not displace a measured plan."""
+    untried_margin: Share = 0.12
+    """The most that is added to the time of untried plans, so that noise does not displace one of
+    `measurements` at this cluster size. The margin is the spread of their ratios, at least 3 %."""
 
     @property
     def is_pinned(self) -> bool:

@@ -15,7 +15,7 @@ class MeasuredOn(Record):
     """The system and the job of a run, and what was predicted for it there."""
 
     systems: tuple[Text, ...] = Field(min_length=1)
-    """Each GPU type with the framework and a digest of its `calibration`. An instance that lacks
+    """The framework with a digest of each GPU type and its `calibration`. An instance that lacks
     one of them does not use the run, and warns of that."""
     gpus: int
     """The GPUs of the instance. Runs at the present size take precedence over others."""

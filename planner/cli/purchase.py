@@ -27,7 +27,7 @@ def run(
     **options: Any,
 ) -> int:
     """Size a cluster with the options of `planner train`, and return the exit code."""
-    for name in ("cluster", "previous", "options", "seed"):
+    for name in ("previous", "options", "seed"):
         if options.pop(name, None):
             flag = "option" if name == "options" else name
             raise click.UsageError(f"--{flag} does not go with --deadline or a range of --gpus.")

@@ -82,8 +82,8 @@ def size(
         As for `Study.run`.
     **job
         `batch`, `sequence`, `tokens`, `price`, `precision`, `framework`, `lora`, `qlora`,
-        `optimizer` and `overrides`, as for `train`. Without `price`, GPU-hours stand for the cost;
-        without `tokens`, the values are those of a billion tokens.
+        `optimizer`, `cluster`, `measurements` and `overrides`, as for `train`. Without `price`,
+        GPU-hours stand for the cost; without `tokens`, the values are those of a billion tokens.
 
     Raises
     ------

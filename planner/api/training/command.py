@@ -20,14 +20,21 @@ _OPTIONS = {
 
 
 def command(posed: Question) -> str | None:
-    """Return a command for a shell; `None` if the model or the cluster was given as an object."""
+    """Return a command for a shell; `None` if an input was given as an object."""
     if posed.model_argument is None or not (posed.gpus or posed.cluster_argument):
+        return None
+    has_file = posed.measurements_argument or posed.cluster_argument
+    if (posed.site and not posed.cluster_argument) or (
+        posed.data.get("measurements") and not has_file
+    ):
         return None
     words = ["planner", "train", posed.model_argument]
     if posed.cluster_argument:
         words += ["--cluster", posed.cluster_argument]
-    else:
+    if posed.gpus:
         words += ["--gpus", ",".join(map(str, posed.gpus))]
+    if posed.measurements_argument:
+        words += ["--measurements", posed.measurements_argument]
     for option in _job_options(dict(posed.data["job"])):
         words += option
     if isinstance(posed.price, Mapping):

@@ -111,6 +111,7 @@ def diagnose(
     # The global batch may depend on the number of GPUs, which only a loaded instance tells.
     draft = {"global_batch": 1, "precision": "bf16", **configuration.job}
     asked = question(shape, gpus, cluster, draft, overrides, arguments.get("price"))
+    asked = asked.with_measurements(arguments.get("measurements"))
     shared = [each for each in asked.changes if not _RECOMMENDED_ONLY.match(each[0])]
     posed = replace(asked, overrides=shared)
     with without_notes():

@@ -8,8 +8,10 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError
 
+from planner.api.sources import InstanceSource
 from planner.api.training.command import command
 from planner.api.training.question import (
+    ClusterSource,
     ModelSource,
     Prices,
     Question,
@@ -21,11 +23,12 @@ from planner.api.training.summary.words import method_words, short_count
 from planner.formats.yaml_writer import instance_text
 from planner.loading.changes.overrides import Overrides
 from planner.loading.changes.written import for_change
-from planner.loading.shared.gpus import Gpus, check_precision, read_gpus
+from planner.loading.shared.gpus import Gpus, check_precision, pool_with, read_gpus
 from planner.loading.words import quote
 from planner.models.base.errors import refuse
 from planner.models.base.quantities import DURATION, parse
 from planner.results.durations import spelt_out
+from planner.results.result import Result
 
 FLAT_COST = "5 %"
 """Without a deadline, the fastest size is chosen that costs at most this more than the cheapest."""
@@ -79,6 +82,8 @@ def purchase(
     model: ModelSource,
     gpus: str,
     *,
+    cluster: ClusterSource | None = None,
+    measurements: InstanceSource | Result | None = None,
     price: Prices | None = None,
     deadline: str | None = None,
     overrides: Overrides = (),
@@ -89,7 +94,11 @@ def purchase(
     fields = job_fields(**job)
     check_precision([sizes[0] for sizes in ranges], fields["precision"])
     fields = {"tokens": UNIT_TOKENS} | fields if deadline is None else fields
-    posed = question(model, str(ranges[0][0]), None, fields, overrides, price)
+    posed = question(model, str(ranges[0][0]), cluster, fields, overrides, price)
+    posed = posed.with_measurements(measurements)
+    if site := posed.site:
+        for sizes in ranges:
+            sizes[:] = (x._replace(per_node=pool_with(site, x).gpus_per_node) for x in sizes)
     # The GPUs beyond whole nodes form a second pool, which needs the same MTBF, price and NICs.
     changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in posed.changes]
     posed = replace(posed, overrides=changes)

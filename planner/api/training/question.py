@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from pydantic import TypeAdapter, ValidationError
 
+from planner.api.sources import InstanceSource, result_of, stored_result
 from planner.api.training.summary.assumptions import assumptions
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.yaml_writer import InstanceData, instance_text
@@ -18,7 +19,7 @@ from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.changes.written import for_result, unabridged
 from planner.loading.documents.paths import format_path
-from planner.loading.shared.gpus import Gpus, check_precision, cluster_of, read_gpus
+from planner.loading.shared.gpus import Gpus, check_precision, cluster_of, read_gpus, resized
 from planner.loading.shared.sources import catalog_entry, named_cluster, read_cluster_file
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
@@ -30,6 +31,7 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision, Tok
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.validation import MAX_BATCH
+from planner.results.result import Result
 
 ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path
@@ -52,6 +54,10 @@ class Question:
     """The name or file that the user gave."""
     cluster_argument: str | None = None
     """Likewise."""
+    measurements_argument: str | None = None
+    """Likewise."""
+    site: Mapping[str, Any] | None = None
+    """The user's cluster, if `gpus` gives the size of one of its pools."""
 
     @property
     def changes(self) -> list[tuple[str, Any]]:
@@ -79,11 +85,28 @@ class Question:
     def has_usual_nodes(self) -> bool:
         """Whether `gpus` alone says what the nodes are."""
         changed = {path[0] for path, _ in parse_overrides(self.overrides)}
-        return bool(self.gpus) and not changed & {"cluster", "clusters"}
+        return bool(self.gpus) and not self.site and not changed & {"cluster", "clusters"}
 
     def on(self, gpus: Sequence[Gpus]) -> "Question":
         """Return the same job on other GPUs."""
-        return replace(self, data={**self.data, "cluster": cluster_of(gpus)}, gpus=gpus)
+        cluster = resized(self.site, gpus) if self.site else cluster_of(gpus)
+        return replace(self, data={**self.data, "cluster": cluster}, gpus=gpus)
+
+    def with_measurements(self, source: InstanceSource | Result | None) -> "Question":
+        """Return the question with the `measurements` of a result or an instance added."""
+        if source is None:
+            return self
+        file = str(source) if isinstance(source, str | Path) else None
+        source = result_of(file) if file and stored_result(Path(file)) else source
+        holder = load_instance(source.instance if isinstance(source, Result) else source)
+        if not (runs := holder.data().get("measurements")):
+            fix = "Give the result of `planner measured`, or an instance with `measurements`."
+            raise refuse(
+                "missing-key", f"{quote(file or holder.name)} has none", fix, "measurements"
+            )
+        earlier = [run for run in self.data.get("measurements", ()) if run not in runs]
+        data = {**self.data, "measurements": earlier + runs}
+        return replace(self, data=data, measurements_argument=file)
 
     def with_job(self, fields: Mapping[str, Any]) -> "Question":
         """Return the question with other values for some fields of `job`."""
@@ -136,10 +159,9 @@ def question(
     price: Prices | None = None,
 ) -> Question:
     """Return the question for a model, its machines and the fields of `job`."""
-    if (gpus is None) == (cluster is None):
-        message = "no GPUs are given" if gpus is None else "both --gpus and --cluster are given"
+    if gpus is None and cluster is None:
         fix = "Give either --gpus, as in `--gpus H100:64`, or `--cluster site.yaml`."
-        raise refuse("one-of", message, fix)
+        raise refuse("one-of", "no GPUs are given", fix)
     _check_batch(job["global_batch"], job["sequence"])
     kinds = [] if gpus is None else read_gpus(gpus)
     check_precision(kinds, job["precision"])
@@ -147,11 +169,11 @@ def question(
         "problem": "heterogeneous_training",
         "schema_version": 2,
         "name": model_name(model),
-        "cluster": cluster_of(kinds) if cluster is None else _cluster(cluster),
+        **({"cluster": cluster_of(kinds)} if cluster is None else _cluster_fields(cluster)),
         "model": _model(model),
         "job": dict(job),
     }
-    return Question(
+    posed = Question(
         data,
         overrides,
         kinds,
@@ -159,6 +181,16 @@ def question(
         model_argument=str(model) if isinstance(model, str | Path) else None,
         cluster_argument=str(cluster) if isinstance(cluster, str | Path) else None,
     )
+    if kinds and cluster is not None:
+        site = data["cluster"]
+        posed = replace(posed, site={"base": site} if isinstance(site, str) else site).on(kinds)
+    others = [change for change in posed.changes if not change[0].startswith("measurements")]
+    if others != posed.changes:
+        # Runs given with --set belong to this question, not to the variants that advice solves.
+        with without_notes():
+            runs = posed.instance().data().get("measurements", [])
+        posed = replace(posed, overrides=[*others, ("measurements", runs)])
+    return posed
 
 
 def _check_batch(batch: object, sequence: object) -> None:
@@ -234,23 +266,24 @@ def _fields(described: Transformer | Cluster) -> dict[str, Any]:
     return {"kind": described.kind, **described.model_dump(mode="json", exclude_unset=True)}
 
 
-def _cluster(cluster: ClusterSource) -> str | dict[str, Any]:
-    """Return the field `cluster`; a file is copied into it, so that the instance stands alone."""
+def _cluster_fields(cluster: ClusterSource) -> dict[str, Any]:
+    """Return `cluster` and any `measurements`; a file is copied, so that they stand alone."""
     if isinstance(cluster, Cluster):
-        return _fields(cluster)
+        return {"cluster": _fields(cluster)}
     if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
         named = named_cluster(cluster)
         name: str = catalog_entry(cluster_fields_of, named["base"])["name"]
-        return named | {"base": name} if "nodes" in named else name
+        return {"cluster": named | {"base": name} if "nodes" in named else name}
     document = load_document(cluster)
     given = document.data if isinstance(document.data, Mapping) else {}
     if given.get("problem") == "heterogeneous_training" and "clusters" in given:
         # An instance, as `import training-runs` writes it with the fitted constants.
         values = load_instance(cluster).data()
         links = {"links": values["links"]} if "links" in values else {}
-        return {"pools": values["clusters"], **links}
+        runs = {"measurements": values["measurements"]} if "measurements" in values else {}
+        return {"cluster": {"pools": values["clusters"], **links}, **runs}
     document, _ = read_cluster_file(cluster, Cluster, document)
-    return dict(document.data)
+    return {"cluster": dict(document.data)}
 
 
 def read_tokens(tokens: float | str) -> float:

@@ -10,7 +10,7 @@ from typing import Any
 from planner.api.interrupts import held
 from planner.api.request import AUTO, request
 from planner.api.solve import solve_loaded
-from planner.api.sources import PlanSource
+from planner.api.sources import InstanceSource, PlanSource
 from planner.api.training.advice.fewest_gpus import enlarged, enough
 from planner.api.training.advice.remedies import Change, remedies, solved, speedups
 from planner.api.training.question import (
@@ -50,6 +50,7 @@ def train(
     batch: int,
     sequence: int,
     cluster: ClusterSource | None = None,
+    measurements: InstanceSource | Result | None = None,
     precision: Precision = "bf16",
     framework: Framework | None = None,
     lora: int | None = None,
@@ -87,7 +88,9 @@ def train(
     sequence
         Tokens of a sequence.
     cluster
-        In place of `gpus`: a `Cluster`, its file, or a name of the catalog.
+        A `Cluster`, its file, or a name of the catalog; `gpus` then gives the size of one pool.
+    measurements
+        A result, an instance or its file, whose `measurements` correct the predictions.
     precision
         Number format of the matrix products.
     framework
@@ -144,9 +147,9 @@ def train(
         qlora=qlora,
         optimizer=optimizer,
     )
-    posed = question(model, gpus, cluster, job, overrides, price)
+    posed = question(model, gpus, cluster, job, overrides, price).with_measurements(measurements)
     instance = posed.instance()
-    text = text_of(instance, is_assumed=bool(posed.gpus))
+    text = text_of(instance, is_assumed=cluster is None)
     if save_instance is not None:
         try:
             write_files({Path(save_instance): text})

@@ -42,7 +42,10 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
     help="GPU types and counts, with their usual nodes and NICs; NAME:16x4 is 16 nodes of 4. "
     "NAME:8..256 compares sizes; -o then takes a report (.html), and --save-instance the study.",
 )
-@click.option("--cluster", metavar="FILE", help="In place of --gpus: a file, NAME or NAME:NODES.")
+@click.option("--cluster", metavar="FILE", help="A file, NAME or NAME:NODES; --gpus resizes it.")
+@click.option(
+    "--measurements", type=FILE, metavar="FILE", help="A result or an instance with trial runs."
+)
 @click.option(
     "--batch",
     type=click.IntRange(1),
@@ -132,6 +135,8 @@ def command(
     inputs = [Path(x) for x in (model, model and f"{model}/config.json", cluster, source) if x]
     name = source.stem if source else model_name(model)
     default = files.result_name(Path(f"{name}.yaml"), options["previous"])
+    if (runs := options["measurements"]) and runs.resolve() != default.resolve():
+        inputs.append(runs)  # The default result may be replaced: the new one has its runs too.
     if save_instance is not None:
         _check_instance_file(save_instance, options["output"] or default)
         files.check_output(save_instance, inputs)

@@ -11,6 +11,7 @@ from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.field_errors import fix_of
 from planner.models.descriptions import names
+from planner.models.descriptions.cluster import Pool, cluster_fields_of
 from planner.models.descriptions.hardware import GPU_SPECIFICATION, catalog, look_up
 from planner.models.descriptions.tables import table
 from planner.models.heterogeneous_training.validation import MAX_GPUS
@@ -147,6 +148,27 @@ def cluster_of(kinds: Sequence[Gpus]) -> dict[str, Any]:
             if pool["nics"][0]["fabric"] != _FABRICS["tcp"]:
                 pool["nics"].append(_nic(SHARED_ETHERNET, 1))
     return {"pools": pools}
+
+
+def pool_with(site: Mapping[str, Any], kind: Gpus) -> Pool:
+    """Return the pool of a valid cluster description that has these GPUs; raises `InputError`."""
+    given = site.get("pools") or cluster_fields_of(site["base"])["pools"]
+    pools = [x for x in map(Pool.model_validate, given) if site.get("pool") in (None, x.name)]
+    pools = [x for x in pools if kind.name in names.matches(x.gpu.name, catalog("gpus"))]
+    if len(pools) != 1:
+        fix = "Beside --cluster, name the GPU of exactly one pool; its field `pool` selects one."
+        raise _invalid(f"the cluster has {len(pools)} pools of {kind.name}", fix)
+    return pools[0]
+
+
+def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
+    """Return the field `cluster` for so many GPUs of one of its pools; raises `InputError`."""
+    kind, pool = kinds[0], pool_with(site, kinds[0])
+    nodes, rest = divmod(kind.number, pool.gpus_per_node)
+    if rest or len(kinds) > 1 or kind.per_node not in (kind.usual.gpus, pool.gpus_per_node):
+        message = "beside --cluster, the GPUs must be whole nodes of one pool"
+        raise _invalid(message, f"Give a multiple of {pool.gpus_per_node} {kind.name}.")
+    return {**site, "pool": pool.name, "nodes": nodes}
 
 
 def _pool(kind: Gpus, nodes: int, per_node: int) -> dict[str, Any]:
