@@ -1,8 +1,8 @@
-"""Expected error of a predicted iteration time, and warnings about extrapolation.
+"""Expected error and likely range of a predicted iteration time.
 
 The constants of cost model 2 are fitted to measured runs. A plan gets the held-out error of its
-kind of run (dense, FSDP or MoE), and a warning if its GPU, framework, features or sizes lie outside
-those runs.
+kind of run (dense, FSDP or MoE), and a wider range if its GPU, framework, features or sizes lie
+outside those runs.
 """
 
 import re
@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.costs.layout import FSDP
+from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED, UNFITTED_ERROR, TimeRange
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
@@ -23,7 +24,7 @@ from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "outside-validated-range": (
-        "The plan differs from all calibration runs, so the error may exceed `expected_error`.",
+        "The plan differs from all calibration runs, so its likely range is wider.",
         "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
         "Measure a few runs, and fit them with `planner import training-runs`.",
     ),
@@ -55,11 +56,8 @@ KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 
 POOR_FIT = 0.25
 """Expected error above which a user's own constants are reported."""
-UNFITTED_ERROR = 0.25
-"""Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
-GPU without runs. Stored results depend on it."""
 HOST_ERROR = 0.6
-"""The same for the part of a step that waits for PCIe or the host's CPUs, which vary widely."""
+"""Expected error of the part of a step that waits for PCIe or the host's CPUs."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -166,25 +164,48 @@ def expected_error(iteration: Iteration) -> float | None:
     return None if None in errors else float(max(errors))
 
 
+def time_range(iteration: Iteration) -> TimeRange | None:
+    """Return the likely range of the real time; `None` if the expected error is unknown."""
+    if (error := expected_error(iteration)) is None:
+        return None
+    if not unvalidated(iteration):
+        return TimeRange.of(error)
+    is_one_cluster = len(_used_clusters(iteration)) == 1
+    if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
+        # Unlike in pre-training, about half of such runs were faster than predicted.
+        return TimeRange.of(max(error, UNFITTED_ERROR))
+    return TimeRange(1.0, max(TimeRange.of(error).high, SLOWEST_UNVALIDATED))
+
+
+def unvalidated(iteration: Iteration) -> list[str]:
+    """Return what sets a plan apart from all runs behind its constants."""
+    return list(dict.fromkeys([*_unmeasured_constants(iteration), *_unmeasured_layout(iteration)]))
+
+
+def _with_shipped_constants(iteration: Iteration) -> list[int]:
+    return [x for x in _used_clusters(iteration) if iteration.view.constants[x].name == SHIPPED]
+
+
+def _uses_tcp(iteration: Iteration) -> bool:
+    """Return whether a plan in one cluster sends between its nodes over sockets."""
+    network, (cluster, *others) = iteration.view.network, _used_clusters(iteration)
+    hop = network.hop((cluster,))
+    if others or hop is None or sizes_of(iteration)["gpus"] <= network.width[cluster]:
+        return False
+    return network.nics[cluster][hop.fabric].protocol == "tcp"
+
+
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """Yield what makes the time of a plan under cost model 2 less certain."""
     view = iteration.view
-    with_shipped_constants = [
-        cluster for cluster in _used_clusters(iteration) if view.constants[cluster].name == SHIPPED
-    ]
-    gaps = [
-        *_unmeasured_constants(iteration, with_shipped_constants),
-        *_unmeasured_layout(iteration),
-    ]
-    if gaps:
-        cases = ", or for ".join(dict.fromkeys(gaps))
+    with_shipped_constants = _with_shipped_constants(iteration)
+    if cases := ", or for ".join(unvalidated(iteration)):
         yield PlanWarning(
             code="outside-validated-range",
             field=f"clusters[{with_shipped_constants[0]}].calibration"
             if with_shipped_constants
             else "model",
-            message=f"The predicted time is not validated for {cases}. "
-            "Calibrate on a few of your own runs with `planner import training-runs`.",
+            message=f"The time is not validated for {cases}.",
         )
     notes = {
         note: cluster
@@ -240,14 +261,16 @@ def _shares_nics(iteration: Iteration, cluster: int) -> bool:
     )
 
 
-def _unmeasured_constants(iteration: Iteration, clusters: list[int]) -> Iterator[str]:
-    """Yield what the runs behind the shipped constants of some clusters did not have."""
+def _unmeasured_constants(iteration: Iteration) -> Iterator[str]:
+    """Yield what the runs behind the shipped constants in use did not have."""
     view = iteration.view
     table = shipped_table()
     framework = view.training.effective_framework
-    if not clusters:
+    if not (clusters := _with_shipped_constants(iteration)):
         return
     yield from _unfitted_options(view)
+    if _uses_tcp(iteration):
+        yield "TCP between nodes"
     entries = {f"`framework: {framework}`": table["frameworks"].get(framework)}
     for cluster in clusters:
         gpu = view.clusters[cluster].gpu

@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import COMPUTE, DURATION, MEMORY, PERCENT
 from planner.models.base.table import Column, Table
+from planner.models.costs.uncertainty import RANGE_METRICS
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.graphs.costs import stage_loads
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -78,6 +79,7 @@ METRICS = {
         meaning="Mean relative error of the predicted time on similar runs held out of the "
         "calibration."
     ),
+    **RANGE_METRICS,
     "reserved_memory": Measure(meaning="Peak memory reserved by PyTorch's allocator.", unit=MEMORY),
     "compute_time": Measure(
         meaning="Compute time of the busiest stage; this and the next four add up to the "

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
+from planner.models.costs.uncertainty import RANGE_METRICS, UNFITTED_ERROR, TimeRange
 from planner.models.hierarchical_sharding.evaluation.accounting import CostAccumulator, PlanCosts
 from planner.models.hierarchical_sharding.evaluation.violations import (
     policy_violations,
@@ -73,6 +74,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
     }
     if instance.training.batch is not None:
         metrics["expected_error"] = None
+        metrics |= TimeRange.of(UNFITTED_ERROR).metrics() if view.is_step else {}
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,
@@ -193,7 +195,8 @@ METRICS = {
     "gradients_time": _time("Gradient reduce-scatters after each micro-batch."),
     "sync_time": _time("Gradient reduction across replicas, once per step."),
     "update_time": _time("All-gather of updated parameters, once per step."),
-    "expected_error": Measure(meaning="Unknown: times were not tested on runs outside their fit."),
+    "expected_error": Measure(meaning="Unknown; the range is that of a GPU without fitted runs."),
+    **RANGE_METRICS,
     "memory": _memory("Total memory per device."),
     "memory_parameters": _memory("Parameters."),
     "memory_secondary": _memory("Secondary parameter copy for the backward pass (hpZ)."),

@@ -10,6 +10,7 @@ from planner.cli import files, show
 from planner.cli.failures import Exit
 from planner.cli.result_view import warnings
 from planner.cli.verbs.study import document, show_sheet, study_progress
+from planner.results.messages import UNVALIDATED
 from planner.solvers.contract import Budget
 from planner.studies import training, views
 from planner.studies.sizing import Sizing, size
@@ -78,6 +79,7 @@ def _show(sizing: Sizing, *, as_json: bool) -> None:
     if found.decision and found.decision.chosen is not None:
         premises = dict(training.premises(found[found.decision.chosen].result()))
         show.facts([("assumed", premises["assumed"])])
-    warnings(found.warnings)
+    # The headline says why the range of the chosen size is wide.
+    warnings([each for each in found.warnings if each.code != UNVALIDATED])
     if (largest := found[-1]).row and largest.row.message:
         show.wrapped(f"{largest.labels['GPUs']}: {largest.row.message}")

@@ -14,7 +14,13 @@ from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.gain import cpu_time_limit, gain_words
 from planner.results.instance import known_instance
-from planner.results.messages import is_outdated, reasons_of, violations_of, warnings_of
+from planner.results.messages import (
+    is_outdated,
+    range_remark,
+    reasons_of,
+    violations_of,
+    warnings_of,
+)
 from planner.results.records import ResultRecord
 from planner.results.wording import STOPS, no_plan
 from planner.solvers.headline import Headline, Outcome
@@ -73,10 +79,12 @@ def _compose(result: ResultRecord, seconds: float | None) -> tuple[str, Headline
     def text_of(value: float | None) -> str:
         return shown.brief(value, result.problem, objective, result.metrics, is_share=is_share)
 
-    value = text_of(objective.value) + shown.error_words(result.metrics)
+    is_predicted = shown.ERROR in result.metrics
+    value = text_of(objective.value)
+    value = shown.predicted(objective, result.problem, result.metrics) if is_predicted else value
     if instance is None or parts is None:
         label = shown.label_in(result.problem, objective.name)
-        label = f"predicted {label}" if shown.ERROR in result.metrics else label
+        label = f"predicted {label}" if is_predicted else label
         return f"The plan of `{result.method}` has {label} {value}.", None
     try:
         with cpu_time_limit(seconds):
@@ -85,7 +93,7 @@ def _compose(result: ResultRecord, seconds: float | None) -> tuple[str, Headline
     except TimeoutError:
         gain = "; the time limit left no time to compare with baselines (`planner explain` does)"
     text = f"{parts.decision}: {parts.outcome.replace('{}', value, 1)}{gain}. {parts.remark}"
-    return text.strip(), parts
+    return text.strip() + range_remark(result), parts
 
 
 def parts_of(result: ResultRecord, instance: Instance) -> Headline | None:

@@ -15,7 +15,7 @@ from planner.results.assessment import matches
 from planner.results.instance import instance_of
 from planner.results.recompute import Findings, recompute
 from planner.results.records import ResultRecord
-from planner.results.shown import judged
+from planner.results.shown import judged, time_range
 from planner.solvers.contract import Answer
 
 WARNINGS = {
@@ -27,6 +27,7 @@ WARNINGS = {
 }
 
 OUTDATED = "result-outdated"
+UNVALIDATED = "outside-validated-range"
 
 
 def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
@@ -46,8 +47,17 @@ def violations_of(result: ResultRecord) -> tuple[Violation, ...]:
     return evaluation.violations if evaluation and evaluation.violations else result.violations
 
 
+def range_remark(result: ResultRecord) -> str:
+    """Return why a range is wide, for a headline; it takes the place of that warning."""
+    reasons = [each.message for each in result.warnings if each.code == UNVALIDATED]
+    is_wide = reasons and time_range(result.metrics)
+    return f" {reasons[0].removesuffix('.')}, so its range is wide." if is_wide else ""
+
+
 def warnings_of(result: ResultRecord) -> tuple[PlanWarning, ...]:
-    """Return the stored warnings; for an older result, those found by evaluating its plan."""
+    """Return the warnings to show; for an older result, those found by evaluating its plan."""
+    if range_remark(result):
+        return tuple(each for each in result.warnings if each.code != UNVALIDATED)
     if "warnings" in result.model_fields_set or result.plan is None:
         return result.warnings
     evaluation = _findings(result).evaluation

@@ -1,7 +1,7 @@
 """Number formatting for objectives, bounds and metrics: units, significant digits, labels."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from planner.catalog import get
@@ -11,6 +11,7 @@ from planner.models.base.measures import Measure, Unit, unit_name
 from planner.models.base.quantities import DURATION, FREQUENCY, LENGTH, RATE, SIZE, Dimension
 from planner.models.base.readable import natural_unit, readable
 from planner.models.base.rounding import COMBINATORIAL
+from planner.models.costs.uncertainty import RANGE_METRICS, TimeRange
 from planner.results.instance import known_instance
 from planner.results.records import ResultRecord
 
@@ -135,10 +136,11 @@ def brief(
 
 
 def predicted(objective: Objective | None, problem: str, metrics: Mapping[str, Metric]) -> str:
-    """Return the first objective of a plan, a prediction with its error: `7.9 s ± 13 %`."""
-    if objective is None or objective.value is None:
+    """Return the first objective of a plan, a prediction as in `7.9 s (likely 6.7 to 9.4 s)`."""
+    if objective is None or (value := objective.value) is None:
         return UNKNOWN
-    return judged(objective.value, problem, objective, metrics) + error_words(metrics)
+    likely = error_words(metrics, lambda ratio: judged(ratio * value, problem, objective, metrics))
+    return judged(value, problem, objective, metrics) + likely
 
 
 def expected_error(metrics: Mapping[str, Metric]) -> float | None:
@@ -147,8 +149,25 @@ def expected_error(metrics: Mapping[str, Metric]) -> float | None:
     return float(error) if isinstance(error, int | float) else None
 
 
-def error_words(metrics: Mapping[str, Metric]) -> str:
-    """Return what follows a predicted value; nothing if the objective is no prediction."""
+def time_range(metrics: Mapping[str, Any]) -> TimeRange | None:
+    """Return the likely range of a predicted time; older results have none."""
+    ends = [metrics.get(name) for name in RANGE_METRICS]
+    return TimeRange._make(ends) if all(isinstance(x, int | float) and x for x in ends) else None
+
+
+def error_words(
+    metrics: Mapping[str, Metric], text: Callable[[float], str] | None = None, is_rate: bool = False
+) -> str:
+    """Return what follows a predicted value; nothing if the objective is no prediction.
+
+    `text` formats a multiple of the value. Without it, the range is relative to the time.
+    """
+    if likely := time_range(metrics):
+        if text is None:
+            return f" (time {100 * (likely.low - 1):+.0f} to {100 * (likely.high - 1):+.0f} %)"
+        low, high = map(text, (1 / likely.high, 1 / likely.low) if is_rate else likely)
+        unit = " " + high.partition(" ")[2]
+        return f" (likely {low.removesuffix(unit)} to {high})"
     error = expected_error(metrics)
     if error is None:
         return " (error unknown)" if ERROR in metrics else ""

@@ -45,9 +45,10 @@ class Limit:
         violation = self.series.sign * (value - self.value) / (abs(self.value) or 1)
         return round(violation + with_error * self.margin(case), 9)
 
-    def margin(self, case: int) -> float:
-        """Return the expected error of `excess`."""
-        error: float = abs(self.series.values[case]) * self.series.error(case)
+    def margin(self, case: int, *, is_adverse: bool = True) -> float:
+        """Return by how much `excess` may rise within the likely range, or else fall."""
+        below, above = self.series.deviations(case)
+        error = above if is_adverse == (self.series.sense == "min") else below
         return 0.0 if self.is_relative else error / (abs(self.value) or 1)
 
 
@@ -109,7 +110,7 @@ class Decision:
         self.eligible = [case for case in ranked if self._excess(case) <= 0]
         """The cases that meet the limits and their own requirements, the best first."""
         self.safe = [case for case in ranked if self._excess(case, with_error=True) <= 0]
-        """Those that still do if the predictions are off by their expected error."""
+        """Those that still do at the adverse end of their likely range."""
         self.chosen = next(iter(self.eligible), None)
 
     def _pooled(self, name: str) -> "Series":
@@ -176,7 +177,7 @@ class Decision:
         if self.chosen is None:
             closest = self._described(self.closest)
             return f"No {self.noun} tried can {self._requirement}. The closest is {closest}."
-        risk = f" It may narrowly fail to {self._requirement}." * (self.chosen not in self.safe)
+        risk = f" It may fail to {self._requirement}." * (self.chosen not in self.safe)
         return f"Use {self._described(self.chosen)}.{risk}"
 
     def remarks(self) -> Iterator[str]:
@@ -214,11 +215,11 @@ class Decision:
             yield f"Not compared, for lack of a usable value: {counted(unknown, 'case')}."
 
     def _near_miss(self, chosen: int) -> Iterator[str]:
-        """Yield a notably better case that misses the limits by less than the expected error."""
+        """Yield a notably better case that may meet the limits within its likely range."""
         value = self.goal.values[chosen]
         for case in self._ranked:
             gain = self.goal.sign * (value - self.goal.values[case])
-            is_near = all(each.excess(case) <= each.margin(case) for each in self.limits)
+            is_near = all(x.excess(case) <= x.margin(case, is_adverse=False) for x in self.limits)
             if is_near and gain > NOTABLE_GAIN * abs(value):
                 yield f"A near miss that is worth measuring is {self._described(case)}."
                 return
@@ -268,7 +269,7 @@ class Decision:
         title = views.better(self.goal) + (f" to {self._requirement}" if self.limits else "")
         title += views.error_remark(*self.compared)
         if "marginal" in verdicts.values():
-            title += "; marginal: meets a limit by less than that"
+            title += "; marginal: may miss a limit within that"
         if "seed" in run.axes:
             title += "; mean over seeds"
         return Sheet("; ".join([title, *training.remarks(run)]), columns, rows)

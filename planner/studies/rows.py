@@ -125,7 +125,7 @@ def filled(row: Row, result: Result) -> Row:
         row,
         outcome=outcome,
         message=message,
-        warnings=warnings_of(result),
+        warnings=result.warnings or warnings_of(result),
         document=pack(result),
         **values,
     )

@@ -104,6 +104,10 @@ class Series:
     values: Sequence[Any]
     errors: Sequence[float | None] = ()
     """The expected relative error of each value; empty unless they are predictions."""
+    metrics: Sequence[Mapping[str, Any]] = ()
+    """The metrics behind each prediction, which hold its range."""
+    is_rate: bool = False
+    """Whether the values are inversely proportional to the predicted time."""
 
     @property
     def sign(self) -> int:
@@ -114,6 +118,14 @@ class Series:
         """Return the expected error of a value; if that is unknown, the largest of any case."""
         own = self.errors[case] if self.errors else 0.0
         return max(filter(None, self.errors), default=0.0) if own is None else own
+
+    def deviations(self, case: int) -> tuple[float, float]:
+        """Return by how much the real value may lie below and above a predicted one."""
+        low, high = 1 - self.error(case), 1 + self.error(case)
+        if self.metrics and (likely := shown.time_range(self.metrics[case])):
+            low, high = (1 / likely.high, 1 / likely.low) if self.is_rate else likely
+        value = abs(self.values[case])
+        return value * (1 - low), value * (high - 1)
 
     def is_close(self, case: int, other: int) -> bool:
         """Return whether a value is within the expected error, or rounding, of another."""
@@ -129,9 +141,10 @@ class Series:
         return f"{shown.rounded(value / factor, None)} {unit}".strip()
 
     def with_error(self, case: int, digits: int = shown.DIGITS) -> str:
-        """Return the value of a case, a prediction as in `17.4 d ± 12 %`."""
-        error = shown.error_words({shown.ERROR: self.errors[case]}) if self.errors else ""
-        return self.text(self.values[case], digits) + error
+        """Return the value of a case, a prediction as in `17.4 d (likely 14.8 to 20.7 d)`."""
+        value, metrics = self.values[case], self.metrics[case] if self.metrics else {}
+        likely = shown.error_words(metrics, lambda ratio: self.text(ratio * value), self.is_rate)
+        return self.text(value, digits) + likely
 
     def cell(self, value: Any) -> str:
         """Return a value for a table."""
@@ -306,10 +319,12 @@ class StudyRun:
             unit, sense = measure.unit_in(self.study.instance), measure.sense
             for own in (each for each in self.objectives if each.name == name):
                 unit, sense = shown.objective_unit(problem, own), own.sense
-            errors = []
+            metrics = []
             if measure.is_predicted and shown.ERROR in self.metrics:
-                errors = [x.row.metrics.get(shown.ERROR) if x.row else None for x in self]
-            return Series(name, shown.label(name, measures.get(name)), unit, sense, values, errors)
+                metrics = [x.row.metrics if x.row else {} for x in self]
+            errors = [shown.expected_error(each) for each in metrics]
+            label = shown.label(name, measures.get(name))
+            return Series(name, label, unit, sense, values, errors, metrics, sense == "max")
         if name in self.study.axes:
             return self.axis_series(name)
         fix = suggest(name, [*self.metrics, *OWN_FIGURES, *self.axes], "metrics")

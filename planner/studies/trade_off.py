@@ -44,11 +44,11 @@ def trade_off(decision: Decision) -> Picture | None:
     if (chosen := decision.chosen) is not None:
         name = f"chosen: {decision.name(chosen)}"
         axes.plot(*points[chosen], "o", markersize=12, fillstyle="none", color=INK, label=name)
-        x_error, y_error = abs(points[chosen]) * (x.error(chosen), y.error(chosen))
-        if x_error or y_error:
+        x_error, y_error = (np.reshape(each.deviations(chosen), (2, 1)) for each in (x, y))
+        if x_error.any() or y_error.any():
             across, up = points[chosen]
             axes.errorbar(across, up, y_error, x_error, color=GREY, linewidth=1, zorder=1)
-            caption += " The bars show the expected error of the chosen one."
+            caption += " The bars show the likely range of the chosen one."
     axes.margins(0.08, 0.12)
     if limit is not None:
         axes.axvline(limit.value, color=INK, linestyle="--", linewidth=1, label="limit")

@@ -34,13 +34,12 @@ def run_totals(run: "StudyRun") -> list[str]:
 
 
 def duration_and_cost(compared: Sequence["Series"], case: int) -> str | None:
-    """Return `about 17.5 days, at a cost of 134,000 (± 12 %)`; `None` for other metrics."""
-    texts = {each.name: each.text(each.values[case]) for each in compared}
+    """Return `about 17.5 days, at a cost of 134,000`, with ranges; `None` for other metrics."""
+    texts = {each.name: each.with_error(case) for each in compared}
     if set(texts) not in ({"duration", "cost"}, {"duration", "gpu_hours"}):
         return None
     cost = texts.get("cost") or f"{texts['gpu_hours']} GPU-hours"
-    error = compared[0].with_error(case).removeprefix(texts[compared[0].name]).strip(" ()")
-    return f"about {spelt_out(texts['duration'])}, at a cost of {cost} ({error or 'error unknown'})"
+    return f"about {spelt_out(texts['duration'])}, at a cost of {cost}"
 
 
 def columns(run: "StudyRun", without: Collection[str]) -> Iterator[Column]:

@@ -399,7 +399,11 @@ def better(series: "Series") -> str:
 
 
 def error_remark(*compared: "Series") -> str:
-    """Return the expected error of predictions, as the end of a title."""
+    """Return the range or the error of predictions, as the end of a title."""
+    if ranges := {shown.time_range(x) for each in compared for x in each.metrics} - {None}:
+        widest = max(filter(None, ranges), key=lambda likely: likely.high)
+        words = shown.error_words(widest.metrics()).strip(" ()")
+        return f"; {'widest ' * (len(ranges) > 1)}likely range of the {words}"
     errors = sorted({round(100 * error) for each in compared for error in each.errors if error})
     return f"; expected error {'up to ' * (len(errors) > 1)}± {errors[-1]} %" if errors else ""
 

@@ -22,7 +22,11 @@ from planner.models.costs.pricing import reserved_bytes, training_flop
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import host_bytes
 from planner.models.costs.traffic import boundary_bytes, stage_traffic
-from planner.models.heterogeneous_training.accuracy import accuracy_warnings, expected_error
+from planner.models.heterogeneous_training.accuracy import (
+    accuracy_warnings,
+    expected_error,
+    time_range,
+)
 from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.effort import Effort
 from planner.models.heterogeneous_training.fields import Fields, Model
@@ -209,6 +213,7 @@ class LayoutCosts:
             "mfu": float(tokens_per_second * self._token_flop(causal=False) / peak),
             "flops_per_gpu": float(executed / gpus),
             "expected_error": expected_error(iteration),
+            **(likely.metrics() if (likely := time_range(iteration)) else {}),
             "reserved_memory": reserved,
             "idle_gpus": max(view.gpus - gpus, 0),
             **self._memory_metrics(iteration),

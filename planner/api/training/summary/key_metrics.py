@@ -1,6 +1,7 @@
 """Throughput, duration, cost and memory of a training result, as every view shows them."""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import cast
 
 from planner.api.training.summary.words import (
@@ -66,7 +67,8 @@ def _throughput(result: Result, view: View) -> KeyMetric:
     per_gpu = tokens_per_second(result, 1 / figure(result, "gpus"))
     teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s per GPU"
     mfu = f"MFU {100 * figure(result, 'mfu'):.0f} % of bf16 peak"
-    details = [f"{shown.error_words(result.metrics).strip()}, {per_gpu} per GPU"]
+    likely = shown.error_words(result.metrics, partial(tokens_per_second, result), is_rate=True)
+    details = [f"{likely.strip()}, {per_gpu} per GPU"]
     if view.training.uses_trainer or view.training.adapter:
         details.append(f"{teraflops}, {mfu}")
     else:
@@ -82,7 +84,8 @@ def run_metrics(result: Result) -> Iterator[KeyMetric]:
     if "duration" in metrics:
         tokens, duration = duration_words(result)
         omitted = "restarts and checkpoints" if overhead is None else "restarts"
-        scope = f"{shown.error_words(metrics).strip()} for {tokens}, without {omitted}"
+        likely = shown.error_words(metrics, lambda ratio: duration_words(result, ratio)[1])
+        scope = f"{likely.strip()} for {tokens}, without {omitted}"
         hours = f"{rounded(result, figure(result, 'gpu_hours'))} GPU-hours"
         yield KeyMetric("duration", duration, [scope, hours])
     if overhead == 1:
@@ -98,20 +101,22 @@ def run_metrics(result: Result) -> Iterator[KeyMetric]:
         prices = dict.fromkeys(
             f"{x.price:g} per {x.gpu.name}" for x in pools if x.price is not None
         )
-        cost, unit = rounded(result, figure(result, "cost_per_billion_tokens")), "per 1B tokens"
+        cost, unit = figure(result, "cost_per_billion_tokens"), "per 1B tokens"
         if metrics.get("cost") is not None:
-            cost, unit = rounded(result, figure(result, "cost")), f"for the run, {cost} {unit}"
-        yield KeyMetric("cost", cost, [unit, f"at an hourly price of {' and '.join(prices)}"])
+            cost, unit = figure(result, "cost"), f"for the run, {rounded(result, cost)} {unit}"
+        likely = shown.error_words(metrics, lambda ratio: rounded(result, ratio * cost))
+        details = [f"{likely} {unit}".strip(), f"at an hourly price of {' and '.join(prices)}"]
+        yield KeyMetric("cost", rounded(result, cost), details)
 
 
-def duration_words(result: Result) -> tuple[str, str]:
-    """Return the tokens of a result with a duration, and how long they take."""
+def duration_words(result: Result, ratio: float = 1.0) -> tuple[str, str]:
+    """Return the tokens of a result with a duration, and a multiple of how long they take."""
     tokens = cast("HeterogeneousTraining", instance_of(result)).view.training.tokens
     assert tokens is not None
     days = figure(result, "duration") / 86_400
     lengths = {"days": days, "hours": 24 * days, "minutes": 24 * 60 * days}
     unit = next((unit for unit, length in lengths.items() if length >= 2), "minutes")
-    return f"{short_count(tokens)} tokens", f"{rounded(result, lengths[unit])} {unit}"
+    return f"{short_count(tokens)} tokens", f"{rounded(result, ratio * lengths[unit])} {unit}"
 
 
 def _memory(result: Result, iteration: Iteration) -> KeyMetric:
