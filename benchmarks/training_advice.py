@@ -1,7 +1,7 @@
-"""What `planner train` recommends: its memory, its distance from the fastest plan, and runners-up.
+"""What `planner train` recommends: its memory, the simplest alternative, and runners-up.
 
 "Reserved" is the estimate for the fullest GPU, as a share of its memory. "Slower" compares the
-recommended plan with the fastest. Each runner-up is compared with a full solve of its kind alone;
+simplest plan with the fastest. Each runner-up is compared with a full solve of its kind alone;
 "behind" is the largest difference, in percentage points of the recommended step time.
 """
 
@@ -76,7 +76,7 @@ def _row(model: str, gpus: str, batch: int, sequence: int, framework: str) -> tu
     result = summary.result
     if not result.has_plan:
         return job, "no plan", "", "", "", f"{seconds:.1f}"
-    fastest = summary.fastest or result
+    simplest = summary.simplest.step_time if summary.simplest else result.value
     behind = [
         other.step_time - best_of_kind(summary.instance_text, other.plan, framework)
         for other in summary.runners_up
@@ -85,7 +85,7 @@ def _row(model: str, gpus: str, batch: int, sequence: int, framework: str) -> tu
         job,
         f"{result.value:.3g}",
         f"{100 * reserved_share(result):.1f}",
-        f"{100 * (result.value / fastest.value - 1):.1f}",
+        f"{100 * (simplest / result.value - 1):.1f}",
         f"{100 * max(0, *behind) / result.value:.2f}" if behind else "",
         f"{seconds:.1f}",
     )

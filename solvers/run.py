@@ -28,6 +28,9 @@ class Budget:
     """Seconds after which a run is stopped once it has a plan; nine minutes more without one.
     Methods spread their work over `time_limit`, but not over this. `auto` sets it when there is no
     time limit."""
+    is_safeguard: bool = False
+    """Whether `time_limit` is a default of a study or a server, and not a request for more effort.
+    The training search then gives the plan that it gives without a limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

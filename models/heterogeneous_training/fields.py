@@ -8,7 +8,7 @@ from pydantic import BeforeValidator, ConfigDict, Field, field_serializer, model
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
-from planner.models.base.record import Count, Name, Record, Text
+from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
 from planner.models.descriptions.job import Recipe, Tokens
 from planner.models.descriptions.settings import merged
@@ -221,14 +221,18 @@ class Search(Record):
     mixed_stages: bool | None = None
     """Whether the replicas of a stage may span several clusters; allowed by default."""
     consecutive_ranks: bool = False
-    """With a `model`, whether the search skips plans whose ranks leave a node and return to it;
-    `torchrun` cannot start those."""
+    """With a `model`, whether the search skips plans whose ranks leave a node and return to it.
+    Only the launch files of Megatron-LM and TorchTitan can start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
+    simplest_within: Annotated[Share, Field(le=0.25)] | None = None
+    """With a `model`, the method `chain` returns the simplest plan that is at most this share
+    slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without
+    idle GPUs. By default it returns the fastest."""
 
     @property
     def is_pinned(self) -> bool:
-        """Whether it allows a single layout, as in a plan that `train` recommends."""
+        """Whether it allows a single layout."""
         return all(len(getattr(self, name) or ()) == 1 for name in SHARED_CHOICES)
 
 

@@ -44,8 +44,8 @@ class Answer:
     notes: Sequence[str]
 
 
-def answer_of(result: Result) -> Answer:
-    """Return what every view says of a result."""
+def answer_of(result: Result, comparing: float = 0.0) -> Answer:
+    """Return what every view says of a result; its time includes `comparing` seconds."""
     warnings = warnings_of(result)
     is_current = not is_outdated(warnings)
     question, metrics = _training(result) or (_question(result), metric_rows(result))
@@ -55,7 +55,10 @@ def answer_of(result: Result) -> Answer:
         question=question,
         plan=_plan(result) if is_current else Section("Plan"),
         metrics=metrics if is_current else [],
-        proof=[("proof", proof_line(result) if is_current else STALE), ("method", _method(result))],
+        proof=[
+            ("proof", proof_line(result) if is_current else STALE),
+            ("method", _method(result, comparing)),
+        ],
         notes=[note for note in result.provenance.notes if not note.startswith("auto picked")],
     )
 
@@ -161,11 +164,11 @@ def _value_counts(table: Table) -> Iterator[Row]:
             yield head[at], "; ".join(commonest) + (f"; {more:,} more" if more else "")
 
 
-def _method(result: Result) -> str:
+def _method(result: Result, comparing: float) -> str:
     timing = result.provenance.timing
     parts = [algorithm_line(result)]
     if timing.solve is not None:
-        parts.append(f"{timing.solve + (timing.evaluate or 0.0):.2f} s")
+        parts.append(f"{timing.solve + (timing.evaluate or 0.0) + comparing:.2f} s")
     if result.stopped_by is not None:
         parts.append(f"stopped by {STOPS[result.stopped_by]}")
     return ", ".join(parts)

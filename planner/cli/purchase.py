@@ -36,7 +36,7 @@ def run(
     if output is not None and output.suffix.lower() != ".html":
         raise click.BadParameter("Sizing writes a report: name a .html file.", param_hint="-o")
     files.check_output(output, inputs)
-    del options["fastest"]  # Every size has its fastest plan.
+    del options["fastest"]  # It is the default.
     if options["gap"] == Budget().gap:
         del options["gap"]
     with study_progress(progress) as listener:

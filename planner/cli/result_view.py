@@ -1,6 +1,7 @@
 """A result as text: the headline, its warnings, the question, the plan, and the proof."""
 
 import re
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,6 +12,7 @@ from planner.api.answer import answer_of, metric_rows, next_commands
 from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
+from planner.results.headline import headline
 from planner.results.instance import known_instance
 from planner.results.outline import Row, Section, under
 
@@ -26,9 +28,11 @@ _CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|clusters\[\d+\](?=\.gpu\.link_ban
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
 
-def result(found: "Result", *, all_metrics: bool = False) -> None:
+def result(found: "Result", *, all_metrics: bool = False, is_new: bool = False) -> None:
     """Write the answer of a result to stdout; with `all_metrics` every metric replaces the plan."""
-    answer = answer_of(found)
+    start = time.perf_counter()
+    headline(found)  # It solves the baselines, for which the user of `solve` waits too.
+    answer = answer_of(found, time.perf_counter() - start if is_new else 0.0)
     colour = _COLOURS.get(found.status, "red")
     if answer.warnings and colour == "green":
         colour = "yellow"

@@ -80,12 +80,14 @@ def run(
     output: Path | None,
     progress: str,
     as_json: bool,
+    live_line: ExitStack | None = None,
     **arguments: Any,
 ) -> int:
     """Solve, save and show the result, and return the exit code.
 
     `solve` takes the keyword arguments of `planner.solve`. The result goes to `default` unless
-    there is an `output`, and replaces none of the `inputs`.
+    there is an `output`, and replaces none of the `inputs`. A verb that prints while it solves
+    first closes `live_line`, which holds the display of progress.
     """
     from planner.api.interrupts import held
     from planner.cli.progress import progress as reporting
@@ -98,7 +100,8 @@ def run(
     if previous is not None:
         files.check_output(place, [previous], with_npz=True)
     with ExitStack() as stack:
-        with reporting(progress) as listener:
+        with live_line or ExitStack() as display:
+            listener = display.enter_context(reporting(progress))
             solved = solve(options=asked, previous=previous, progress=listener, **arguments)
             presses = stack.enter_context(held())
         found = solved.result

@@ -40,6 +40,13 @@ def headline_parts(result: ResultRecord) -> Headline | None:
     return _cached(result, None)[1]
 
 
+def keep_headline(result: ResultRecord, copy: ResultRecord) -> None:
+    """Give a copy with the same plan the result's headline, so that no baseline is solved twice."""
+    if id(result) in _CACHE:
+        _CACHE[id(copy)] = _CACHE[id(result)]
+        weakref.finalize(copy, _CACHE.pop, id(copy), None)
+
+
 def _cached(result: ResultRecord, seconds: float | None) -> tuple[str, Headline | None]:
     if id(result) not in _CACHE:
         failure = _without_decision(result)

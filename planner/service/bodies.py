@@ -63,7 +63,7 @@ class SolveBody(InstanceBody):
     previous: str | None = None
     """Id of a finished solve, whose plan is kept unless a better one is found."""
     recommend: bool = False
-    """For a training job: return the plan of `planner train`, which may be up to 2 % slower."""
+    """For a training job: set `search.simplest_within` to 2 %, as `planner train --simplest`."""
 
 
 class EvaluateBody(InstanceBody):

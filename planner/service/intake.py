@@ -12,6 +12,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.api.limits import read_seconds
 from planner.api.request import check_options, choose_method, prepared, request
+from planner.api.training.question import SIMPLEST
 from planner.catalog import get, names
 from planner.loading.changes.overrides import Override, parse_overrides
 from planner.loading.data_files.sidecars import check_inside, read_sidecar
@@ -138,16 +139,22 @@ def sidecars_of(result: Any, files: Files) -> dict[str, bytes]:
     return found
 
 
-def changes_of(body: InstanceBody) -> list[Override]:
-    """Return the changes as paths and plain values; raises `InputError`."""
-    given = body.changes
-    return parse_overrides(list(given.items()) if isinstance(given, dict) else given, "changes")
+def changes_of(body: InstanceBody, data: Any) -> list[Override]:
+    """Return the changes to an instance's data as paths and plain values; raises `InputError`."""
+    given: list[Any] = list(
+        body.changes.items() if isinstance(body.changes, dict) else body.changes
+    )
+    has_layouts = at(data, ("problem",)) == "heterogeneous_training" and "model" in data
+    if isinstance(body, SolveBody) and body.recommend and has_layouts:
+        given.insert(0, SIMPLEST)
+    return parse_overrides(given, "changes")
 
 
 def load(body: InstanceBody, document: Document | None = None) -> tuple[Instance, Base]:
     """Return the changed instance, and the unchanged one for workers; raises `InputError`."""
     document = document or document_of(body.instance, body.file_name, body.files)
-    base, changes = Base(document.data, document.file, Sent(body.files)), changes_of(body)
+    base = Base(document.data, document.file, Sent(body.files))
+    changes = changes_of(body, document.data)
     origin = Origin(source=base.source, overrides={format_path(key): new for key, new in changes})
     return build_instance(document, changes, base.read, origin, "changes"), base
 
@@ -246,8 +253,10 @@ def _batch(
     problem = get(instance.problem)
     method, _ = choose_method(problem, prepared(instance, time_limit=0.0), body.method)
     check_options(problem, method, body.options)
-    task = Task(id=identity, changes=tuple(changes_of(body)), method=body.method, seed=body.seed)
-    return Batch(instance.problem, (base,), asked.budget, asked.options, (task,))
+    changes = tuple(changes_of(body, base.data))
+    task = Task(id=identity, changes=changes, method=body.method, seed=body.seed)
+    budget = replace(asked.budget, is_safeguard=body.time_limit is None)
+    return Batch(instance.problem, (base,), budget, asked.options, (task,))
 
 
 def _study(document: Document, files: Files, settings: Settings) -> Study:
@@ -264,7 +273,9 @@ def _study(document: Document, files: Files, settings: Settings) -> Study:
     inline = [_inline(document, given, files) for given in fields.instance]
     instance = inline if isinstance(document.data["instance"], list) else inline[0]
     data = document.data | {"instance": instance, "limits": limits}
-    return Study(document.changed(data), sidecars=Sent(files))
+    study = Study(document.changed(data), sidecars=Sent(files))
+    study._has_default_time = "time" not in fields.limits.model_fields_set
+    return study
 
 
 def _inline(study: Document, given: Written, files: Files) -> Any:

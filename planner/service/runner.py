@@ -14,7 +14,7 @@ from planner.models.base.evaluation import Objective
 from planner.models.base.readable import natural_unit
 from planner.results import shown
 from planner.results.wording import status_words
-from planner.service import intake, solves, summaries
+from planner.service import intake, solves
 from planner.service.bodies import Cases, Job, Kind, Progress, Scale, SolveBody, Trouble
 from planner.service.errands import errand
 from planner.service.jobs import Jobs
@@ -169,22 +169,11 @@ class Runner:
                 row = errand(budget, solves.judged, batch, incumbent)
                 previous = row.document or previous
         batch = replace(batch, tasks=(replace(batch.tasks[0], previous=previous),))
-        timer = threading.Timer(intake.time_limit(body, self._settings), stop.set)
-        timer.daemon = True
-        if body.recommend and body.time_limit is None:
-            # Given a limit, the search would use all of it instead of the effort of `train`.
-            batch = replace(batch, budget=replace(batch.budget, time_limit=None))
-            timer.start()
         with _Recorder(self._jobs, batch, replace(budget, workers=1), row).recording() as listener:
             for found in attend(batch, stop, listener):
                 row = found if found.document or not (row and row.document) else row
-        timer.cancel()
         if row is None:
             return _stopped(job)
-        if body.recommend and row.document is not None and not stop.is_set():
-            solved = solves.Solved(body.model_dump_json(), row.document)
-            with suppress(PlannerError, MemoryError):  # The fastest plan stays.
-                row = errand(budget, summaries.recommended, solved, row)
         headline = None
         if row.document is not None:
             solved = solves.Solved(body.model_dump_json(), row.document)

@@ -23,6 +23,7 @@ from planner.api.evaluate import evaluate
 from planner.api.exchange import export
 from planner.api.explain import explain
 from planner.api.running import Finished
+from planner.api.training.narrowed import is_narrowed
 from planner.catalog import get
 from planner.formats.applicable import main_export
 from planner.formats.registry import get_format
@@ -164,7 +165,7 @@ def _is_only_outdated(path: Path, violations: "Iterable[Violation]") -> bool:
 
 def _written(result: Result, body: SolveBody) -> dict[str, Any]:
     """Return what the user wrote, with the changes; an older or narrowed result lacks it."""
-    if result.instance.written is not None and not body.recommend:
+    if result.instance.written is not None and not is_narrowed(result):
         return unabridged(result.instance.written, result.instance.data)
     return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
 
@@ -181,8 +182,7 @@ def view(solved: Solved) -> View:
     explanation = explain(result)
     holds = not is_outdated(explanation.warnings)
     body = solved.body
-    # The instance of a recommended plan is narrowed to it; changes start from the request's.
-    posed = load(body)[0] if body.recommend else instance_of(result)
+    posed = load(body)[0] if is_narrowed(result) else instance_of(result)
     return View(
         explanation=explanation,
         verified=result.verified and holds,

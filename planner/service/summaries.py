@@ -1,44 +1,24 @@
-"""What `planner train` adds to a solve: the recommended plan, its summary, and variants of it."""
+"""What `planner train` adds to a solve: the summary of a plan, and variants of its question."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
 from planner.api.evaluate import GIVEN
-from planner.api.request import Request
 from planner.api.training.advice.fewest_gpus import enlarged
 from planner.api.training.command import exact_tokens
 from planner.api.training.question import Question, read_prices, read_tokens
-from planner.api.training.recommendation import recommend
 from planner.api.training.stored import question_of, summary_of
-from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.outline import outline
 from planner.api.training.summary.records import TrainingSummary
-from planner.api.training.train import with_notes
 from planner.catalog import get
 from planner.loading.shared.gpus import check_precision, read_gpus
 from planner.models.base.errors import CapabilityError
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.service.bodies import Imported
-from planner.service.intake import load
 from planner.service.solves import Solved
 from planner.service.training import instance_file
 from planner.service.training_bodies import Summary, Variant
-from planner.solvers.contract import Run
-from planner.studies.rows import Row, filled
-
-
-def recommended(solved: Solved, row: Row) -> Row:
-    """Return the row of a solve with the plan that `planner train` recommends."""
-    result, instance = solved.result(), load(solved.body)[0]
-    if not isinstance(instance, HeterogeneousTraining) or instance.cost_model != 2:
-        return row
-    chosen = recommend(
-        instance, result, Request(), Run(), prefers_fastest=False, with_runners_up=False
-    )
-    found = TrainingSummary(**chosen._asdict(), instance_text="", assumptions=assumptions(instance))
-    return filled(row, with_notes(found, is_interrupted=False).result)
 
 
 def summary(solved: Solved) -> Summary | None:

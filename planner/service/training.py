@@ -75,7 +75,6 @@ def sizing_request(body: SizingBody, sizes: Sequence[str] = ()) -> StudyBody:
     """Return the study of some sizes, by default of the doublings; raises `InputError`."""
     asked = purchase_of(body)
     fields = asked.study([read_gpus(size)[0] for size in sizes] or asked.sizes)
-    del fields["limits"]  # The server's apply.
     return StudyBody(study=study_text(fields), sizing=body)
 
 

@@ -97,7 +97,7 @@ def size(
     def fields_of(sizes: Sequence[Gpus]) -> dict[str, Any]:
         fields: dict[str, Any] = asked.study(sizes) | {"methods": [method]}
         if gap is not None:
-            fields["limits"]["gap"] = gap
+            fields["limits"] = {"gap": gap}
         return fields
 
     def study_of(fields: dict[str, Any]) -> Study:
@@ -107,7 +107,7 @@ def size(
     def solve(sizes: Sequence[Gpus]) -> StudyRun:
         fields = fields_of(sizes)
         if end is not None:
-            fields["limits"]["total_time"] = max(end - time.monotonic(), 1e-3)
+            fields.setdefault("limits", {})["total_time"] = max(end - time.monotonic(), 1e-3)
         return study_of(fields).run(workers, progress=progress)
 
     sizes, chosen, stopped_by = search_sizes(asked, solve)

@@ -90,6 +90,7 @@ class Study:
         self._bases: dict[str, Base] = {}
         self._findings: list[Finding] = []
         self._memory = memory
+        self._has_default_time = "time" not in self.fields.limits.model_fields_set
         self._inputs = Inputs(path)
         self._reopen: Callable[[], Study] | None = None
         self.instance = self._read_instances(sidecars)
@@ -238,7 +239,12 @@ class Study:
 
     def _batch(self) -> Batch:
         limits = self.fields.limits
-        budget = Budget(time_limit=limits.time, gap=limits.gap, workers=limits.threads)
+        budget = Budget(
+            time_limit=limits.time,
+            gap=limits.gap,
+            workers=limits.threads,
+            is_safeguard=self._has_default_time,
+        )
         return Batch(self.problem.name, tuple(self._bases.values()), budget, self.fields.options)
 
     def _setting(self, case: Case) -> object:

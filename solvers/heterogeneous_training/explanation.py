@@ -24,10 +24,7 @@ def explain(
             message = idle_gpu_advice(instance, plan)
         unused.append(hint.model_copy(update={"message": message}))
     if instance.search.is_pinned:
-        message = (
-            "`search` allows this layout alone, as in a plan that `planner train` recommends. "
-            "The bound says nothing of other layouts."
-        )
+        message = "`search` allows this layout alone. The bound says nothing of other layouts."
         unused.append(
             Reason(code="layout-pinned", constraint="search", where="all degrees", message=message)
         )

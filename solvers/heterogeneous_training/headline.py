@@ -1,7 +1,6 @@
 """The headline: the parallelism degrees and the layer split, against an even split or one pool."""
 
 import math
-from collections.abc import Callable
 from functools import partial
 
 from planner.models.base.artefacts import Plan
@@ -13,19 +12,16 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
 from planner.models.heterogeneous_training.transports import SOCKET
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
-from planner.solvers.heterogeneous_training.layouts.narrowing import unpinned
 from planner.solvers.heterogeneous_training.pipeline_methods import (
     is_quick_to_compare,
     single_cluster,
-    uniform,
 )
 
 LISTED_STAGES = 8
 ONE_POOL = "the best pool alone"
 
-_Method = Callable[[HeterogeneousTraining, Run], Answer]
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
 
@@ -124,25 +120,17 @@ def _baselines(instance: HeterogeneousTraining, plan: PipelinePlan) -> list[Base
         return []
     baselines = []
     if not instance.view.training.uses_trainer and is_quick_to_compare(instance, "uniform"):
-        baselines.append(_baseline(instance, "the best even layer split", uniform))
+        name = "the best even layer split" + " at these degrees" * instance.search.is_pinned
+        baselines.append(Baseline(name=name, method="uniform"))
     is_quick = is_quick_to_compare(instance, "single_cluster")
     if is_quick and len(used) > 1 and not instance.search.every_cluster:
-        baselines.append(_baseline(instance, ONE_POOL, single_cluster))
+        alone = partial(_plan_on_one_pool, instance)
+        baselines.append(Baseline(name=ONE_POOL, method="single_cluster", plan=alone))
     return baselines
 
 
-def _baseline(instance: HeterogeneousTraining, name: str, method: _Method) -> Baseline:
-    # With the degrees of a recommended plan, a baseline would be too easy to beat.
-    free = unpinned(instance)
-    if free is instance and method is uniform:
-        return Baseline(name=name, method=method.__name__)  # It may be said not to fit.
-    plan = partial(_feasible_plan, free, method)
-    exempt = ("outside-search", "memory-over-limit")  # Checked against `free` instead.
-    return Baseline(name=name, method=method.__name__, plan=plan, exempt=exempt)
-
-
-def _feasible_plan(instance: HeterogeneousTraining, method: _Method) -> Plan | None:
-    plan = method(instance, Run()).plan
+def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
+    plan = single_cluster(instance, Run()).plan
     # Where it finds none, the method returns an arbitrary plan, whose violation says nothing.
     is_feasible = isinstance(plan, PipelinePlan) and not evaluate(instance, plan).violations
     return plan if is_feasible else None

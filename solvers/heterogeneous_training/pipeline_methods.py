@@ -21,13 +21,14 @@ from planner.solvers.heterogeneous_training.formulation import (
 )
 from planner.solvers.heterogeneous_training.layouts import method as layout_method
 from planner.solvers.heterogeneous_training.layouts.advice import batch_advice
+from planner.solvers.heterogeneous_training.layouts.alternatives import choose_plan
 from planner.solvers.heterogeneous_training.layouts.baselines import (
     ClosedForm,
     Holmes,
     Uniform,
     in_one_cluster,
 )
-from planner.solvers.heterogeneous_training.layouts.narrowing import unpinned
+from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch
 from planner.solvers.heterogeneous_training.profiles import baselines as profile_baselines
 from planner.solvers.heterogeneous_training.profiles import method as profile_method
 from planner.solvers.heterogeneous_training.profiles.baselines import baseline_answer
@@ -43,8 +44,12 @@ def _has_layouts(instance: HeterogeneousTraining) -> bool:
 
 def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan found and its bound, with notes on what the plan leaves unused."""
-    solve = layout_method.solve if _has_layouts(instance) else profile_method.solve
-    answer = solve(instance, run)
+    if _has_layouts(instance):
+        search = LayoutSearch(instance, run)
+        layout_method.run_phases(search)
+        answer = choose_plan(search)
+    else:
+        answer = profile_method.solve(instance, run)
     if not isinstance(answer.plan, PipelinePlan):
         return answer
     notes = (hint.message for hint in hints(instance, answer.plan))
@@ -109,7 +114,7 @@ def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str 
     if not _has_layouts(instance):
         return idle_words(instance, plan)
     seconds = Iteration(instance.view, plan).time
-    return batch_advice(unpinned(instance), plan, seconds, Run(), field="training.global_batch=")
+    return batch_advice(instance, plan, seconds, Run(), field="training.global_batch=")
 
 
 def _why_no_program(instance: HeterogeneousTraining) -> str | None:

@@ -258,6 +258,30 @@ def test_torchrun_through_the_megatron_script(export, tmp_path):
     assert isolated(script, tmp_path) == [f"{rank} {hosts[rank // 2]}" for rank in range(4)]
 
 
+@needs("torch")
+def test_renumbered_ranks_form_a_process_group(tmp_path):
+    """Each node holds one whole pipeline, so its GPUs have the ranks 0 and 2, or 1 and 3."""
+    hosts = {"old": "127.0.0.1", "new": "127.0.0.2"}
+    instance = job({"architecture": "llama-3.2-1b", "sequence": 512})
+    node = instance["clusters"][0] | {"nodes": 1, "gpus_per_node": 2}
+    instance["clusters"] = [node | {"name": name, "hosts": [x]} for name, x in hosts.items()]
+    plan = pipeline([8, 8], data=2)
+    for stage in plan["stages"]:
+        stage["hosts"] = [{"cluster": name, "replicas": 1} for name in hosts]
+    pl.export(pl.evaluate(instance, plan), "megatron", tmp_path / "start.sh")
+    (tmp_path / "pretrain_gpt.py").write_text(
+        "import os, torch.distributed as dist\n"
+        "dist.init_process_group('gloo', rank=int(os.environ['RANK']), world_size=4)\n"
+        "places = [None] * 4\n"
+        "dist.all_gather_object(places, os.uname().nodename + '/' + os.environ['LOCAL_RANK'])\n"
+        "open('places' + os.environ['RANK'], 'w').write(' '.join(places))\n"
+        "dist.destroy_process_group()"
+    )
+    starts = (shlex.quote(f"hostname {host}; sh start.sh") for host in hosts.values())
+    isolated("".join(f"unshare --uts sh -c {start} & " for start in starts) + "wait", tmp_path)
+    assert (tmp_path / "places3").read_text() == "127.0.0.1/0 127.0.0.2/0 127.0.0.1/1 127.0.0.2/1"
+
+
 @needs("deepspeed")
 def test_deepspeed_reads_the_order(export, tmp_path):
     export("hostfile", "hosts")

@@ -14,7 +14,7 @@ LORA = {"model": "llama-3-8b", "batch": 16, "sequence": 1024, "lora": 8, "tokens
 
 def trained(client, **body):
     instance = client.post("/v1/training", json=body).json()["instance"]
-    job = client.start(instance=instance, recommend=True)
+    job = client.start(instance=instance)
     client.ended(job)
     return job
 
@@ -22,7 +22,6 @@ def trained(client, **body):
 def test_the_plan_is_that_of_train_and_variants_search_all_layouts(client):
     body = {"model": "llama-3-8b", "gpus": "H100:16", "batch": 256, "sequence": 4096, "price": 2}
     job, own = trained(client, **body), pl.train(**body)
-    assert own.fastest is not None
     assert client.get(f"{job}/result").json()["plan"] == own.result.data()["plan"]
     arguments = client.get(f"{job}/summary").json()["arguments"]
     assert arguments == {"gpus": "H100-80G:16", "batch": 256, "tokens": None, "price": "H100-80G=2"}

@@ -8,6 +8,7 @@ from narrow_search import NARROW_OVERRIDES
 
 import planner as pl
 from planner.results import shown
+from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 
 GIB = 2**30
 NO_INTERLEAVING = {"search.interleave": 1, "search.context": 1}
@@ -23,7 +24,7 @@ def small_job(**arguments):
 
 @pytest.fixture(scope="module")
 def summary():
-    return small_job()
+    return small_job(simplest=True)
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +37,7 @@ def every_layout(summary):
         if tensor * pipeline <= 4:
             layout = {"tensor": tensor, "pipeline": pipeline, "sharding": sharding}
             overrides = {f"search.{name}": value for name, value in layout.items()}
+            overrides["search.simplest_within"] = None
             results.append(pl.solve(summary.instance_text, overrides=overrides))
     return [result for result in results if result.has_plan]
 
@@ -57,16 +59,37 @@ def test_data_parallelism_is_preferred_to_a_slightly_faster_pipeline(summary, ev
 def test_the_recommendation_is_an_ordinary_result(summary, tmp_path):
     summary.result.save(tmp_path / "plan.json")
     assert pl.verify(tmp_path / "plan.json").ok
-    assert summary.result.is_optimal
-    assert any("narrowed" in note for note in summary.result.provenance.notes)
-    assert pl.solve(summary.result.instance.written).plan == summary.result.plan
-    assert pl.solve(summary.instance_text).plan == summary.fastest.plan
+    assert summary.result.status == "feasible"
+    assert summary.result.bound == summary.fastest.bound
+    assert summary.result.instance.sha256 == pl.load(summary.instance_text).sha256()
+    for method in ("auto", "chain"):
+        assert pl.solve(summary.instance_text, method=method).plan == summary.result.plan
 
 
-def test_an_option_selects_the_fastest(summary):
-    fastest = small_job(fastest=True)
-    assert fastest.fastest is None
-    assert fastest.result.plan == summary.fastest.plan
+def test_the_default_is_the_fastest_and_names_the_simplest(summary):
+    default = small_job()
+    assert default.fastest is None
+    assert default.result.is_optimal
+    assert default.result.plan == summary.fastest.plan
+    assert default.simplest.plan == summary.result.plan
+    assert re.search(r"^simplest +[\d,]+ +-\d\.\d %", str(default), re.MULTILINE)
+    with pytest.raises(pl.InputError, match="both --fastest and --simplest"):
+        small_job(fastest=True, simplest=True)
+
+
+def test_the_margin_of_simplicity_is_kept(summary):
+    half = (summary.result.value / summary.fastest.value - 1) / 2
+    result = pl.solve(summary.instance_text, overrides={"search.simplest_within": half})
+    assert result.value <= summary.fastest.value * (1 + half)
+
+
+def test_interleaving_counts_as_complexity():
+    """The bubble of 3 / 16 makes the plain schedule more than 8 % slower."""
+    fields = {"tensor": 1, "pipeline": 4, "context": 1, "simplest_within": "25 %"}
+    overrides = {f"search.{name}": value for name, value in fields.items()}
+    found = pl.train("llama-2-7b", "H100:4", batch=16, sequence=4096, overrides=overrides)
+    assert found.fastest.plan.interleave > found.result.plan.interleave == 1
+    assert found.result.value > 1.08 * found.fastest.value
 
 
 def test_each_runner_up_is_the_best_of_its_kind(summary, every_layout):
@@ -85,24 +108,9 @@ def test_a_gap_does_not_hide_a_faster_plan():
     job = {"batch": 2048, "sequence": 4096, "overrides": {"search.interleave": 1}}
     loose = pl.train("kimi-k2", "H200:512", gap="50 %", fastest=True, **job)
     stopped = pl.solve(loose.instance_text, gap="50 %")
-    assert loose.result.verified
-    assert loose.result.bound == stopped.bound
-    assert loose.result.value < stopped.value
-    assert loose.result.value <= min(other.step_time for other in loose.runners_up)
-
-
-def test_the_order_of_pools_with_the_most_free_memory_is_chosen():
-    """With the H200s first, they hold more micro-batches and are 90 % full, for a gain of 0.2 %."""
-    layout = {"search.tensor": 2, "search.pipeline": 7, "search.micro_batch": 1}
-    overrides = NO_INTERLEAVING | layout
-    mixed = pl.train(
-        "llama-3-70b", "H200:48,A100-80G:64", batch=768, sequence=4096, overrides=overrides
-    )
-    assert mixed.fastest.metrics["peak_memory"] > 120 * GIB
-    assert mixed.result.metrics["peak_memory"] < 90 * GIB
-    assert mixed.result.metrics["stage_clusters"][0] == "a100"
-    # The baseline has degrees of its own: one pool cannot run those of the plan.
-    assert "faster than the best pool alone" in mixed.result.headline
+    assert loose.result.plan == stopped.plan
+    assert loose.runners_up[0].step_time < stopped.value
+    assert re.search(r"^fastest .*^this plan ", str(loose), re.MULTILINE | re.DOTALL)
 
 
 def test_reserved_memory_must_fit_unless_the_margin_is_given_up():
@@ -236,5 +244,6 @@ def test_a_plan_without_a_launch_file_says_so(model, job, named, summary):
 
 
 def test_explain_says_that_the_layout_is_pinned(summary):
-    assert "this layout alone" in str(pl.explain(summary.result))
-    assert "this layout alone" not in str(pl.explain(summary.fastest))
+    pins = {f"search.{name}": x for name, x in pinned_fields(summary.result.plan).items()}
+    assert "this layout alone" in str(pl.explain(pl.solve(summary.instance_text, overrides=pins)))
+    assert "this layout alone" not in str(pl.explain(summary.result))

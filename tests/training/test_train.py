@@ -183,7 +183,8 @@ def stored(result, folder):
 
 
 def test_a_stored_recommendation_has_the_same_metrics_and_ranking(tmp_path):
-    summary = pl.train("llama-2-7b", "A100-80G:16", batch=256, sequence=4096, tokens="1T", price=2)
+    job = {"batch": 256, "sequence": 2048, "tokens": "1T", "overrides": {"search.pipeline": 2}}
+    summary = pl.train("llama-2-7b", "H100:4", **job, price=2, simplest=True)
     assert summary.fastest is not None
     first, again = outline(summary), outline(summary_of(stored(summary.result, tmp_path)))
     assert [each.label for each in first.metrics] == ["throughput", "duration", "cost", "memory"]
@@ -250,12 +251,3 @@ def test_one_stage_has_no_plot_of_one_bar_and_a_peak_without_gradients_names_its
     (plot,) = pictures_of(summary.result)
     assert len(plot.figure.axes[0].patches) > 3
     assert pl.plot(summary.result, "layers").axes  # It can still be asked for.
-
-
-def test_the_recommended_plan_has_a_launch_file_although_a_split_node_is_faster():
-    job = {"model": "qwen3-30b-a3b", "gpus": "H200:4,A100-40G:2", "batch": 96, "sequence": 4096}
-    job["overrides"] = {"search.pipeline": 3, "search.tensor": 1, "search.recompute": "full"}
-    assert "search.consecutive_ranks=true" in pl.train(**job, fastest=True).launch_refusal
-    summary = pl.train(**job)
-    assert summary.result.value is not None
-    assert summary.launch_refusal is None

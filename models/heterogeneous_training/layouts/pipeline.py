@@ -26,6 +26,7 @@ from planner.models.heterogeneous_training.layouts.bounds.best_case import EMBED
 from planner.models.heterogeneous_training.layouts.checks import misplaced, unsupported
 from planner.models.heterogeneous_training.layouts.part_costs import Rings
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.plan import Host, PipelinePlan, Stage
 from planner.models.heterogeneous_training.view import View
 
@@ -104,6 +105,8 @@ class PipelineFactory:
         self, degrees: Degrees, places: Sequence[Place], extra_warmup: Sequence[int] = ()
     ) -> "PlacedPipeline | None":
         """Return the pipeline with a stage on each place, or `None` if it cannot run."""
+        if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
+            return None
         degrees = degrees._replace(stages=len(places))
         family, coefficients = _family(degrees), []
         for place, sharing in zip(places, sharing_stages(places), strict=True):

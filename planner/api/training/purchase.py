@@ -66,13 +66,12 @@ class Purchase:
             "choose": choose,
             "instance": for_change(first),
             "axes": {"GPUs": axis},
-            "limits": {"time": "60 s"},
         }
 
     def command(self, size: Gpus, options: Sequence[str] = ()) -> str | None:
         """Return the `planner train` command that gives the plan of a size, if there is one."""
         start = command(self.question.on([size]))
-        return start and f"{start} {shlex.join([*options, '--fastest'])}"
+        return start and f"{start} {shlex.join(options)}".strip()
 
 
 def purchase(
@@ -82,6 +81,7 @@ def purchase(
     price: Prices | None = None,
     deadline: str | None = None,
     overrides: Overrides = (),
+    simplest: bool = False,
     **job: Any,
 ) -> Purchase:
     """Return the question for the arguments of `planner.size`; raises `InputError`."""
@@ -93,6 +93,7 @@ def purchase(
     # The GPUs beyond whole nodes form a second pool, which needs the same MTBF, price and NICs.
     changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in posed.changes]
     posed = replace(posed, overrides=changes)
+    posed = posed.simplest() if simplest else posed
     tokens = posed.instance().view.training.tokens
     if deadline is not None:
         _check_deadline(deadline, tokens)

@@ -30,10 +30,13 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision, Tok
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.validation import MAX_BATCH
+from planner.solvers.heterogeneous_training.layouts.alternatives import SIMPLICITY_MARGIN
 
 ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path
 Prices = float | str | Mapping[str, float]
+
+SIMPLEST = ("search.simplest_within", SIMPLICITY_MARGIN)
 
 log = logging.getLogger(__name__)
 
@@ -84,6 +87,10 @@ class Question:
     def on(self, gpus: Sequence[Gpus]) -> "Question":
         """Return the same job on other GPUs."""
         return replace(self, data={**self.data, "cluster": cluster_of(gpus)}, gpus=gpus)
+
+    def simplest(self) -> "Question":
+        """Return the question for the simplest plan that is nearly as fast as the fastest."""
+        return replace(self, overrides=[SIMPLEST, *self.changes])
 
     def with_job(self, fields: Mapping[str, Any]) -> "Question":
         """Return the question with other values for some fields of `job`."""
@@ -288,7 +295,7 @@ def text_of(instance: HeterogeneousTraining, *, is_assumed: bool) -> str:
         "search": "What plans may choose from; degrees that are not listed are free.",
     }
     written = unabridged(for_result(instance), instance.data())
-    header = ["Written by `planner train`; `planner solve` finds its fastest plan."]
+    header = ["Written by `planner train`; `planner solve` gives the same plan."]
     return instance_text(InstanceData(written, header=header, comments=comments))
 
 

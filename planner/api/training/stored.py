@@ -6,11 +6,12 @@ from dataclasses import replace
 from threading import Timer
 from typing import Any
 
+from planner.api.training.advice.runners_up import ranking_fields
+from planner.api.training.narrowed import is_narrowed, pinned_paths, unpinned
 from planner.api.training.question import Question, text_of, without_notes
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import summarised_instance
-from planner.api.training.summary.outline import is_narrowed
-from planner.api.training.summary.records import RunnerUp, TrainingSummary, launch_refusal
+from planner.api.training.summary.records import TrainingSummary, launch_refusal
 from planner.api.training.train import advice_fields
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides
@@ -18,15 +19,11 @@ from planner.loading.changes.written import unabridged
 from planner.loading.shared.gpus import read_gpus
 from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
     SIMPLICITY_MARGIN,
-    Alternatives,
-    TimedPlan,
 )
-from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields, unpinned
 
 SEARCH_SECONDS = 20.0
 
@@ -47,10 +44,11 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
     timer.start()
     try:
         with suppress(StoppedError):
-            others = fields["runners_up"] = _runners_up(result, free, run)
+            fields = ranking_fields(free, result, run)
+            others = fields.get("runners_up", ())
             # Against a slow plan, a change would be credited with the gain of a better layout.
             cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
-            if posed and not result.violations and all(x.step_time >= cutoff for x in others or ()):
+            if posed and not result.violations and all(x.step_time >= cutoff for x in others):
                 fields |= advice_fields(posed, free, result, run)
     finally:
         timer.cancel()
@@ -62,18 +60,6 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
         launch_refusal=launch_refusal(result),
         **fields,
     )
-
-
-def _runners_up(result: Result, free: HeterogeneousTraining, run: Run) -> list[RunnerUp] | None:
-    """Return the best plans of other kinds, and the fastest if that is not the result's."""
-    plan = result.plan
-    if not isinstance(plan, PipelinePlan) or result.value is None or result.violations:
-        return None
-    is_optimal = result.is_optimal and not is_narrowed(result)
-    others = Alternatives(free, TimedPlan(result.value, plan), run, is_optimal=is_optimal)
-    others.runners_up()
-    found = [others.fastest, *others.runners_up(plan, others.fastest.plan)]
-    return [RunnerUp(plan=each.plan, step_time=each.time) for each in found if each.plan != plan]
 
 
 def question_of(result: Result, instance: HeterogeneousTraining) -> Question | None:
@@ -93,12 +79,7 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
         if _describes(usual.data, result, {"cluster.pools[*].price": price}):
             model = data["model"] if isinstance(data["model"], str) else None
             posed = replace(usual, price=price, model_argument=model)
-    pinned = []
-    if is_narrowed(result) and isinstance(result.plan, PipelinePlan):
-        pinned = [f"search.{name}" for name in pinned_fields(result.plan)]
-        pinned.append("training.loss_chunks")
-        if len(instance.view.alive) > 1 and len(result.plan.stages) > 1:
-            pinned.append("limits.memory_share")
+    pinned = pinned_paths(result, instance)
     data = dict(posed.data)
     overrides = {
         path: value

@@ -1,7 +1,7 @@
-"""`train`: the recommended layout of a model on some GPUs."""
+"""`train`: the fastest layout of a model on some GPUs."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +13,7 @@ from planner.api.solve import solve_loaded
 from planner.api.sources import PlanSource
 from planner.api.training.advice.fewest_gpus import enlarged, enough
 from planner.api.training.advice.remedies import Change, remedies, solved, speedups
+from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.question import (
     ClusterSource,
     ModelSource,
@@ -22,18 +23,18 @@ from planner.api.training.question import (
     question,
     text_of,
 )
-from planner.api.training.recommendation import recommend
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.outline import notes
 from planner.api.training.summary.records import Remedy, TrainingSummary, launch_refusal
 from planner.loading.changes.overrides import Overrides
 from planner.loading.output import unwritable, write_files
-from planner.models.base.errors import StoppedError
+from planner.models.base.errors import StoppedError, refuse
 from planner.models.base.readable import counted
 from planner.models.descriptions.job import Framework, Optimizer, Precision
 from planner.models.heterogeneous_training.hints import idle_words
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.headline import keep_headline
 from planner.results.messages import lacks_memory
 from planner.results.result import Result
 from planner.solvers.contract import Budget, Listener, Run
@@ -58,6 +59,7 @@ def train(
     tokens: float | str | None = None,
     price: Prices | None = None,
     fastest: bool = False,
+    simplest: bool = False,
     save_instance: str | Path | None = None,
     method: str = AUTO,
     time_limit: float | str | None = None,
@@ -68,11 +70,11 @@ def train(
     previous: PlanSource | None = None,
     progress: Listener | None = None,
     overrides: Overrides = (),
+    on_plan: Callable[[TrainingSummary], None] | None = None,
 ) -> TrainingSummary:
     """Find the best way to train a model on some GPUs.
 
-    Of the plans within 2 % of the fastest, it recommends the simplest: with the fewest kinds of
-    parallelism, then without idle GPUs, then with the most free memory.
+    It solves the instance that the arguments describe, and adds runners-up and advice.
 
     Parameters
     ----------
@@ -101,13 +103,14 @@ def train(
         Of the whole run, as in `15e12` or `"15T"`; gives the metrics `duration` and `gpu_hours`.
     price
         Of a GPU-hour, as in `2.5`, `"H100=2.5,H200=3.2"` or `{"H100": 2.5}`; gives `cost`.
-    fastest
-        Whether to return the fastest plan, however little it gains.
+    fastest, simplest
+        The fastest plan is the default. `simplest` sets `search.simplest_within` to 2 %.
     save_instance
         Where to write the instance, before it is solved.
     method, time_limit, gap, workers, seed, options, previous, progress, overrides
-        As for `solve`. The search gets 70 % of `time_limit`; the recommendation, runners-up and
-        advice get the rest.
+        As for `solve`. The search gets 70 % of `time_limit`; runners-up and advice get the rest.
+    on_plan
+        Called with the summary as soon as it has a plan, before runners-up and advice.
 
     Returns
     -------
@@ -144,7 +147,10 @@ def train(
         qlora=qlora,
         optimizer=optimizer,
     )
+    if simplest and fastest:
+        raise refuse("one-of", "both --fastest and --simplest are given", "Keep one.")
     posed = question(model, gpus, cluster, job, overrides, price)
+    posed = posed.simplest() if simplest else posed
     instance = posed.instance()
     text = text_of(instance, is_assumed=bool(posed.gpus))
     if save_instance is not None:
@@ -158,21 +164,25 @@ def train(
     first = replace(asked, budget=budget)
     result = solve_loaded(instance, method, first, previous=previous, load=load)
 
-    rest = Run(Budget(time_limit=limit), seed=seed, elapsed=time.perf_counter() - start)
+    elapsed = time.perf_counter() - start
+    rest = Run(Budget(time_limit=limit, is_safeguard=True), seed=seed, elapsed=elapsed)
     if result.stopped_by == "interrupt":
         rest.stop()
     with held(rest.stop) as presses:
-        chosen = recommend(instance, result, asked, rest, prefers_fastest=fastest)
         summary = TrainingSummary(
-            result=chosen.result,
-            fastest=chosen.fastest,
-            runners_up=chosen.runners_up,
-            launch_refusal=launch_refusal(chosen.result),
+            result=result,
+            launch_refusal=launch_refusal(result),
             instance_text=text,
             assumptions=assumptions(instance),
             tokens=instance.view.training.tokens,
-            **advice_fields(posed, instance, chosen.result, rest),
         )
+        if on_plan is not None and result.value is not None:
+            on_plan(summary)
+        advice: dict[str, Any] = {}
+        with suppress(StoppedError):
+            advice = ranking_fields(instance, result, rest)
+        advice |= advice_fields(posed, instance, result, rest)
+        summary = TrainingSummary(**dict(summary) | advice)
         return with_notes(summary, is_interrupted=bool(presses) or rest.stop_event.is_set())
 
 
@@ -215,4 +225,6 @@ def with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSum
     }
     if is_interrupted:
         changes["stopped_by"] = "interrupt"
-    return summary.model_copy(update={"result": result.model_copy(update=changes).sealed()})
+    noted = result.model_copy(update=changes).sealed()
+    keep_headline(result, noted)
+    return summary.model_copy(update={"result": noted})

@@ -38,7 +38,7 @@ def command(*, file: Path, **options: Any) -> int:
         except InputError as error:
             hinted = (_with_study(each, file, options["overrides"]) for each in error.findings)
             raise InputError(hinted) from None
-        return solving.Solved(found, lambda: result_view.result(found), file.parent)
+        return solving.Solved(found, lambda: result_view.result(found, is_new=True), file.parent)
 
     return solving.run(solve, files.result_name(file, options["previous"]), [file], **options)
 

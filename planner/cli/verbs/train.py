@@ -1,5 +1,6 @@
-"""`planner train`: the recommended layout of a model on some GPUs."""
+"""`planner train`: the fastest layout of a model on some GPUs."""
 
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, get_args
@@ -89,10 +90,9 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
 @click.option(
     "--deadline", metavar="TIME", help="Choose the cheapest size that ends in time, such as '30 d'."
 )
+@click.option("--fastest", is_flag=True, help="Select the fastest plan, which is the default.")
 @click.option(
-    "--fastest",
-    is_flag=True,
-    help="Select the fastest plan instead of the simplest one within 2 % of it.",
+    "--simplest", is_flag=True, help="Select the simplest plan within 2 % of the fastest."
 )
 @click.option(
     "--save-instance",
@@ -118,12 +118,11 @@ def command(
     """Find the best way to train a model on your GPUs.
 
     MODEL is a name such as llama-3-70b, a config.json or its folder, or with the extra `hub` a
-    Hugging Face repository id. Recommends the simplest parallelism within 2 % of the fastest.
-    Prints its predicted speed and memory, the runners-up and all assumptions, and saves a result
-    that `planner export` turns into launch files. If the model does not fit, it lists the changes
-    with which it does, and exits with 3.
+    Hugging Face repository id. Prints the fastest parallelism with its predicted speed and memory,
+    then the runners-up and all assumptions, and saves a result that `planner export` turns into
+    launch files. If the model does not fit, it lists the changes with which it does, and exits
+    with 3.
     """
-    import planner as pl
     from planner.api.training.question import model_name
 
     compares_sizes = deadline is not None or any(".." in each for each in gpus)
@@ -150,13 +149,31 @@ def command(
         from planner.cli import purchase
 
         return purchase.run(model, ",".join(gpus), inputs, deadline=deadline, **options)
+    live_line = ExitStack()
+    solve = partial(_train, model, ",".join(gpus) or None, live_line)
+    return solving.run(solve, default, inputs, live_line=live_line, **options)
 
-    def solve(**arguments: Any) -> solving.Solved:
-        with noticed(results=[options["previous"]]):
-            summary = pl.train(model, ",".join(gpus) or None, **arguments)
-        return solving.Solved(summary.result, lambda: show.line(str(summary)))
 
-    return solving.run(solve, default, inputs, **options)
+def _train(model: str, gpus: str | None, live_line: ExitStack, **arguments: Any) -> solving.Solved:
+    """Print the plan as soon as it is known; the rest is shown after the result has been saved."""
+    import planner as pl
+    from planner.results.headline import headline
+
+    given, printed = click.get_current_context().params, ""
+
+    def print_plan(summary: pl.TrainingSummary) -> None:
+        nonlocal printed
+        if (limit := arguments["time_limit"]) is not None:
+            headline(summary.result, 0.1 * limit + solving.FOR_BASELINES)
+        printed = summary.plan_text()
+        live_line.close()
+        with suppress(OSError):  # A closed pipe must not keep the result from being saved.
+            show.line(printed.removesuffix("\n"))
+
+    is_json = given["as_json"] or files.is_stdout(given["output"])
+    with noticed(results=[arguments["previous"]]):
+        summary = pl.train(model, gpus, on_plan=None if is_json else print_plan, **arguments)
+    return solving.Solved(summary.result, lambda: show.line(str(summary).removeprefix(printed)))
 
 
 def _check_usage(*, compares_sizes: bool) -> None:

@@ -82,7 +82,7 @@ def command_of(launch: Launch, options: Options) -> Command:
     )
     notes = [*_notes(job), *launch.framework_notes("megatron")]
     networks = transports.group_patch(launch, options, notes), transports.send_patch(launch)
-    patches = [*filter(None, networks), *job.patches()]
+    patches = [*filter(None, (launch.renumbering(), *networks)), *job.patches()]
     pools = transports.pool_variables(launch, options)
     return Command(program(job.model), job.settings(), job.environment(), notes, patches, pools)
 

@@ -80,7 +80,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     else:
         command = megatron.command_of(launch, options)
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
-    runs = [list(run) for _, run in groupby((x[0] for x in launch.nodes()), lambda x: x.cluster)]
+    nodes = (node[0] for node in launch.nodes(may_renumber=True))
+    runs = [list(run) for _, run in groupby(nodes, lambda node: node.cluster)]
     notes, components, hosts = [_USAGE], [], []
     for number, run in enumerate(runs):
         pool = launch.pools[run[0].cluster]

@@ -66,12 +66,13 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             "storing them."
         )
     job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
-    patch = group_patch(launch, options, notes)
+    patch = launch.renumbering() + group_patch(launch, options, notes)
     if is_recipe:
         text, usage = _recipe(launch, job, path, notes)
         text += patch and f"\n{patch}"
     elif patch:
-        raise launch.refusal("an NCCL network per process group", "name the output FILE.py")
+        what = "renumbered ranks" if launch.renumbering() else "an NCCL network per process group"
+        raise launch.refusal(what, "name the output FILE.py")
     else:
         text, usage = _flags(launch, job, notes)
     written = save(path, text)

@@ -34,8 +34,8 @@ export function newDraft(instance = "", file_name = "instance", files = {}) {
   return { instance, file_name, files, changes: [] };
 }
 
-/** Return the draft of an instance from the server, to be solved as by `planner train`. */
-export const trainingDraft = ({ instance, file_name }) => ({ ...newDraft(instance, file_name), recommend: true });
+/** Return the draft of an instance from the server. */
+export const trainingDraft = ({ instance, file_name }) => newDraft(instance, file_name);
 
 export function edit(draft) {
   const path = `edit/${unique()}`;

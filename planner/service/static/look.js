@@ -65,7 +65,6 @@ export function Look({ job, path, draft, points, view: { data, error }, summary,
       view &&
       html`<section class="panel look">
       ${outline && html`<${Sections} list=${outline.answer} remedies=${remedies} />`}
-      ${outline && view.plan && !draft?.recommend && html`<p class="faint">A solve or a study selects the fastest plan; <code>planner train</code> and the training form, the simplest within 2 % of it.</p>`}
       ${view.plan && (!outline || view.plan.rows.length > 1) && html`<h3>${outline ? "Stages" : "Plan"}</h3><${Plan} view=${view} />`}
       ${(outline?.metrics ?? view.figures).length > 0 && html`<${Pictures} id=${job.id} against=${against} />`}
       ${!outline && !(job.status in REASONS) && html`<${Reasons} job=${job} view=${view} />`}

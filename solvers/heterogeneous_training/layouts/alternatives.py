@@ -15,16 +15,18 @@ from typing import NamedTuple, Self
 
 import numpy as np
 
+from planner.models.base.errors import StoppedError
 from planner.models.costs.layout import FSDP
 from planner.models.heterogeneous_training.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.hints import idle_gpus
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.models.heterogeneous_training.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
-from planner.solvers.contract import Run
+from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.layouts.method import collecting_search, search_within
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed
 from planner.solvers.heterogeneous_training.layouts.search import LayoutSearch, by_time
@@ -33,12 +35,16 @@ RUNNERS_UP = 3
 RUNNER_UP_MARGIN = 0.25
 """Share by which a runner-up may be slower than the fastest plan."""
 SIMPLICITY_MARGIN = 0.02
-"""Share by which the recommended plan may be slower; far below the error of a prediction."""
+"""Share by which the simplest plan may usually be slower; far below the error of a prediction."""
 
 _FIRST_MARGIN = 0.08
 """Most runners-up lie within this margin, for which far fewer configurations need a bound."""
 _KIND_GAP = 0.005
 """The gap at which the search within a kind stops."""
+_WIDE_GAP = 0.02
+"""Below this gap, the searches within the kinds rarely improve on the main search."""
+_TIME_SHARE = 0.5
+"""Of the time that the main search has left; verification needs the rest."""
 _KINDS_SEARCHED = 2 * RUNNERS_UP
 _STEPS = STEPS_PER_SECOND / 4
 """Effort per cluster of each pass over the configurations."""
@@ -88,9 +94,9 @@ def _adds_fsdp(view: View, degrees: Degrees) -> bool:
 
 
 def parallelism_count(view: View, degrees: Degrees) -> int:
-    """Return how many of TP, PP, CP, EP and FSDP a configuration adds to plain data parallelism."""
+    """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
     tensor = max(*degrees.tensors, degrees.expert_tensor)
-    sizes = tensor, degrees.stages, degrees.context, degrees.expert
+    sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
     return [*(size > 1 for size in sizes), _adds_fsdp(view, degrees)].count(True)
 
 
@@ -99,21 +105,13 @@ class Complexity(NamedTuple):
 
     parallelisms: int
     has_idle_gpus: bool
-    memory_percent: int
-    """Allocated on the fullest GPU, rounded up."""
 
     @classmethod
     def of(cls, instance: HeterogeneousTraining, plan: PipelinePlan) -> Self:
         """Return the complexity of a plan."""
-        iteration = Iteration(instance.view, plan, simulate=False)
-        fullest = max(
-            stage.memory / instance.clusters[part.cluster].gpu.memory
-            for stage, place in zip(iteration.stages, iteration.places, strict=True)
-            for part in place.parts
-        )
         has_idle_gpus = bool(idle_gpus(instance, plan))
         parallelisms = parallelism_count(instance.view, Degrees.of(plan))
-        return cls(parallelisms, has_idle_gpus, math.ceil(100 * fullest))
+        return cls(parallelisms, has_idle_gpus)
 
 
 class Alternatives:
@@ -155,16 +153,18 @@ class Alternatives:
                 best = heapq.nsmallest(RUNNERS_UP, [*best, found], key=by_time)
         return best
 
-    def simplest(self) -> TimedPlan:
-        """Return the plan of the least `Complexity` within `SIMPLICITY_MARGIN` of the fastest."""
-        cutoff = self.fastest.time * (1 + SIMPLICITY_MARGIN)
+    def simplest(self, margin: float = SIMPLICITY_MARGIN) -> TimedPlan:
+        """Return the plan of the least `Complexity` within a share `margin` of the fastest."""
+        if margin > self._margin:
+            self._shortlist(RUNNER_UP_MARGIN)
+        cutoff = self.fastest.time * (1 + margin)
         count_of = partial(parallelism_count, self.view)
         max_count = count_of(Degrees.of(self.fastest.plan))
         close = [x for x, bound in self._bounds.items() if bound < cutoff]
         for count, configs in groupby(sorted(close, key=count_of), count_of):
             if count > max_count or self._simulate_simplest(list(configs), cutoff):
                 break
-        cutoff = self.fastest.time * (1 + SIMPLICITY_MARGIN)
+        cutoff = self.fastest.time * (1 + margin)
         close_plans = [each for each in self.found if each.time <= cutoff]
         return min(
             close_plans, key=lambda each: (Complexity.of(self.instance, each.plan), each.time)
@@ -237,3 +237,29 @@ class Alternatives:
                 self.found.append(TimedPlan(best.time, best.plan()))
                 return True
         return False
+
+
+def choose_plan(search: LayoutSearch) -> Answer:
+    """Return the answer of a finished search, with the plan that `simplest_within` asks for.
+
+    If a wide gap is left, a brief search within each kind first looks for a faster plan.
+    """
+    margin = search.view.search.simplest_within
+    is_open = not search.is_closed and search.objective > search.bound * (1 + _WIDE_GAP)
+    if search.solution is None or not (is_open or margin):
+        return search.answer()
+    alternatives = partial(Alternatives, search.instance, run=search.run.part(_TIME_SHARE))
+    try:
+        if is_open and not search.stopped_by:
+            others = alternatives(TimedPlan(search.objective, search.solution), is_optimal=False)
+            others.runners_up()
+            time, plan = others.fastest
+            in_scope = is_contiguous_placement(search.view, places_of(search.view, plan))
+            search.submit(plan, time, in_scope=in_scope)
+        if margin:
+            others = alternatives(TimedPlan(search.objective, search.solution), is_optimal=False)
+            time, plan = others.simplest(margin)
+            return replace(search.answer(), plan=plan, objective=time)
+    except StoppedError:
+        search.stopped_by = search.run.stopping() or "time"
+    return search.answer()

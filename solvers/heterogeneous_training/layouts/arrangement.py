@@ -22,7 +22,6 @@ from planner.models.heterogeneous_training.layouts.pipeline import (
     PipelineFactory,
 )
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
-from planner.models.heterogeneous_training.placements import has_consecutive_ranks
 from planner.solvers.heterogeneous_training.layouts import parameters
 
 _MOVES = 2 * ("move_run",) + ("reverse", "move_stage", "drop", "add", "replace") + 3 * ("swap",)
@@ -64,8 +63,6 @@ class Arranger:
                 parts.append(Part(cluster, first, replicas))
             places.append(Place(tensor, tuple(parts)))
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
-            return None
-        if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
             return None
         return places
 

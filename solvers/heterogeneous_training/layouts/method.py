@@ -2,7 +2,7 @@
 
 A round shortlists configurations (parallelism degrees) by their lower bounds, builds plans for the
 best of them, improves these by hill climbing, and enumerates what the bounds leave open. Under a
-time limit, further rounds get more effort.
+time limit that the user has set, further rounds get more effort.
 """
 
 import contextlib
@@ -42,11 +42,6 @@ HEURISTIC_STAGES = (*RANKING_STAGES, best_first.explore_shortlist)
 """Instead of a round, where a good plan is enough."""
 
 
-def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
-    """Return the best plan found and its bound; a time limit is used to improve both."""
-    return run_phases(LayoutSearch(instance, run))
-
-
 def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_SCALES) -> Answer:
     """Run the initial stages, and rounds with these multiples of the usual effort."""
     run = search.run
@@ -59,7 +54,7 @@ def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_
         search.run_stages(INITIAL_STAGES)
         for scale in scales:
             search.run_stages(ROUND_STAGES, _round_budget(search.cluster_count, scale))
-            if search.is_closed or run.remaining() is None:
+            if search.is_closed or run.remaining() is None or run.budget.is_safeguard:
                 break
     return search.answer()
 

@@ -4,8 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from planner.models.costs.layout import FSDP
-from planner.models.heterogeneous_training.expand import MOST_CHUNKS
-from planner.models.heterogeneous_training.fields import SHARED_CHOICES, Limits
+from planner.models.heterogeneous_training.fields import SHARED_CHOICES
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layouts.bounds.table import table_of
 from planner.models.heterogeneous_training.layouts.families import styles
@@ -55,15 +54,3 @@ def pinned_fields(plan: PipelinePlan) -> dict[str, Any]:
     if degrees.sharding in FSDP:
         fields["shard_group"] = [degrees.shard_group or degrees.data * degrees.context]
     return fields
-
-
-def unpinned(instance: HeterogeneousTraining) -> HeterogeneousTraining:
-    """Return a recommended plan's instance with free degrees and the usual share of memory."""
-    if not instance.search.is_pinned:
-        return instance
-    free = dict.fromkeys([*SHARED_CHOICES, "tensor", "recompute", "shard_group"])
-    chunks = tuple(range(1, MOST_CHUNKS + 1))
-    search = instance.search.model_copy(update=free | {"interleave": chunks})
-    share = max(instance.limits.memory_share, Limits().memory_share)
-    limits = instance.limits.model_copy(update={"memory_share": share})
-    return varied(instance, search=search, limits=limits)

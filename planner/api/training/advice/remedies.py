@@ -5,16 +5,17 @@ software. Both generators raise `StoppedError` when their run is over.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import reduce
 from typing import Any, NamedTuple, cast
 
 from planner.api.request import AUTO, Request
 from planner.api.solve import solve_loaded
 from planner.api.training.command import command
 from planner.api.training.question import Question, without_notes
-from planner.api.training.recommendation import recommend
 from planner.api.training.summary.records import Remedy, launch_refusal
 from planner.models.base.errors import InputError
 from planner.models.heterogeneous_training.accuracy import needs_fp16
+from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.plan import PipelinePlan
@@ -35,6 +36,8 @@ SHORTEST_SEQUENCE = 512
 """Tokens; shorter sequences are not suggested."""
 _SEARCH_STEPS = 300_000
 """Effort of the search with a feature switched on."""
+_LEAST_GAIN = 0.01
+"""Share of the step time that a feature must save to be part of a combination."""
 
 
 class Change(NamedTuple):
@@ -68,6 +71,9 @@ TENSOR_OVERLAP = Change("overlapped TP", {"overlap_tensor": True})
 EXPERT_OVERLAP = Change("overlapped all-to-all", {"overlap_experts": True})
 DEEPEP = Change("DeepEP", {"dispatcher": "deepep"})
 CUDA_GRAPHS = Change("CUDA graphs", {"cuda_graphs": "partial"})
+HYBRIDEP = Change("HybridEP", {"dispatcher": "hybridep"})
+FULL_GRAPHS = Change("full CUDA graphs", {"cuda_graphs": "full"})
+BF16_GRADIENTS = Change("16-bit gradients", {"gradient_bytes": 2}, changes_training=True)
 
 
 def remedies(posed: Question, instance: HeterogeneousTraining, run: Run) -> Iterator[Remedy]:
@@ -142,7 +148,7 @@ def _fitting_instance(posed: Question, run: Run) -> HeterogeneousTraining | None
 
 
 def solved(posed: Question, change: Change, run: Run) -> Remedy | None:
-    """Return the plan that `train` recommends for a changed question; `None` if there is none."""
+    """Return the plan of `train` for a changed question; `None` if there is none."""
     if (instance := _fitting_instance(posed, run)) is None:
         return None
     # Under a time limit a search would use all of it, and leave none for the other remedies.
@@ -152,36 +158,92 @@ def solved(posed: Question, change: Change, run: Run) -> Remedy | None:
         result = solve_loaded(instance, AUTO, Request())
         if result.stopped_by == "interrupt":
             run.stop()
-        result = recommend(
-            instance, result, Request(), run, prefers_fastest=False, with_runners_up=False
-        ).result
     return _remedy(posed, change, result)
 
 
 def speedups(
     posed: Question, instance: HeterogeneousTraining, result: Result, run: Run
 ) -> Iterator[Remedy]:
-    """Yield the switched-off features that each gain more than the expected error of a plan."""
+    """Yield the switched-off features that gain more than the expected error, then combined."""
     error = expected_error(result.metrics)
     if error is None:
         return
     plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
-    training = instance.view.training
+    cutoff = to_beat = seconds / (1 + error)
     for change in _features(instance):
         run.check()
         within = {}
         if change not in (DEEPEP, FUSED_LOSS, FUSED_KERNELS):
             # Unlike those, this feature is not worth a search unless it helps the present layout.
-            view = varied(instance, training=training.model_copy(update=change.job)).view
-            if seconds / Iteration(view, plan).time < 1 + error / 2:
+            if (
+                seconds / Iteration(_with_features(instance, [change]).view, plan).time
+                < 1 + error / 2
+            ):
                 continue
             within = competitive_fields(instance, seconds, run)
         changed = posed.with_job(change.job)
         if (other := _valid_instance(changed)) is None:
             continue
-        faster = _briefly_solved(other, run, seconds / (1 + error), **within)
+        faster = _briefly_solved(other, run, cutoff, **within)
         if remedy := _remedy(changed, change, faster):
+            to_beat = min(to_beat, cast("float", remedy.result.value) * (1 - _LEAST_GAIN))
             yield remedy
+    for features in _combinations(instance):
+        if (remedy := _combined(posed, instance, features, run, to_beat)) is None:
+            return
+        if not remedy.launch_refusal:
+            yield remedy
+            return
+
+
+def _combinations(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
+    """Yield all features together, then without the CUDA graphs that some layouts cannot use."""
+    view = instance.view
+    features = [each for each in _features(instance) if each != CUDA_GRAPHS]
+    if view.training.effective_framework == "megatron":
+        if view.training.gradient_bytes > 2:
+            features.append(BF16_GRADIENTS)
+        spans_nodes = all(x.gpus_per_domain > x.gpus_per_node for x in view.clusters)
+        if spans_nodes and DEEPEP in features:  # HybridEP is made for NVLink between nodes.
+            features[features.index(DEEPEP)] = HYBRIDEP
+        has_hybridep = HYBRIDEP in features or view.training.dispatcher == "hybridep"
+        if view.training.cuda_graphs == "none":
+            yield [*features, FULL_GRAPHS if has_hybridep else CUDA_GRAPHS]
+    yield features
+
+
+def _combined(
+    posed: Question,
+    instance: HeterogeneousTraining,
+    features: list[Change],
+    run: Run,
+    cutoff: float,
+) -> Remedy | None:
+    """Return a plan below a cutoff with several features, after dropping those that gain little."""
+    if len(features) < 2:
+        return None
+    search = quick_search(_with_features(instance, features), run, _SEARCH_STEPS, cutoff)
+    if (plan := search.solution) is None:
+        return None
+    slowest = min(cutoff, search.objective * (1 + _LEAST_GAIN))
+    for feature in reversed(features):
+        rest = [each for each in features if each != feature]
+        without = evaluate(_with_features(instance, rest), plan)
+        is_required = feature == HYBRIDEP and FULL_GRAPHS in rest
+        if not (is_required or without.violations) and (without.objective.value or 0) < slowest:
+            features = rest
+    if not features:
+        return None
+    change = reduce(Change.plus, features)
+    changed = posed.with_job(change.job)
+    if (other := _valid_instance(changed)) is None or evaluate(other, plan).violations:
+        return None
+    return _remedy(changed, change, judge(other, Answer(plan=plan), Circumstances(method="chain")))
+
+
+def _with_features(instance: HeterogeneousTraining, changes: list[Change]) -> HeterogeneousTraining:
+    fields = {name: value for change in changes for name, value in change.job.items()}
+    return varied(instance, training=instance.view.training.model_copy(update=fields))
 
 
 def _features(instance: HeterogeneousTraining) -> Iterator[Change]:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from planner.api.training.narrowed import is_narrowed
 from planner.api.training.summary.key_metrics import (
     duration_words,
     key_metrics,
@@ -35,51 +37,62 @@ from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory, reasons_of, warnings_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.proof import algorithm_line
-from planner.results.result import Result
 from planner.results.wording import plans_with
 from planner.solvers.heterogeneous_training.headline import ONE_POOL
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
     RUNNER_UP_MARGIN,
     SIMPLICITY_MARGIN,
 )
+from planner.solvers.heterogeneous_training.layouts.parameters import OUT_OF_SCOPE_MARGIN
 
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, Remedy, TrainingSummary
 
-NARROWED = "The instance is narrowed to the layout of this plan"
-"""Starts the note that marks the result of a recommended plan."""
-_SIMPLEST = f"simplest within {100 * SIMPLICITY_MARGIN:.0f} % of the fastest"
+_LONGEST_LABEL = 40
 
 
 def outline(summary: TrainingSummary) -> Outline:
     """Return everything that a summary says."""
+    result, start = summary.result, plan_outline(summary)
+    view = cast("HeterogeneousTraining", instance_of(result)).view
+    if start.answer:
+        rows = [*start.answer[0].rows, *_advice(summary)]
+        answer = [Section("Plan", rows=rows), _ranking(summary, view)]
+    else:
+        closest = shown_iteration(result, view)
+        answer = [Section("Why there is no plan", rows=list(_no_plan(summary, closest)))]
+    basis = [*under("assumed", summary.assumptions), _proof(summary)]
+    basis.append(("method", algorithm_line(result)))
+    return replace(
+        start,
+        answer=[section for section in (*answer, _remedies(summary)) if section.rows],
+        basis=[Section("Assumptions and proof", rows=basis)],
+    )
+
+
+def plan_outline(summary: TrainingSummary) -> Outline:
+    """Return the headline, metrics and layout, which are known before any advice."""
     result = summary.result
     instance = cast("HeterogeneousTraining", instance_of(result))
     iteration = shown_iteration(result, instance.view)
-    if iteration is None or result.value is None:
-        answer = [Section("Why there is no plan", rows=list(_no_plan(summary, iteration)))]
-    else:
-        rows = [*layout_rows(iteration), *_advice(summary)]
-        answer = [Section("Plan", rows=rows), _ranking(summary, instance.view)]
+    rows = [] if iteration is None or result.value is None else list(layout_rows(iteration))
     # The export's refusal has the same cause as that warning.
     repeated = summary.launch_refusal and "needs-modified-software"
     warnings = [str(each) for each in warnings_of(result) if each.code != repeated]
-    basis = [*under("assumed", summary.assumptions), _proof(summary)]
-    basis.append(("method", algorithm_line(result)))
     return Outline(
         headline=_does_not_fit(summary, instance) if lacks_memory(result) else result.headline,
         warnings=list(filter(None, [summary.launch_refusal, *warnings])),
         question=list(head_lines(instance, iteration)),
         metrics=key_metrics(result, iteration),
-        answer=[section for section in (*answer, _remedies(summary)) if section.rows],
-        basis=[Section("Assumptions and proof", rows=basis)],
+        answer=[Section("Plan", rows=rows)] if rows else [],
+        basis=[],
     )
 
 
 def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> str:
     view = instance.view
     verdict = f"{method_words(view)} of {model_words(instance)} does not fit on {gpu_words(view)}"
-    if for_result(instance).get("search", {}).keys() - {"micro_batch_tokens"}:
+    if for_result(instance).get("search", {}).keys() - {"micro_batch_tokens", "simplest_within"}:
         verdict += " in the layouts that `search` allows"
     return f"{verdict}." + " Each change below makes it fit." * bool(summary.remedies)
 
@@ -121,13 +134,16 @@ def _ranking(summary: TrainingSummary, view: View) -> Section:
     times = {plan: seconds} | {each.plan: each.step_time for each in summary.runners_up or ()}
     if fastest is not None and fastest.value != seconds:
         times[cast("PipelinePlan", fastest.plan)] = cast("float", fastest.value)
+    labels = {}
+    if simplest := summary.simplest:
+        times[simplest.plan], labels[simplest.plan] = simplest.step_time, "simplest"
     ranked = sorted(times, key=times.__getitem__)
-    margin = SIMPLICITY_MARGIN if is_narrowed(result) else 0
-    is_recommended = seconds <= times[ranked[0]] * (1 + margin)
+    margin = SIMPLICITY_MARGIN if is_narrowed(result) else view.search.simplest_within or 0
+    is_recommended = seconds <= times[ranked[0]] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
     peaks = {
         each.plan: figure(each, "peak_memory") for each in (result, fastest) if each is not None
     }
-    labels = {ranked[0]: "fastest", plan: "recommended" if is_recommended else "this plan"}
+    labels |= {ranked[0]: "fastest", plan: "recommended" if is_recommended else "this plan"}
     rows = []
     for each in ranked if len(ranked) > 1 else ():
         ratio = seconds / times[each]
@@ -138,8 +154,11 @@ def _ranking(summary: TrainingSummary, view: View) -> Section:
         )
         label = labels.get(each, "runner-up")
         rows.append((label, rate, gain, f"{peak / GIB:.1f}", layout_words(view, each)))
-    hint = "" if fastest is None else "; `--fastest` overrides it"
-    note = f"Recommended: the {_SIMPLEST}{hint}." if is_recommended and ranked[0] != plan else ""
+    note = ""
+    if margin and is_recommended and ranked[0] != plan:
+        note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
+    elif simplest:
+        note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
     head = ("ranking", "tokens/s", "speed", "GiB/GPU", "layout")
     return Section("Layouts by speed", head, rows, note, chosen=ranked.index(plan))
 
@@ -150,7 +169,7 @@ def _remedies(summary: TrainingSummary) -> Section:
     rows = []
     for remedy in remedies:
         result = remedy.result
-        label = remedy.label + " *" * remedy.changes_training
+        label = _short_label(remedy) + " *" * remedy.changes_training
         gain = [f"{100 * (seconds / result.value - 1):+.0f} %"] if seconds and result.value else []
         rate = tokens_per_second(result)
         peak = f"{figure(result, 'peak_memory') / GIB:.1f}"
@@ -167,7 +186,14 @@ def _remedies(summary: TrainingSummary) -> Section:
     )
 
 
+def _short_label(remedy: Remedy) -> str:
+    """Return a label that leaves room for the figures in its row."""
+    return remedy.label if len(remedy.label) <= _LONGEST_LABEL else "combined"
+
+
 def _remedy_details(remedy: Remedy) -> Iterator[str]:
+    if _short_label(remedy) != remedy.label:
+        yield remedy.label
     result = remedy.result
     view = cast("HeterogeneousTraining", instance_of(result)).view
     if not remedy.job:
@@ -185,7 +211,7 @@ def _remedy_details(remedy: Remedy) -> Iterator[str]:
 
 
 def _proof(summary: TrainingSummary) -> Row:
-    result = summary.fastest or summary.result
+    result = summary.result
     scope = f" among {plans_with(result.bound_scope)}" if result.bound_scope else ""
     if result.is_infeasible:
         verdict = "verified" if result.verified else "not verified"
@@ -197,16 +223,9 @@ def _proof(summary: TrainingSummary) -> Row:
         if result.gap >= 0.995:
             gap = f"at most {1 + result.gap:.1f} times the best"
         proof = f"{gap}{scope}, {'verified' if result.bound_verified else 'not verified'}"
-    if summary.fastest is not None:
-        proof = f"of the fastest plan: {proof}"
-    elif is_narrowed(result):
+    if is_narrowed(result):
         proof = f"with the degrees of this plan: {proof}"
     return "gap", proof + (f"; stopped by {result.stopped_by}" if result.stopped_by else "")
-
-
-def is_narrowed(result: Result) -> bool:
-    """Return whether `train` restricted the instance of a result to the recommended layout."""
-    return any(note.startswith(NARROWED) for note in result.provenance.notes)
 
 
 def notes(summary: TrainingSummary) -> Iterator[str]:
@@ -215,17 +234,11 @@ def notes(summary: TrainingSummary) -> Iterator[str]:
     yield from (f"Assumed: {each}" for each in summary.assumptions)
     if summary.launch_refusal:
         yield summary.launch_refusal
-    if summary.fastest is not None:
-        gain = 1 - cast("float", summary.fastest.value) / cast("float", result.value)
-        yield (
-            f"{NARROWED}, the {_SIMPLEST}; status and bound refer to that layout. The fastest plan "
-            f"takes {100 * gain:.1f} % less time, and `planner train --fastest` selects it."
-        )
     if "duration" in result.metrics:
         yield f"{' take '.join(duration_words(result))}{shown.error_words(result.metrics)}."
     table = _remedies(summary)
     for remedy, row, details in zip(summary.remedies, table.rows, table.details, strict=True):
-        change = remedy.label + " (changes the training result)" * remedy.changes_training
+        change = _short_label(remedy) + " (changes the training result)" * remedy.changes_training
         values = ", ".join(map(" ".join, zip(table.head[1:], row[1:], strict=True)))
         command = f" Command: {remedy.command}" if remedy.command else ""
         yield f"{table.head[0].capitalize()} {change}: {values}; {details.rstrip('.')}.{command}"

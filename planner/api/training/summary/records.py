@@ -6,7 +6,7 @@ from typing import Any, cast
 from pydantic import Field
 
 from planner.api.training.summary.assumptions import how_to_change
-from planner.api.training.summary.outline import outline
+from planner.api.training.summary.outline import outline, plan_outline
 from planner.api.training.summary.text import text
 from planner.catalog import get
 from planner.formats.applicable import refusal_of
@@ -62,12 +62,13 @@ class TrainingSummary(Record):
     """A training plan with what surrounds it; `print` shows it as `planner train` does."""
 
     result: Result
-    """The recommended plan as an ordinary result, for `verify`, `explain`, `export` and `save`."""
+    """The plan as an ordinary result, for `verify`, `explain`, `export` and `save`."""
     fastest: Result | None = None
-    """The result of the whole search, if a simpler plan is recommended. `result` is then that of a
-    search narrowed to the degrees of that plan."""
+    """The fastest plan, if `search.simplest_within` chose another."""
+    simplest: RunnerUp | None = None
+    """The simplest plan within 2 % of the fastest, if it is simpler than the chosen one."""
     instance_text: str = Field(repr=False)
-    """A YAML file with the whole search space, for which `solve` gives the fastest plan."""
+    """The question as a YAML file, for which `solve` gives the same plan."""
     assumptions: tuple[str, ...]
     """About nodes, network and software, one sentence each."""
     tokens: float | None = None
@@ -84,7 +85,7 @@ class TrainingSummary(Record):
     """If the launch file of the job's framework cannot be written: why, and what to change."""
     remedies: tuple[Remedy, ...] = ()
     """If nothing fits: the smallest changes that do. Otherwise the switched-off features that gain
-    more than the expected error."""
+    more than the expected error, alone or together."""
 
     @property
     def days(self) -> float | None:
@@ -97,6 +98,10 @@ class TrainingSummary(Record):
     def __str__(self) -> str:
         instance = cast("HeterogeneousTraining", instance_of(self.result))
         return text(outline(self), ("to change", how_to_change(instance)))
+
+    def plan_text(self) -> str:
+        """Return the beginning of the printed summary, which does not depend on the advice."""
+        return text(plan_outline(self))
 
     def __repr__(self) -> str:
         return f"<TrainingSummary {self.result.summary}>"

@@ -43,7 +43,12 @@ def gpus_by_host(result: "Result", instance: Any, options: Options) -> dict[str,
         launch = Launch(result, instance, "A hostfile", options)
         if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
             log.warning(PLACEHOLDERS)
-        return {node[0].host: len(node) for node in launch.nodes()}
+        if launch.renumbering():
+            log.warning(
+                "warning: the ranks of a node are not consecutive. Start the export `megatron` or "
+                "`torchtitan` with torchrun, or solve with `--set search.consecutive_ranks=true`."
+            )
+        return {node[0].host: len(node) for node in launch.nodes(may_renumber=True)}
     hosts = ordered_hosts(result)
     for host in hosts:
         if not is_host_name(host):

@@ -39,6 +39,17 @@ GID_OPTION = {
     "gid_index": ("`NCCL_IB_GID_INDEX` for RoCE NICs, needed before NCCL 2.21 (default: not set)")
 }
 
+_RENUMBERING = """
+# torchrun numbers the ranks node by node, but those of this plan leave a node and return to it.
+import os
+
+RANKS_BY_NODE = [
+{rows}]
+if "GROUP_RANK" in os.environ:  # Another launcher must set RANK by this table.
+    ranks_here = RANKS_BY_NODE[int(os.environ["GROUP_RANK"])]
+    os.environ["RANK"] = str(ranks_here[int(os.environ["LOCAL_RANK"])])
+"""
+
 log = logging.getLogger(__name__)
 
 
@@ -80,7 +91,7 @@ class Launch:
         self.sequence = instance.model.sequence if instance.model else None
         self.has_layouts = instance.cost_model == 2
         # An instance of cost model 1 that is solved again from its file gets the wider defaults.
-        # So does a plan of `train`, whose result has a pinned search.
+        # So does an older result of `train`, which has a pinned search.
         self.may_widen = self.model is not None and (
             instance.search.is_pinned or not self.has_layouts
         )
@@ -209,16 +220,31 @@ class Launch:
         for what, fix in self.costs.transports.conflicts():
             raise self.refusal(what, fix)
 
-    def nodes(self) -> list[list[Rank]]:
-        """Return the ranks of each node; a launcher numbers them node by node."""
+    def nodes(self, *, may_renumber: bool = False) -> list[list[Rank]]:
+        """Return the ranks of each node, which must be consecutive unless `renumbering` runs."""
         nodes = [list(own) for _, own in groupby(self.ranks(), lambda rank: rank.host)]
-        if len({node[0].host for node in nodes}) < len(nodes):
+        if len({node[0].host for node in nodes}) == len(nodes):
+            return nodes
+        if not may_renumber:
             field = "consecutive_ranks=true" if self.model else "mixed_stages=false"
             raise self.refusal(
                 "a node whose ranks are not consecutive",
                 f"start each rank by `rank-table`, or solve with `--set search.{field}`",
             )
-        return nodes
+        pools: dict[str, dict[str, list[Rank]]] = {}
+        for rank in self.ranks():
+            pools.setdefault(rank.cluster, {}).setdefault(rank.host, []).append(rank)
+        return [node for pool in pools.values() for node in pool.values()]
+
+    def renumbering(self) -> str:
+        """Return Python source that gives torchrun's processes their ranks, if they need it."""
+        from planner.models.heterogeneous_training.placements import has_consecutive_ranks
+
+        if has_consecutive_ranks(self.view, self.costs.places):
+            return ""
+        numbers = {rank: number for number, rank in enumerate(self.ranks())}
+        rows = ([numbers[rank] for rank in node] for node in self.nodes(may_renumber=True))
+        return _RENUMBERING.format(rows="".join(f"    {row},\n" for row in rows))
 
     def nic(self, at: int, members: tuple[int, ...]) -> "Nic | None":
         """Return the cards with which a cluster takes part in a group of clusters."""

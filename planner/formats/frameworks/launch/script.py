@@ -95,7 +95,7 @@ fi
 
 def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: str = "") -> str:
     """Return the script for each node; a batch job has its own lines to `start` and set `hosts`."""
-    nodes = launch.nodes()
+    nodes = launch.nodes(may_renumber=True)
     is_named = all(launch.pools[node[0].cluster].hosts for node in nodes)
     hosts = " ".join(node[0].host for node in nodes) if is_named else ""
     start = start or f"set -e\n\nhosts={shlex.quote(hosts)}"
