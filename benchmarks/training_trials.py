@@ -34,7 +34,7 @@ Sweep = list[Measurement]
 
 
 class Replay(NamedTuple):
-    """The loss of the chosen layout, and measured over stated time of each untried one."""
+    """The loss of the chosen layout, and measured over scaled time, without margin, of the rest."""
 
     loss: float
     errors: list[float]
@@ -84,12 +84,14 @@ def replay(sweep: Sweep, trials: Sweep) -> Replay:
     view = pl.replace(sweep[0].instance, "measurements", entries).view
     priced = [(Iteration(view, run.plan), run.seconds) for run in sweep]
     _, chosen = min(priced, key=lambda pair: pair[0].time)
-    errors = [seconds / each.time for each, seconds in priced if not each.is_measured]
+    errors = [
+        seconds / each.time * (1 + each.margin) for each, seconds in priced if not each.is_measured
+    ]
     return Replay(chosen / min(run.seconds for run in sweep) - 1, errors)
 
 
 def _errors_at_other_sizes(all_jobs: list[Sweep]) -> Iterator[float]:
-    """Yield measured over stated time, after trials of the same source and model on fewer GPUs."""
+    """Yield measured over scaled time, after trials of the same source and model on fewer GPUs."""
     series = defaultdict(list)
     for job in all_jobs:
         view, source = job[0].instance.view, job[0].group.partition("/")[0]
@@ -132,5 +134,8 @@ def report(*, quick: bool, repeats: int) -> str:
         [name, str(len(errors)), "{:.3f} to {:.3f}".format(*narrowest(errors))]
         for name, errors in samples.items()
     ]
-    columns = "untried layouts after", "predictions", "measured / stated time of 80 %"
-    return f"{table(header, rows)}\n\n{table(columns, ranges)}"
+    columns = "untried layouts after", "predictions", "measured / scaled time of 80 %"
+    pairs = (pair for job in all_jobs for pair in permutations(job, 2))
+    repeated = [a.seconds / b.seconds - 1 for a, b in pairs if a.plan == b.plan]
+    note = f"{len(repeated) // 2} pairs of runs of one plan differ by at most {max(repeated):.1%}."
+    return f"{table(header, rows)}\n\n{table(columns, ranges)}\n\n{note}"

@@ -14,6 +14,9 @@ SLOWEST_UNVALIDATED = 1.81
 """The upper end of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
 UNFITTED_ERROR = 0.25
 """Expected error where no shipped constant is fitted: about that of a GPU without runs."""
+MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
+"""The same for a plan that has run, and for one scaled by trials of its model on its network;
+see `benchmarks/training_trials.py`."""
 
 RANGE_METRICS = {
     "time_ratio_low": Measure(meaning="Lower end of the 80 % range of measured / predicted time."),

@@ -87,8 +87,7 @@ class Corrections:
         successes = [trial for group in self.ran.values() for trial in group]
         rivals = self._at_this_size(successes)
         sample = rivals or successes or [x for x in trials if math.isfinite(x.seconds)]
-        self.has_times, self.has_rivals = bool(sample), bool(rivals)
-        """Whether any run has a time, and whether one of this model and cluster size has."""
+        self.timed_runs, self.conditions = len(sample), {x.on.conditions for x in successes}
         ratios = [trial.ratio for trial in sample] or [1.0]
         spread = max(max(ratios) / min(ratios) - 1, NOISE)
         self.median = median(ratios)

@@ -116,6 +116,7 @@ class Iteration:
             measured = [trial for trial in trials if trial.is_current(predicted)]
             self.ratio = median(trial.ratio for trial in measured or trials)
         self.is_measured = bool(measured)
+        self.margin = 0.0 if trials else view.corrections.margin
         self._scale_times(self.ratio)
         self.time = math.nan
         if simulate and view.sailor_fits:

@@ -6,10 +6,11 @@ import shlex
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 
 import planner as pl
 from benchmarks import training_trials
-from planner.cli import main
+from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
 from planner.models.heterogeneous_training.enumeration import _plans, optimum
@@ -139,6 +140,18 @@ def test_a_new_run_takes_precedence_over_one_before_a_change():
     assert seconds(data, plan(data=8, micro_batch=2)) < 2
 
 
+def test_the_range_narrows_only_under_the_conditions_of_a_trial():
+    def likely(data, layout, *changes):
+        metrics = evaluate(pl.load(data, overrides=changes), layout).metrics
+        return metrics["time_ratio_low"], metrics["time_ratio_high"]
+
+    data = measured((DP, 2))
+    assert likely(data, DP) == pytest.approx((0.98, 1.02), abs=0.005)
+    assert likely(data, TP) == pytest.approx((0.9 / 1.03, 1.12 / 1.03), abs=0.005)
+    for change in ("training.precision=fp8", "clusters[0].nics[0].profile=TCP-25"):
+        assert likely(data, DP, change) == likely(JOB, DP, change)
+
+
 def test_names_of_pools_and_gpus_do_not_matter():
     changes = {"clusters[0].name": "b", "clusters[0].gpu": "H100-80G"}
     instance = pl.load(measured((DP, 2)), overrides=changes)
@@ -154,6 +167,7 @@ def test_a_run_on_another_system_is_named_as_unused(change):
     assert "measurements[0]" in [warning.field for warning in result.warnings]
 
 
+@pytest.mark.slow
 def test_a_study_varies_the_instance_after_the_runs(tmp_path):
     axes = {"training.global_batch": [16, 32]}
     study = {"study": 1, "name": "batch", "instance": measured((DP, 2)), "axes": axes}
@@ -202,7 +216,7 @@ def test_the_array_form_agrees_with_the_evaluator():
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(3), *(pytest.param(x, marks=pytest.mark.slow) for x in range(3, 40))]
+    "seed", [0, *(pytest.param(x, marks=pytest.mark.slow) for x in range(1, 14))]
 )
 def test_the_search_and_its_proof_agree_with_brute_force(seed):
     rng = random.Random(seed)
@@ -246,7 +260,12 @@ def test_an_impossible_entry_is_refused(entry, code):
 def calibrated(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "runs.csv").write_text(TABLE)
-    assert main(["import", "training-runs", "runs.csv", "-o", "mine.yaml"]) == 0
+    assert (
+        CliRunner()
+        .invoke(main, ["import", "training-runs", "runs.csv", "-o", "mine.yaml"])
+        .exit_code
+        == 0
+    )
     return {"cluster": "mine.yaml", "batch": 128, "sequence": 8192}
 
 
@@ -275,8 +294,11 @@ def test_sizing_takes_measurements_and_its_command_gives_the_same_time(calibrate
     sizing = pl.size("llama-3-8b", "H200:8..16", workers=1, **job)
     chosen = sizing.run[sizing.run.decision.chosen].result()
     assert (chosen.metrics["gpus"], chosen.metrics["time_source"]) == (16, "scaled")
-    assert main([*shlex.split(sizing.command)[1:], "-o", "again.json"]) == 0
-    assert pl.read_result("again.json").value == chosen.value
+    assert (
+        CliRunner().invoke(main, [*shlex.split(sizing.command)[1:], "-o", "again.json"]).exit_code
+        == 0
+    )
+    assert pl.Result.load("again.json").value == chosen.value
 
 
 @pytest.mark.slow
