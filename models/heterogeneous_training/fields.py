@@ -227,16 +227,13 @@ class Search(Record):
     Only the launch files of Megatron-LM and TorchTitan can start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
-<<<<<<< HEAD
     untried_margin: Share = 0.12
     """The most that is added to the time of untried plans, so that noise does not displace one of
     `measurements` at this cluster size. The margin is the spread of their ratios, at least 3 %."""
-=======
     simplest_within: Annotated[Share, Field(le=0.25)] | None = None
     """With a `model`, the method `chain` returns the simplest plan that is at most this share
     slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without
     idle GPUs. By default it returns the fastest."""
->>>>>>> main
 
     @property
     def is_pinned(self) -> bool:

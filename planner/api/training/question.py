@@ -31,11 +31,8 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision, Tok
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.validation import MAX_BATCH
-<<<<<<< HEAD
 from planner.results.result import Result
-=======
 from planner.solvers.heterogeneous_training.layouts.alternatives import SIMPLICITY_MARGIN
->>>>>>> main
 
 ModelSource = Transformer | str | Path
 ClusterSource = Cluster | str | Path

@@ -150,14 +150,10 @@ def train(
         qlora=qlora,
         optimizer=optimizer,
     )
-<<<<<<< HEAD
-    posed = question(model, gpus, cluster, job, overrides, price).with_measurements(measurements)
-=======
     if simplest and fastest:
         raise refuse("one-of", "both --fastest and --simplest are given", "Keep one.")
-    posed = question(model, gpus, cluster, job, overrides, price)
+    posed = question(model, gpus, cluster, job, overrides, price).with_measurements(measurements)
     posed = posed.simplest() if simplest else posed
->>>>>>> main
     instance = posed.instance()
     text = text_of(instance, is_assumed=cluster is None)
     if save_instance is not None:

@@ -115,9 +115,10 @@ def _as_measurements(runs: list["Measurement"], values: dict[str, Any]) -> list[
         plan = run.plan.model_dump(mode="json", exclude_defaults=True)
         entry = {"plan": plan, "step_time": f"{run.seconds} s"}
         entries.append((on.systems, entry | {"measured_on": on.model_dump(mode="json")}))
-    if len(runs) > KEPT_RUNS:
-        note(f"All runs are fitted, but only the {KEPT_RUNS} largest keep their measured times.")
-    return [entry for systems, entry in entries if systems == entries[0][0]]
+    kept = [entry for systems, entry in entries if systems == entries[0][0]]
+    if len(kept) < len(runs):
+        note(f"All runs are fitted; `measurements` has the largest {len(kept)} of one system.")
+    return kept
 
 
 def _report(fit: "Fit", *, has_groups: bool) -> list[str]:

@@ -15,22 +15,14 @@ from typing import NamedTuple, Self
 
 import numpy as np
 
-<<<<<<< HEAD
-=======
 from planner.models.base.errors import StoppedError
-from planner.models.costs.layout import FSDP
->>>>>>> main
 from planner.models.heterogeneous_training.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.hints import idle_gpus
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
-<<<<<<< HEAD
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
-=======
-from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
->>>>>>> main
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.contract import Answer, Run
@@ -67,13 +59,8 @@ class TimedPlan(NamedTuple):
 def parallelism_count(view: View, degrees: Degrees) -> int:
     """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
     tensor = max(*degrees.tensors, degrees.expert_tensor)
-<<<<<<< HEAD
-    sizes = tensor, degrees.stages, degrees.context, degrees.expert
-    return [*(size > 1 for size in sizes), Kind.of(view, degrees).is_fsdp].count(True)
-=======
     sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
-    return [*(size > 1 for size in sizes), _adds_fsdp(view, degrees)].count(True)
->>>>>>> main
+    return [*(size > 1 for size in sizes), Kind.of(view, degrees).is_fsdp].count(True)
 
 
 class Complexity(NamedTuple):

@@ -14,6 +14,7 @@ from planner.api.training.command import command
 from planner.api.training.question import Question, without_notes
 from planner.api.training.summary.records import Remedy, launch_refusal
 from planner.models.base.errors import InputError
+from planner.models.costs.uncertainty import SCALED_ERROR
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -168,6 +169,8 @@ def speedups(
     error = expected_error(result.metrics)
     if error is None:
         return
+    if instance.measurements:  # The plan may be measured, but the gain of a feature is predicted.
+        error = max(error, SCALED_ERROR)
     plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
     cutoff = to_beat = seconds / (1 + error)
     for change in _features(instance):
