@@ -10,7 +10,6 @@ from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
-from planner.models.descriptions.hardware import Share
 from planner.models.descriptions.job import Recipe, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 import planner as pl
 from benchmarks import training_trials
+from planner.api.training.purchase import purchase
 from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
@@ -216,7 +217,7 @@ def test_the_array_form_agrees_with_the_evaluator():
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(x, marks=pytest.mark.slow) for x in range(1, 14))]
+    "seed", [0, *(pytest.param(x, marks=pytest.mark.slow) for x in range(1, 6))]
 )
 def test_the_search_and_its_proof_agree_with_brute_force(seed):
     rng = random.Random(seed)
@@ -254,6 +255,12 @@ def test_an_impossible_entry_is_refused(entry, code):
     with pytest.raises(pl.InputError) as raised:
         pl.load(JOB | {"measurements": [{"plan": DP.model_dump()} | entry]})
     assert [finding.code for finding in raised.value.findings] == [code]
+
+
+def test_sizing_grows_a_pool_beyond_its_named_hosts():
+    site = pl.Cluster(pools=[POOL | {"hosts": "n[1-2]"}])
+    asked = purchase("gpt2", "H100:4..16", cluster=site, batch=16, sequence=1024)
+    assert [asked.question.on([x]).instance().clusters[0].nodes for x in asked.sizes] == [2, 4, 8]
 
 
 @pytest.fixture

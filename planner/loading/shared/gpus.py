@@ -168,6 +168,9 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
     if rest or len(kinds) > 1 or kind.per_node not in (kind.usual.gpus, pool.gpus_per_node):
         message = "beside --cluster, the GPUs must be whole nodes of one pool"
         raise _invalid(message, f"Give a multiple of {pool.gpus_per_node} {kind.name}.")
+    if pool.hosts and nodes > len(pool.hosts):  # Nodes that are yet to be rented have no names.
+        grown = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
+        site = {**site, "pools": [grown | {"nodes": nodes}], "links": [], "groups": {}}
     return {**site, "pool": pool.name, "nodes": nodes}
 
 

@@ -169,8 +169,8 @@ def speedups(
     error = expected_error(result.metrics)
     if error is None:
         return
-    if instance.measurements:  # The plan may be measured, but the gain of a feature is predicted.
-        error = max(error, SCALED_ERROR)
+    # The plan may be measured, but the gain of a feature is predicted.
+    error = max(error, SCALED_ERROR) if instance.measurements else error
     plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
     cutoff = to_beat = seconds / (1 + error)
     for change in _features(instance):
