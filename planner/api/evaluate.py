@@ -1,9 +1,7 @@
 """`evaluate`: what a plan is worth, whoever made it."""
 
-import os
 import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, cast
 
 from planner.api.classes import Network
@@ -13,9 +11,8 @@ from planner.api.sources import (
     InstanceSource,
     PlanSource,
     instance_of,
-    plan_of,
+    prepared_with_plan,
     problem_of,
-    stored_result,
 )
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import refuse
@@ -71,10 +68,6 @@ def evaluate(
     if is_array(plan) and problem_of(loaded).array_form:
         arrays = evaluator(loaded, around=around)
         loaded, plan = arrays._instance, arrays.plan(plan)
-    if isinstance(plan, str | os.PathLike) and (stored := stored_result(Path(plan))) is not None:
-        plan = stored.parse(Result)
-    if isinstance(plan, Result) and plan.problem == loaded.problem:
-        loaded = loaded._prepared_as(plan.instance.data)
-    answer = Answer(plan=plan_of(cast("PlanSource", plan), loaded))
+    loaded, given = prepared_with_plan(cast("PlanSource", plan), loaded)
     about = Circumstances(method=GIVEN, may_break_limits=True, timing=Timing(load=load))
-    return judge(loaded, answer, about)
+    return judge(loaded, Answer(plan=given), about)

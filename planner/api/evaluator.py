@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from planner import catalog
 from planner.api.plan_arrays import checked_stack, is_array, labelled, shape_of, shape_words
 from planner.api.solve import solve
-from planner.api.sources import InstanceSource, PlanSource, instance_of, plan_of
+from planner.api.sources import InstanceSource, PlanSource, instance_of, plan_of, prepared_with_plan
 from planner.catalog.problem import resolve
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.array_form import ArrayForm, Scores
@@ -79,6 +79,7 @@ class Evaluator:
         if isinstance(plans, Plan | Result):
             plans = self.array(plans)
         elif isinstance(plans, list | tuple):
+            plans = [x.detach().cpu().numpy() if hasattr(x, "detach") else x for x in plans]
             # Each labelled entry is aligned on its own, since numpy would drop its labels.
             plans = [x if isinstance(x, _UNLABELLED) else self._stack(x) for x in plans]
         return checked_stack(self._form, plans)
@@ -124,7 +125,5 @@ def evaluator(
     form: Any = resolve(entry)
     if not form.needs_plan:
         return Evaluator(loaded, form(loaded))
-    around = solve(loaded) if around is None else around
-    if isinstance(around, Result) and around.problem == loaded.problem:
-        loaded = loaded._prepared_as(around.instance.data)
-    return Evaluator(loaded, form(loaded, plan_of(around, loaded)))
+    loaded, plan = prepared_with_plan(solve(loaded) if around is None else around, loaded)
+    return Evaluator(loaded, form(loaded, plan))

@@ -78,6 +78,18 @@ def stored_result(path: Path) -> Stored | None:
     return stored if stored.values.keys() >= _RESULT_KEYS else None
 
 
+def prepared_with_plan(source: PlanSource, instance: Instance) -> tuple[Instance, Plan]:
+    """Return a plan as `plan_of` does, after the instance with the choices of a result's solve."""
+    if (
+        isinstance(source, str | os.PathLike)
+        and (stored := stored_result(Path(source))) is not None
+    ):
+        source = stored.parse(Result)
+    if isinstance(source, Result) and source.problem == instance.problem:
+        instance = instance._prepared_as(source.instance.data)
+    return instance, plan_of(source, instance)
+
+
 def plan_of(source: PlanSource, instance: Instance) -> Plan:
     """Return the plan that `source` is, names or holds.
 

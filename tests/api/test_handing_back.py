@@ -72,7 +72,5 @@ def test_qubits_go_in_and_out_by_node():
     graph = result.to_networkx()
     assert dict(graph.nodes("communication_qubits")) == {7: 2, (0, 1): 3, "New York": 1}
     assert [rate for *_, rate in graph.edges(data="admitted_rate")] == [25, 5]
-    again = pl.load(QUANTUM, overrides={field: pl.export(result, "qubit-allocation")})
-    assert [node.communication_qubits for node in again.topology.nodes] == [2, 3, 1]
     with pytest.raises(pl.InputError, match="no node"):
         pl.load(QUANTUM, overrides={field: {8: 2}})

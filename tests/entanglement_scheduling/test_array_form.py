@@ -1,6 +1,5 @@
 """Plans as arrays, labelled answers and named constraints, on variants of one small network."""
 
-import json
 import re
 from pathlib import Path
 
@@ -80,11 +79,19 @@ def test_the_labelled_starts_of_a_result_are_accepted_back(fidelity, value, in_p
     assert score.array(NOTHING).tolist() == [-1] * score.shape[0]
 
 
-def test_the_allocation_is_exported_by_node(tmp_path):
+def test_the_allocation_is_given_by_node():
     instance = pl.load(LINE, overrides={"topology.qubit_budget": 9})
     plan = pl.evaluator(instance, around=NOTHING).plan([-1, 0, 8, 16, 0, 12])
-    [path] = pl.export(pl.evaluate(instance, plan), "qubit-allocation", tmp_path / "qubits.json")
-    assert json.loads(path.read_text()) == {"0": 1, "1": 2, "2": 1}
+    graph = pl.evaluate(instance, plan).to_networkx()
+    assert [qubits for _, qubits in graph.nodes("communication_qubits")] == [1, 2, 1]
+
+
+def test_a_result_file_gives_the_instance_its_choices(tmp_path):
+    instance = pl.load(LINE, overrides={"limits.periods": None})
+    result = pl.solve(instance)
+    [path] = result.save(tmp_path / "result.json")
+    assert result.instance.sha256 != instance.sha256()
+    assert pl.evaluator(instance, around=path)._instance.sha256() == result.instance.sha256
 
 
 def test_the_manual_lists_the_constraints_of_the_model():

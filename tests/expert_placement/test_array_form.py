@@ -68,9 +68,10 @@ def test_maps_are_accepted_as_engines_hold_them(make):
     evaluator = pl.evaluator(make(2, {"loads": loads}, model={"dense_layers": [0]}))
     rows = pl.rebalance(loads, [[0, 1, 2, 3]] * 2, gpus=2)
     from_eplb = rows, rows.argsort()[:, :, None], np.ones_like(rows)
-    tensor = Mock(["detach"])
-    tensor.detach().cpu().numpy.return_value = rows
-    for given in (rows, rows[1:], from_eplb, tensor):
+    tensors = [Mock(["detach"]) for _ in from_eplb]
+    for tensor, array in zip(tensors, from_eplb, strict=True):
+        tensor.detach().cpu().numpy.return_value = array
+    for given in (rows, rows[1:], from_eplb, tensors[0], tensors):
         assert evaluator(given) == (5, True)
     assert evaluator([rows[1:]] * 3).value.tolist() == [5, 5, 5]
 
