@@ -58,8 +58,8 @@ class Inputs:
 def asked_in(result: Result) -> dict[str, Any]:
     """Return what the user wrote for a result, without the layout that `train` may have pinned."""
     if result.problem == "heterogeneous_training":
+        from planner.api.training.narrowed import is_narrowed
         from planner.api.training.stored import question_of
-        from planner.api.training.summary.outline import is_narrowed
 
         instance: Any = instance_of(result)
         if is_narrowed(result) and (question := question_of(result, instance)):

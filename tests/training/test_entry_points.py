@@ -5,6 +5,7 @@ import random
 import re
 
 import pytest
+from click import echo
 from click.testing import CliRunner
 from serving import served
 
@@ -137,7 +138,7 @@ def test_an_older_narrowed_result_is_ranked_among_all_layouts():
 
 def test_the_command_prints_the_plan_before_it_ranks_other_layouts(monkeypatch, tmp_path):
     expected, rank = str(pl.train(**SMALL, gpus="H100:4")), train_module.ranking_fields
-    monkeypatch.setattr(train_module, "ranking_fields", lambda *x: print("LATER") or rank(*x))
+    monkeypatch.setattr(train_module, "ranking_fields", lambda *x: echo("LATER") or rank(*x))
     arguments = f"llama-2-7b --gpus H100:4 --batch 16 --sequence 2048 -o {tmp_path}/plan.json"
     first, rest = CliRunner().invoke(command, arguments).stdout.split("LATER\n")
     assert "\nlayout " in first

@@ -246,7 +246,8 @@ def _cluster(cluster: ClusterSource) -> str | dict[str, Any]:
     if isinstance(cluster, Cluster):
         return _fields(cluster)
     if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
-        named = named_cluster(cluster)
+        if "base" not in (named := named_cluster(cluster)):
+            return named
         name: str = catalog_entry(cluster_fields_of, named["base"])["name"]
         return named | {"base": name} if "nodes" in named else name
     document = load_document(cluster)

@@ -5,6 +5,7 @@ import os
 import pathlib
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from pydantic import ConfigDict, model_validator
@@ -46,8 +47,15 @@ Description = TypeVar("Description", bound=Cluster | Transformer)
 
 
 def named_cluster(text: str) -> dict[str, Any]:
-    """Return the fields that `NAME` or `NAME:NODES` stands for."""
+    """Return the fields that `NAME`, `NAME:NODES` or `GPU:COUNT,...` stands for."""
     counted = re.fullmatch(r"(.+):\s*([0-9]{1,9})", text.strip())
+    try:
+        cluster_fields_of(counted[1] if counted else text)
+    except PydanticCustomError:
+        from planner.loading.shared.gpus import cluster_of, read_gpus
+
+        with suppress(InputError):
+            return cluster_of(read_gpus(text))
     return {"base": counted[1], "nodes": int(counted[2])} if counted else {"base": text}
 
 
@@ -69,7 +77,11 @@ def _over(fields: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class ClusterSource(Cluster):
-    """The machines: `NAME` or `NAME:NODES` of the catalog, or fields over a `file` or `base`."""
+    """The machines: a name, or fields over a `file` or `base`.
+
+    The name is `NAME` or `NAME:NODES` of the catalog, or GPUs in their usual nodes, as for
+    `planner train --gpus`: `H100:64,A100-80G:32`.
+    """
 
     file: Text | None = None
     """A file with `kind: cluster`, inside the folder of the instance."""

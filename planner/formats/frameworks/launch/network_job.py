@@ -10,7 +10,7 @@ from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading import load_document
-from planner.loading.shared.sources import ClusterSource, read_description
+from planner.loading.shared.sources import ClusterSource, named_cluster, read_description
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
@@ -96,7 +96,7 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
         document, _ = read_description(load_document(Path(options.text("cluster", ""))), Cluster)
         return dict(document.data)
     if written := (result.instance.written or {}).get("cluster"):
-        return {"base": written} if isinstance(written, str) else dict(written)
+        return named_cluster(written) if isinstance(written, str) else dict(written)
     data = result.instance.data
     kept = {"name", "nodes", "hosts", "gpus_per_node", "gpu", "nics"}
     pools = [
