@@ -84,7 +84,7 @@ def test_nothing_fits_and_json_says_what_would(planner):
     ("words", "said"),
     [
         ("gpt2", "Give either --gpus"),
-        ("gpt2 --gpus H100:8 --cluster dgx_h100", "both --gpus and --cluster"),
+        ("gpt2 --gpus H200:8 --cluster dgx_h100", "0 pools of H200-141G"),
         ("gtp2 --gpus H100:8", "such as gpt2"),
         ("missing/config.json --gpus H100:8", "no such file"),
         (". --gpus H100:8", "config.json: [file-missing]"),

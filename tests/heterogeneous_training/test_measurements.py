@@ -14,6 +14,11 @@ from planner.api.training.purchase import purchase
 from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
+from planner.models.heterogeneous_training.certificate import (
+    ExhaustionCertificate,
+    PeriodCertificate,
+    check_certificate,
+)
 from planner.models.heterogeneous_training.enumeration import _plans, optimum
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
@@ -205,6 +210,12 @@ def test_a_plan_that_ran_fits_until_it_needs_more_memory():
     assert result.plan == DP
     assert broken(data, DP, {"model.sequence": 8192})
     assert broken(data, DP, {"limits.memory_share": 0.8})
+
+
+@pytest.mark.parametrize("certificate", [PeriodCertificate, ExhaustionCertificate])
+def test_a_bound_above_an_untried_plan_is_refused(certificate):
+    instance = pl.load(measured((plan(1, (5, 1)), 0.5), (DP, 1), (TP, 1)))
+    assert check_certificate(instance, certificate(value=1.001 * seconds(instance, PP))).violations
 
 
 def test_the_array_form_agrees_with_the_evaluator():
