@@ -118,7 +118,7 @@ class Iteration:
         self.is_measured = bool(measured)
         self.margin = 0.0 if trials else view.corrections.margin
         self._scale_times(self.ratio)
-        self.time = math.nan
+        self.time: float = math.nan
         if simulate and view.sailor_fits:
             self.time = self._sailor_time()
         elif simulate and view.blocks_sends(plan.interleave):

@@ -148,7 +148,7 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
     for at, run in enumerate(measurements(path, Options(FORMAT))):
         own = fitted.clusters[at // 3].calibration
         assert run.simulate(own).time == pytest.approx(run.seconds, rel=0.02)
-    evaluation = evaluate(fitted, first_run(path).plan)
+    evaluation = evaluate(pl.replace(fitted, "measurements", []), first_run(path).plan)
     assert evaluation.metrics["expected_error"] == 0.03
     assert not evaluation.warnings
 
