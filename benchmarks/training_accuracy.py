@@ -22,6 +22,7 @@ from benchmarks._training_fit import (
     summary,
     thinned,
 )
+from benchmarks._training_ranges import MIXED_RUNS, range_table
 from benchmarks.driver import table
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.pricing import reserved_bytes
@@ -48,7 +49,7 @@ def refit() -> None:
 def report(*, quick: bool, repeats: int) -> str:
     """Return the tables; with `quick` only what needs no fit."""
     del repeats  # Nothing is timed.
-    if missing := [path.name for path in FILES.values() if not path.is_file()]:
+    if missing := [path.name for path in (*FILES.values(), MIXED_RUNS) if not path.is_file()]:
         return f"Not run: `PLANNER_DATA` lacks {', '.join(missing)}."
     runs = public_runs()
     played = [run.measurement.simulate() for run in runs]
@@ -56,7 +57,8 @@ def report(*, quick: bool, repeats: int) -> str:
     if not quick:
         fitted = thinned(runs)
         regression = regression_of(fitted)
-        columns["group left out"] = _column(fitted, groups_left_out(fitted, regression))
+        held_out = groups_left_out(fitted, regression)
+        columns["group left out"] = _column(fitted, held_out)
         columns["GPU generation left out"] = _column(fitted, gpus_left_out(fitted, regression))
     rows = [
         [name, str(chosen.sum()), *(column[name] for column in columns.values())]
@@ -80,7 +82,7 @@ def report(*, quick: bool, repeats: int) -> str:
         before, after = own_runs(fitted, regression)
         notes.append(
             f"Fitting {OWN_RUNS} runs of a left-out group takes the mean error of its other runs "
-            f"from {before:.1%} to {after:.1%}."
+            f"from {before:.1%} to {after:.1%}.\n\n{range_table(fitted, held_out[:, 0])}"
         )
     return f"{table(header, rows)}\n\n{' '.join(notes)}"
 

@@ -28,9 +28,10 @@ class TimeRange(NamedTuple):
     high: float
 
     @classmethod
-    def of(cls, error: float) -> "TimeRange":
+    def of(cls, error: float, *, is_validated: bool = True) -> "TimeRange":
         """Return the range of a prediction with this expected error."""
-        return cls(math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error))
+        low, high = math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error)
+        return cls(low, high) if is_validated else cls(1.0, max(high, SLOWEST_UNVALIDATED))
 
     def metrics(self) -> dict[str, float]:
         """Return the `RANGE_METRICS`."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.costs.layout import FSDP
-from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED, UNFITTED_ERROR, TimeRange
+from planner.models.costs.uncertainty import UNFITTED_ERROR, TimeRange
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
@@ -174,7 +174,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
         # Unlike in pre-training, about half of such runs were faster than predicted.
         return TimeRange.of(max(error, UNFITTED_ERROR))
-    return TimeRange(1.0, max(TimeRange.of(error).high, SLOWEST_UNVALIDATED))
+    return TimeRange.of(error, is_validated=False)
 
 
 def unvalidated(iteration: Iteration) -> list[str]:

@@ -69,7 +69,7 @@ class ShardingDegrees(ArrayForm):
         feasible = np.zeros(len(batch), dtype=bool)
         for family in self._families:
             rows = family.allowed_rows(batch, keep)
-            rows = rows[~feasible[rows] & (free[rows] >= 0)]
+            rows = rows[~feasible[rows] & ((free[rows] >= 0) | view.counts_frameworks)]
             for name, bits in shared.sharding.bits:
                 if bits not in family.costs.view.bits(name):
                     rows = rows[~active[name][rows]]

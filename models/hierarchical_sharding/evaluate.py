@@ -9,13 +9,15 @@ from collections.abc import Sequence
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
-from planner.models.costs.uncertainty import RANGE_METRICS, UNFITTED_ERROR, TimeRange
+from planner.models.costs.uncertainty import RANGE_METRICS, TimeRange
+from planner.models.hierarchical_sharding.divisors import as_batch, vectors_of
 from planner.models.hierarchical_sharding.evaluation.accounting import CostAccumulator, PlanCosts
 from planner.models.hierarchical_sharding.evaluation.violations import (
     policy_violations,
     structural_violations,
 )
-from planner.models.hierarchical_sharding.frameworks.overhead import overheads
+from planner.models.hierarchical_sharding.frameworks.overhead import beyond_reserve, overheads
+from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
 from planner.models.hierarchical_sharding.training import Schedule
@@ -55,9 +57,9 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
     memory = _memory_terms(view, schedule, costs)
     if view.counts_frameworks:
         least = min(overheads(view, shares, memory).values(), default=0.0)
-        memory["framework"] = max(0.0, least - view.reserve)
+        memory["framework"] = beyond_reserve(view, least)
     used = sum(memory.values())
-    times = _times(view, schedule, costs)
+    times = _times(view, schedule, costs, shares[0])
     violations = [*policy_violations(view, shares, costs), *_memory_violations(view, used)]
     time = times["step_time" if view.is_step else "communication_time"]
     metrics: dict[str, Metric] = {
@@ -72,9 +74,10 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         "padded_parameters": costs.padding,
         **_bytes_per_level(view, schedule, costs),
     }
-    if instance.training.batch is not None:
-        metrics["expected_error"] = None
-        metrics |= TimeRange.of(UNFITTED_ERROR).metrics() if view.is_step else {}
+    if (batch := instance.training.batch) is not None:
+        error = metrics["expected_error"] = batch.expected_error if view.is_step else None
+        if error is not None:
+            metrics |= TimeRange.of(error, is_validated=not batch.unvalidated).metrics()
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,
@@ -119,8 +122,11 @@ def _memory_terms(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str,
     }
 
 
-def _times(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, float]:
-    """Return seconds per optimizer step."""
+def _times(view: View, schedule: Schedule, costs: PlanCosts, share: Share) -> dict[str, float]:
+    """Return seconds per optimizer step; `share` is any one of the plan's."""
+    vectors = vectors_of(next(x.fanout for x in view.layers if x.name == share.layer))
+    batch = as_batch(vectors, share.sharding)
+    overlaps_update, margin = megatron_terms(view, vectors, batch, share.sharding.keep)
     seconds, microbatches = costs.seconds, schedule.microbatches
     compute = microbatches * (schedule.forward + schedule.backward)
     repeated = {name: microbatches * seconds[name] for name in ("forward", "backward", "gradients")}
@@ -128,8 +134,8 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, float]
     communication = sum(repeated.values()) + sum(once.values())
     step = compute + communication
     if (exposed := view.exposed) is not None:
-        # Only parameters that are gathered layer by layer can be updated during the next pass.
-        update = seconds["update"] if seconds["forward"] else 0.0
+        # Parameters that are gathered layer by layer can always be updated during the next pass.
+        update = seconds["update"] if seconds["forward"] or overlaps_update.item() else 0.0
         reduction = seconds["backward"] + seconds["gradients"]
         # The first forward pass also hides `update`, and the last backward pass `sync`.
         hidden_at_ends = min(schedule.forward, seconds["forward"] + update)
@@ -145,7 +151,7 @@ def _times(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, float]
     return {
         "communication_time": communication,
         "compute_time": compute,
-        "step_time": step,
+        "step_time": step * (1 + margin.item()),
         **{f"{name}_time": value for name, value in (repeated | once).items()},
     }
 
@@ -195,7 +201,7 @@ METRICS = {
     "gradients_time": _time("Gradient reduce-scatters after each micro-batch."),
     "sync_time": _time("Gradient reduction across replicas, once per step."),
     "update_time": _time("All-gather of updated parameters, once per step."),
-    "expected_error": Measure(meaning="Unknown; the range is that of a GPU without fitted runs."),
+    "expected_error": Measure(meaning="That of `training.batch`, for the step time."),
     **RANGE_METRICS,
     "memory": _memory("Total memory per device."),
     "memory_parameters": _memory("Parameters."),
@@ -207,7 +213,7 @@ METRICS = {
     "memory_scatter_buffer": _memory("Reduce-scatter buffer for gradients."),
     "memory_activations": _memory("Activations."),
     "memory_reserve": _memory("Set aside by `limits.reserve`."),
-    "memory_framework": _memory("Buffers of the leanest framework that runs it, less the reserve."),
+    "memory_framework": _memory("What the leanest framework adds beyond the reserve, or saves."),
     "memory_headroom": Measure(
         meaning="Memory limit minus memory in use.", unit=MEMORY, sense="max", is_main=True
     ),

@@ -19,8 +19,8 @@ from planner.models.descriptions.expansion import (
     job_value,
     quantity,
 )
-from planner.models.descriptions.job import Job
-from planner.models.descriptions.shipped import completed
+from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
+from planner.models.descriptions.shipped import completed, validation_notes
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of
 from planner.models.descriptions.transformer import Transformer
@@ -79,7 +79,11 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
     if (job.parameter_bytes, job.gradient_bytes) not in ((2, 2), (2, 4), (4, 4)):
         expansion.notes.append("No export has these byte widths, so any plan may be chosen.")
         return
+    if (margin := job.megatron_fsdp_margin) is None:
+        margin = 0.0 if given.get("schema_version") == 1 else MEGATRON_FSDP_MARGIN
+    expansion.uses.add("job.megatron_fsdp_margin")
     policy = {"frameworks": _FRAMEWORKS.get(job.framework, list(EXPORTED)), "as_exported": True}
+    policy |= {"by_framework": True, "megatron_fsdp_margin": margin}
     unset = {
         key: value for key, value in policy.items() if given_at(given, f"policy.{key}") is None
     }
@@ -126,24 +130,26 @@ def _has_explicit_step(given: Mapping[str, Any]) -> bool:
 
 
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
-    pool = tiers.pool
+    pool, fit = tiers.pool, tiers.pool.fit
+    if job.sequence and not validation_notes(pool.gpu):  # Frontier's ring step is fitted to `fit`.
+        fit = completed(pool.calibration, pool.gpu, job.effective_framework)
     levels: list[dict[str, Any]] = [
         {
             "name": tier.name,
             "fanout": tier.size,
             "unit_bandwidth": quantity(tier.unit_bandwidth, RATE),
-            "efficiency": pool.fit.link_efficiency,
+            "efficiency": fit.link_efficiency,
         }
         for tier in tiers.inner
     ]
     if len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1:
-        levels[1]["efficiency"] = list(_mesh_curves(tiers))
+        levels[1]["efficiency"] = list(_mesh_curves(tiers, fit.link_efficiency))
     if (network := tiers.network) is not None:
         nic = network.nic.under_nccl()
         efficiency = nic.model_dump(mode="json")["efficiency"]
         latency = nic.one_way_latency
         if isinstance(efficiency, float):  # Measured curves include the software's losses.
-            efficiency *= pool.fit.network_efficiency
+            efficiency *= fit.network_efficiency
             latency *= nic.fsdp_latency_factor
         levels.append(
             {
@@ -163,11 +169,11 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
     expansion.notes += tiers.notes
 
 
-def _mesh_curves(tiers: Tiers) -> Iterator[dict[str, Any]]:
+def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any]]:
     """Yield the efficiency of rings through whole packages: j of n GPUs reach (j - 1) / (n - 1)."""
     dies, gpus = tiers.inner[0].size, tiers.gpus_per_domain
     for group in range(2 * dies, gpus + 1, dies):
-        efficiency = tiers.pool.fit.link_efficiency * (group - 1) / (gpus - 1)
+        efficiency = link_efficiency * (group - 1) / (gpus - 1)
         yield {"group": group, "points": [{"size": "1 B", "efficiency": efficiency}]}
 
 
@@ -210,7 +216,8 @@ def _add_batch(
     batch, notes = estimated_batch(model, pool, job, sequence, sequences)
     if given_at(given, "training.batch.forward") is not None:
         # These belong to the estimate, not to a measured time.
-        del batch["speedups"], batch["caveats"]
+        for name in ("speedups", "caveats", "expected_error", "unvalidated"):
+            batch.pop(name, None)
     expansion.fields["training"]["batch"] = batch
     if "objective" not in given:
         # Communication alone would not see what recomputation costs.

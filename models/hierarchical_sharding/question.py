@@ -15,6 +15,10 @@ _OVERLAPS = {
     "prefetch": "each micro-batch's collectives overlap with compute",
     "all": "collectives overlap with compute",
 }
+_UNLIKE_TRAIN = (
+    "from `planner train`: no time for the optimizer; one collective per layer, hidden behind the "
+    "whole pass (not with `job.framework: deepspeed`); the loss and buffers of its own exports"
+)
 _UNUSED = {
     "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
         "job.precision",
@@ -42,6 +46,10 @@ def question(given: Fields, view: View) -> Iterator[tuple[str, str]]:
     allowed = "any, even if no framework runs it" if "any" in view.frameworks else f"for {names}"
     yield "plans", given._marked(allowed, "policy.frameworks", "job.framework")
     yield "assumed", "; ".join(_assumptions(given, view, written))
+    if view.is_step and view.priced_frameworks:
+        yield "differs", _UNLIKE_TRAIN
+    if view.is_step and (batch := given.training.batch) and batch.unvalidated:
+        yield "range", f"wide, because the time is not validated for {batch.unvalidated}"
 
 
 def unused() -> Iterator[tuple[str, str]]:
@@ -86,6 +94,8 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
 def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
     overlap = _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
     yield given._marked(overlap, "training.overlap", "job.overlap_gradients", "objective")
+    if view.margin and "megatron_fsdp" in view.priced_frameworks:
+        yield f"{100 * view.margin:g} % more time if only Megatron-FSDP runs a ZeRO-2 or 3 plan"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
     if is_estimated and given_at(written, "job.framework") is None:
         yield "activations of unfused layers (default; see `job.framework`)"

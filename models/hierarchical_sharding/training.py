@@ -72,6 +72,10 @@ class Batch(Record):
     """Micro-batch sizes at which a sequence takes less than `forward` and `backward`."""
     caveats: tuple[Text, ...] = Field(default=(), max_length=4)
     """How far estimated values are validated on the GPU; results repeat them as warnings."""
+    expected_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
+    """Mean relative error of estimated times, from which their likely range follows."""
+    unvalidated: Text | None = None
+    """What no run behind the estimate had; it widens that range."""
 
     def schedules(self) -> tuple[Schedule, ...]:
         """Return every division into equal micro-batches, with every recomputation."""
@@ -191,6 +195,12 @@ class Policy(Record):
     """Whether the memory includes the buffers of the `frameworks`, and plans keep to the number
     formats of their exports. On by default with a shared `model` and `job`; no effect with `any`.
     """
+    by_framework: bool = False
+    """Whether Megatron-FSDP overlaps the `update` of unsharded parameters, and FSDP2 may need less
+    memory than the plan's state. On by default with a shared `model` and `job`; not for `mixed`."""
+    megatron_fsdp_margin: Share = 0.0
+    """With `by_framework`, the share added to the step time of plans that shard gradients and that
+    only Megatron-FSDP runs. A shared `job` supplies it: 5 % in version 2."""
 
 
 class Limits(Record):

@@ -54,6 +54,9 @@ class View:
     """The allowed values of `Sharding.keep`."""
     frameworks: tuple[str, ...]
     as_exported: bool
+    priced_frameworks: tuple[str, ...]
+    """The policy's frameworks under `policy.by_framework`; narrowing the view keeps them."""
+    margin: float
     memory: float | None
     reserve: float
     communicators: int | None
@@ -112,6 +115,8 @@ def compile_view(instance: Fields) -> View:
         keeps=tuple(sorted(set(policy.keep))),
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
+        priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
+        margin=policy.megatron_fsdp_margin,
         memory=_memory(instance),
         reserve=instance.limits.reserve,
         communicators=instance.limits.communicators,

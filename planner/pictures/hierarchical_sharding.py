@@ -135,6 +135,8 @@ def _memory(metrics: dict[str, float], view: View) -> Picture:
     sizes = {
         label: sum(metrics.get(f"memory_{x}", 0) for x in of) for label, of in MEMORY_PARTS.items()
     }
+    if sizes["buffers"] < 0:  # FSDP2's master weights are its parameters.
+        sizes["optimizer"] += sizes.pop("buffers")
     figure, (axes,) = canvas(rows=2)
     charts.stacked_bars(
         axes, [""], {a: [b] for a, b in sizes.items()}, ("memory per device", MEMORY)

@@ -21,9 +21,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.hierarchical_sharding.bounds.collectives import collective_times
 from planner.models.hierarchical_sharding.divisors import PlanBatch, vectors_of
+from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
 from planner.models.hierarchical_sharding.plan import Precisions
 from planner.models.hierarchical_sharding.training import Schedule
 from planner.models.hierarchical_sharding.view import View
@@ -38,6 +39,8 @@ class Durations:
     gradients: FloatArray
     sync: FloatArray
     update: FloatArray
+    overlaps_update: BoolArray
+    margin: FloatArray
 
 
 class CostTables:
@@ -66,7 +69,8 @@ class CostTables:
         }
         if keep:
             chosen["backward"] = np.zeros(len(plans))
-        return Durations(**chosen)
+        overlaps_update, margin = megatron_terms(self.view, self.vectors, plans, keep)
+        return Durations(**chosen, overlaps_update=overlaps_update, margin=margin)
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
@@ -124,18 +128,20 @@ def objective_time(view: View, schedule: Schedule, durations: Durations) -> Floa
     communication = microbatches * (d.forward + d.backward + d.gradients) + d.sync + d.update
     if not view.is_step:
         return communication
+    scale = 1 + d.margin
     serial = microbatches * (schedule.forward + schedule.backward) + communication
     if not view.overlap:
-        return serial
+        return scale * serial
     during_backward = d.backward + d.gradients
     if view.exposed is None:
         forward: FloatArray = np.maximum(schedule.forward, d.forward)
         backward: FloatArray = np.maximum(schedule.backward, during_backward)
-        return microbatches * (forward + backward) + d.sync + d.update
+        return scale * (microbatches * (forward + backward) + d.sync + d.update)
     # `overlap: all` also hides `sync` in the last backward pass, and the `update` of sharded
     # parameters in the first forward pass.
-    hidden = np.minimum(schedule.forward, d.forward + np.where(d.forward > 0, d.update, 0.0))
+    update = np.where((d.forward > 0) | d.overlaps_update, d.update, 0.0)
+    hidden = np.minimum(schedule.forward, d.forward + update)
     hidden += np.minimum(schedule.backward, during_backward + d.sync)
     hidden += (microbatches - 1) * np.minimum(schedule.forward, d.forward)
     hidden += (microbatches - 1) * np.minimum(schedule.backward, during_backward)
-    return np.asarray(serial - (1 - view.exposed) * hidden)
+    return np.asarray(scale * (serial - (1 - view.exposed) * hidden))

@@ -29,6 +29,11 @@ def overheads(view: View, shares: Sequence[Share], terms: Mapping[str, float]) -
     return {name: overhead(view, name, shares, terms) or 0.0 for name in capable}
 
 
+def beyond_reserve(view: View, extra: float) -> float:
+    """Return the overhead that the reserve does not cover; a saving counts in full."""
+    return extra if extra < 0 else max(0.0, extra - view.reserve)
+
+
 def uniform_overheads(
     view: View, framework: str, vectors: IntArray, keep: bool, activations: float
 ) -> FloatArray:
@@ -54,5 +59,5 @@ def uniform_overheads(
         shares = [
             Share(layer=layer.name, count=layer.count, sharding=sharding) for layer in view.layers
         ]
-        extra.append(max(0.0, (overhead(view, framework, shares, terms) or 0.0) - view.reserve))
+        extra.append(beyond_reserve(view, overhead(view, framework, shares, terms) or 0.0))
     return np.array(extra)

@@ -34,7 +34,10 @@ def overhead(
 
     """
     if framework == "fsdp2":
-        peak = _pytorch_peak(view, shares, terms)
+        is_sharded = any(zero_stage(share.sharding) for share in shares)
+        if is_sharded and (saved := fsdp2_saving(view, terms)):
+            return -saved
+        peak = _pytorch_peak(view, is_sharded, terms)
     elif framework == "megatron_fsdp":
         peak = _megatron_peak(view, shares[0].sharding, terms)
     elif framework in ("deepspeed", "deepspeed_mics"):
@@ -43,6 +46,14 @@ def overhead(
         return None
     planned = sum(terms.values()) - terms["reserve"]
     return max(0.0, peak - planned)
+
+
+def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
+    """Return by how much FSDP2 stays below a sharded plan: it has no 16-bit weight shard."""
+    is_counted = view.counts_frameworks and "any" not in view.priced_frameworks
+    if not (is_counted and "fsdp2" in view.priced_frameworks and view.gradient_bytes == FLOAT32):
+        return 0.0
+    return max(0.0, sum(terms.values()) - terms["reserve"] - _pytorch_peak(view, True, terms))
 
 
 def fits(view: View, planned: float, extra: float) -> bool:
@@ -86,14 +97,14 @@ def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) 
     return float(resident + buffers.resident + max(backward + buffers.backward, buffers.update))
 
 
-def _pytorch_peak(view: View, shares: Sequence[Share], terms: Mapping[str, float]) -> float:
+def _pytorch_peak(view: View, is_sharded: bool, terms: Mapping[str, float]) -> float:
     """Return the peak of the backward pass; the model is built in the format of the gradients."""
     gradients = terms["gradients"]
     weights = gradients
     moments = gradients * _moment_bytes(view) / FLOAT32
     resident = weights + gradients + moments + terms["secondary"] + terms["kept"]
     largest, neighbour = _largest_units(view)
-    if all(zero_stage(share.sharding) == 0 for share in shares):
+    if not is_sharded:
         # The buckets of DistributedDataParallel, and a gradient before it is accumulated.
         buffers = gradients + largest * view.gradient_bytes
         if view.parameter_bytes < view.gradient_bytes:

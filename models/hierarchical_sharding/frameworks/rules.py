@@ -118,6 +118,23 @@ def supports_preset(preset: PrecisionPreset, vectors: DegreeVectors, plans: Plan
     return applies
 
 
+def megatron_terms(
+    view: View, vectors: DegreeVectors, plans: PlanBatch, keep: bool
+) -> tuple[Mask, NDArray[np.float64]]:
+    """Return which plans overlap the update of unsharded parameters, and their margins.
+
+    Both apply to plans that only Megatron-FSDP runs; `any` framework overlaps without a margin.
+    """
+    names = view.priced_frameworks
+    if "any" in (*names, *view.frameworks):
+        return np.full(len(plans), bool(names)), np.zeros(len(plans))
+    is_alone = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in names)
+    for name in set(names) - {"megatron_fsdp"}:
+        has_format = supports_preset(presets_of(view, name)[0], vectors, plans)
+        is_alone &= ~(expressible(name, vectors, plans, keep) & has_format)
+    return is_alone, view.margin * (is_alone & (plans.gradients > 0))
+
+
 FRAMEWORKS = ("deepspeed", "fsdp2", "internevo", "megatron_fsdp")
 """The frameworks that reports compare a plan with."""
 

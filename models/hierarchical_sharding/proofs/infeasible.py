@@ -14,6 +14,7 @@ from planner.models.base.evaluation import Reason
 from planner.models.base.instance import Instance
 from planner.models.hierarchical_sharding.bounds.lagrangian import min_allowed_memory
 from planner.models.hierarchical_sharding.bounds.uniform import why_not_verifiable
+from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
 from planner.models.hierarchical_sharding.view import TIE, Layers, View
 
 REASONS = {
@@ -127,6 +128,8 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
     terms["scatter_buffer"] = max(option.scatter for option in choice)
     terms["activations"] = min(schedule.activations for schedule in view.schedules)
     terms["reserve"] = view.reserve
+    if terms["gather_buffer"] or terms["kept"]:
+        terms["saved_by_FSDP2"] = -fsdp2_saving(view, terms | {"secondary": 0.0})
     return MemoryBreakdown(terms)
 
 
