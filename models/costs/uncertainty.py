@@ -10,10 +10,8 @@ from planner.models.base.measures import Measure
 
 ERRORS_BELOW, ERRORS_ABOVE = 1.40, 1.48
 """The ends of log(measured / predicted), in expected errors, for runs held out of the fit."""
-SLOWEST_UNVALIDATED = 1.81
-"""The upper end of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
-UNFITTED_ERROR = 0.25
-"""Expected error where no shipped constant is fitted: about that of a GPU without runs."""
+FASTEST_UNVALIDATED, SLOWEST_UNVALIDATED = 0.98, 1.77
+"""The ends of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
 
 RANGE_METRICS = {
     "time_ratio_low": Measure(meaning="Lower end of the 80 % range of measured / predicted time."),
@@ -31,7 +29,9 @@ class TimeRange(NamedTuple):
     def of(cls, error: float, *, is_validated: bool = True) -> "TimeRange":
         """Return the range of a prediction with this expected error."""
         low, high = math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error)
-        return cls(low, high) if is_validated else cls(1.0, max(high, SLOWEST_UNVALIDATED))
+        if not is_validated:
+            low, high = FASTEST_UNVALIDATED, max(high, SLOWEST_UNVALIDATED)
+        return cls(low, high)
 
     def metrics(self) -> dict[str, float]:
         """Return the `RANGE_METRICS`."""

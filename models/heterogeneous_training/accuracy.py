@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.costs.layout import FSDP
-from planner.models.costs.uncertainty import UNFITTED_ERROR, TimeRange
+from planner.models.costs.uncertainty import TimeRange
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
@@ -56,6 +56,9 @@ KINDS = {"dense": "dense_error", "fsdp": "fsdp_error", "moe": "moe_error"}
 
 POOR_FIT = 0.25
 """Expected error above which a user's own constants are reported."""
+UNFITTED_ERROR = 0.25
+"""Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
+GPU without runs. Stored results depend on it."""
 HOST_ERROR = 0.6
 """Expected error of the part of a step that waits for PCIe or the host's CPUs."""
 FEWEST_TOKENS = 1024
@@ -172,7 +175,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
         return TimeRange.of(error)
     is_one_cluster = len(_used_clusters(iteration)) == 1
     if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
-        # Unlike in pre-training, about half of such runs were faster than predicted.
+        # Unlike in pre-training, many such runs were faster than predicted.
         return TimeRange.of(max(error, UNFITTED_ERROR))
     return TimeRange.of(error, is_validated=False)
 

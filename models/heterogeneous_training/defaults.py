@@ -1,7 +1,7 @@
 """The defaults of `schema_version: 2`: larger micro-batches, and a margin on Megatron-FSDP."""
 
 from planner.models.base.defaults import Default
-from planner.models.costs.layout import FSDP, Layout
+from planner.models.costs.layout import FSDP, ZERO_STAGES, Layout
 from planner.models.costs.memory import model_activation_bytes
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
 from planner.models.heterogeneous_training.fields import Fields
@@ -47,6 +47,6 @@ DEFAULTS = (
         path="training.megatron_fsdp_margin",
         value=_margin,
         meaning="a margin of 5 % on the time of Megatron-FSDP",
-        matters=lambda given: any(kind in FSDP for kind in given.search.sharding or ()),
+        matters=lambda given: set(given.search.sharding or ZERO_STAGES) <= set(FSDP),
     ),
 )

@@ -69,7 +69,8 @@ def test_hierarchical_sharding_equals_the_instance_by_hand():
         topology={"kind": "hierarchy", "levels": [gpu, node | {"latency": "2 us"}]},
         model={"classes": classes, "gradient_bytes": 4},
         training={"batch": batch, "collectives": "flat_ring", "overlap": "all"},
-        policy={"frameworks": ["fsdp2", "deepspeed", "megatron_fsdp"], "as_exported": True},
+        policy={"frameworks": ["fsdp2", "deepspeed", "megatron_fsdp"], "as_exported": True}
+        | {"by_framework": True},
         limits={"memory": "920 kB"},
         objective="step_time",
     )
