@@ -10,13 +10,11 @@ from planner.models.base.measures import Measure
 
 ERRORS_BELOW, ERRORS_ABOVE = 1.40, 1.48
 """The ends of log(measured / predicted), in expected errors, for runs held out of the fit."""
-SLOWEST_UNVALIDATED = 1.81
-"""The upper end of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
-UNFITTED_ERROR = 0.25
-"""Expected error where no shipped constant is fitted: about that of a GPU without runs."""
+FASTEST_UNVALIDATED, SLOWEST_UNVALIDATED = 0.98, 1.77
+"""The ends of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
 MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
-"""The same for a plan that has run, and for one scaled by trials of its model on its network;
-see `benchmarks/training_trials.py`."""
+"""The expected errors of a plan that has run, and of one scaled by trials of its model on its
+network; see `benchmarks/training_trials.py`."""
 
 RANGE_METRICS = {
     "time_ratio_low": Measure(meaning="Lower end of the 80 % range of measured / predicted time."),
@@ -31,9 +29,12 @@ class TimeRange(NamedTuple):
     high: float
 
     @classmethod
-    def of(cls, error: float) -> "TimeRange":
+    def of(cls, error: float, *, is_validated: bool = True) -> "TimeRange":
         """Return the range of a prediction with this expected error."""
-        return cls(math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error))
+        low, high = math.exp(-ERRORS_BELOW * error), math.exp(ERRORS_ABOVE * error)
+        if not is_validated:
+            low, high = FASTEST_UNVALIDATED, max(high, SLOWEST_UNVALIDATED)
+        return cls(low, high)
 
     def metrics(self) -> dict[str, float]:
         """Return the `RANGE_METRICS`."""
