@@ -177,7 +177,12 @@ def expected_error(iteration: Iteration) -> float | None:
     It is `None` if the constants of a cluster come without one.
     """
     if _has_similar_trial(iteration):
-        return MEASURED_ERROR if iteration.is_measured else SCALED_ERROR
+        scaled = max(SCALED_ERROR, iteration.view.corrections.scatter)
+        return MEASURED_ERROR if iteration.is_measured else scaled
+    return _error_of_constants(iteration)
+
+
+def _error_of_constants(iteration: Iteration) -> float | None:
     kind = kind_of(iteration.view.transformer, iteration.plan)
     field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
     constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
@@ -324,7 +329,7 @@ def _unmeasured_layout(iteration: Iteration) -> Iterator[str]:
     plan = iteration.plan
     features = view.transformer.features
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
-    if (error := expected_error(iteration)) is None:
+    if (error := _error_of_constants(iteration)) is None:
         return  # The constants were not fitted here, so their range is not known.
     if error > POOR_FIT and any(
         view.constants[x].name != SHIPPED for x in _used_clusters(iteration)

@@ -8,7 +8,7 @@ They are few, so searches and certificate checks evaluate them one by one (`meas
 import math
 from collections import defaultdict
 from collections.abc import Hashable
-from statistics import median
+from statistics import fmean, median
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.models.base.instance import digest
@@ -91,6 +91,8 @@ class Corrections:
         ratios = [trial.ratio for trial in sample] or [1.0]
         spread = max(max(ratios) / min(ratios) - 1, NOISE)
         self.median = median(ratios)
+        self.scatter = fmean(abs(math.log(ratio / self.median)) for ratio in ratios)
+        """The mean error with which the median predicts the runs themselves."""
         self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
         self.least_factor = min([self.median, *self._ratios.values()]) * (1 + self.margin)
         failed = min(self._shares.values(), default=math.inf)

@@ -154,6 +154,7 @@ def test_the_range_narrows_only_under_the_conditions_of_a_trial():
     data = measured((DP, 2))
     assert likely(data, DP) == pytest.approx((0.98, 1.02), abs=0.005)
     assert likely(data, TP) == pytest.approx((0.9 / 1.03, 1.12 / 1.03), abs=0.005)
+    assert likely(measured((DP, 1), (TP, 1), (PP, 3)), BOTH)[1] > 1.5
     for change in ("training.precision=fp8", "clusters[0].nics[0].profile=TCP-25"):
         assert likely(data, DP, change) == likely(JOB, DP, change)
 
