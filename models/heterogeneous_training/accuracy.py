@@ -197,7 +197,7 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     """Return the likely range of the real time; `None` if the expected error is unknown."""
     if (error := expected_error(iteration)) is None:
         return None
-    if not unvalidated(iteration):
+    if iteration.is_measured or not unvalidated(iteration):
         # The margin on untried plans is a preference, not an expected delay.
         low, high = (end / (1 + iteration.margin) for end in TimeRange.of(error))
         return TimeRange(low, max(high, 1.0))
@@ -211,8 +211,16 @@ def time_range(iteration: Iteration) -> TimeRange | None:
 def unvalidated(iteration: Iteration) -> list[str]:
     """Return what sets a plan apart from all runs behind its constants."""
     if _has_similar_trial(iteration):
-        return []
+        return list(_poor_fit(iteration))
     return list(dict.fromkeys([*_unmeasured_constants(iteration), *_unmeasured_layout(iteration)]))
+
+
+def _poor_fit(iteration: Iteration) -> Iterator[str]:
+    view, error = iteration.view, _error_of_constants(iteration) or 0.0
+    if error > POOR_FIT and any(
+        view.constants[x].name != SHIPPED for x in _used_clusters(iteration)
+    ):
+        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
 
 
 def _with_shipped_constants(iteration: Iteration) -> list[int]:
@@ -329,12 +337,9 @@ def _unmeasured_layout(iteration: Iteration) -> Iterator[str]:
     plan = iteration.plan
     features = view.transformer.features
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
-    if (error := _error_of_constants(iteration)) is None:
+    if _error_of_constants(iteration) is None:
         return  # The constants were not fitted here, so their range is not known.
-    if error > POOR_FIT and any(
-        view.constants[x].name != SHIPPED for x in _used_clusters(iteration)
-    ):
-        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
+    yield from _poor_fit(iteration)
     if len(_used_clusters(iteration)) > 1:
         yield "a job across clusters"
     if plan.shard_group not in (None, iteration.layouts[0].replicas):
