@@ -93,7 +93,7 @@ def _trial(kind: Format, result: "Result", instance: "Instance", file: str = "")
         with (
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
             skipping_generated(),
-            _without_logging(),
+            without_logging(),
         ):
             if kind.check is not None:
                 resolve(kind.check)(result, instance)
@@ -109,7 +109,7 @@ def _trial(kind: Format, result: "Result", instance: "Instance", file: str = "")
 
 
 @contextmanager
-def _without_logging() -> Iterator[None]:
+def without_logging() -> Iterator[None]:
     """Drop the log records of this thread: they are notes about files that are not kept."""
     thread = threading.get_ident()
 

@@ -69,16 +69,24 @@ log = logging.getLogger(__name__)
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write one file; raises `CapabilityError` for a plan that stock Megatron-LM cannot run."""
     launch = Launch(result, instance, "A batch job", options)
+    return write_job(launch, command_of(launch, options), path, options)
+
+
+def command_of(launch: Launch, options: Options) -> Command:
+    """Return what every rank runs, in the plan's framework."""
     if launch.layout().framework == "torchtitan":
-        command = _RECIPE._replace(pool_environment=pool_variables(launch, options))
-    elif launch.view.training.uses_trainer:
+        return _RECIPE._replace(pool_environment=pool_variables(launch, options))
+    if launch.view.training.uses_trainer:
         job = TrainerJob(launch, options)
-        if not job.is_distributed:
-            fix = "give the command of the export `trl` to `sbatch --gpus=1 --wrap`"
-            raise launch.refusal("a process without torchrun", fix)
-        command = _SFT._replace(pool_environment=job.pool_variables)
-    else:
-        command = megatron.command_of(launch, options)
+        return _SFT._replace(pool_environment=job.pool_variables, uses_torchrun=job.is_distributed)
+    return megatron.command_of(launch, options)
+
+
+def write_job(launch: Launch, command: Command, path: Path, options: Options) -> list[Path]:
+    """Write the batch job that runs a command."""
+    if not command.uses_torchrun:
+        fix = "give the command that starts it to `sbatch --gpus=1 --wrap`"
+        raise launch.refusal("a process without torchrun", fix)
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
     runs = [list(run) for _, run in groupby((x[0] for x in launch.nodes()), lambda x: x.cluster)]
     notes, components, hosts = [_USAGE], [], []

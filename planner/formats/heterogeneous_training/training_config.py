@@ -34,13 +34,19 @@ INPUT_ERRORS = {
         "`--tensor-model-parallel-size $1`",
         "Give it with `train --define NAME=VALUE`, or with `import --option define=NAME=VALUE`.",
     ),
+    "log-mismatch": (
+        "A log or a folder of trials belongs to another job or another layout.",
+        "`planner measured trials 2=trial-1.log`",
+        "Give each log with the trial or result that it ran.",
+    ),
 }
 
 
 def signature(sample: Sample) -> Match:
     """Match the arguments of Megatron-LM, as flags or as rows of its log, or a trainer's keys."""
     names = ("micro.batch.size", "num.layers", "seq.length", "tensor.model.parallel.size")
-    found = sum(sample.has(rf"--{name}\b|\b{name}\s+\.{{3}}") for name in names)
+    text = sample.text or sample.head.decode(errors="replace")  # A log may have torn characters.
+    found = sum(bool(re.search(rf"--{name}\b|\b{name}\s+\.{{3}}", text)) for name in names)
     return max(Match.of(found > 1), trainer_signature.signature(sample))
 
 

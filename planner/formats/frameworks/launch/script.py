@@ -22,11 +22,19 @@ MEMORY_TOLERANCE = 0.1
 _VARIANTS = "PCIE|NVL|ADA|MAX"
 """Words that tell the cards of one model apart, in the catalog and for nvidia-smi."""
 
-_TRIAL = (
-    "--mock-data --tokenizer-type NullTokenizer --split 100,0,0 --lr 1e-4 --train-iters 20 "
-    "--eval-iters 0 --log-interval 1"
+TRIAL_ARGUMENTS = (
+    "--lr 1e-4 --eval-iters 0 --eval-interval 1000 --log-interval 1 --log-throughput --manual-gc"
 )
-"""What the script adds if it is given no arguments: some steps on random tokens."""
+_MOCK_RUN = f"""\
+case "$*" in
+  (*data-path*|*data-args-path*|*--mock-data*|*--train-samples*) ;;
+  (*) echo "$0: no data given, so this is a trial on random tokens." >&2
+    set -- --mock-data --tokenizer-type NullTokenizer --split 100,0,0 --train-iters 20 \\
+      {TRIAL_ARGUMENTS} "$@" ;;
+esac
+"""
+_TORCHRUN = """torchrun --nnodes "$nodes" --node-rank "$node_rank" --nproc-per-node "$gpus" \\
+  --master-addr "$master" --master-port "${MASTER_PORT:-29500}\""""
 
 _USAGE = (
     "Once on each node: sh THIS_FILE [your arguments]. The node rank comes from NODE_RANK (with "
@@ -109,14 +117,14 @@ def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: 
         cases += f"  ({'|'.join(map(str, own))})\n{_node_lines(launch, command, pool, gpus)} ;;\n"
     if len(nodes) > 1 and any(x.protocol == "slingshot" for pool, _ in kinds for x in pool.nics):
         notes.append("Without its libfabric plugin (Frontier: rccl-net-plugin), RCCL uses TCP.")
-    exports = f"export {assigned(command.environment)}\n"
+    exports = f"export {assigned(command.environment)}\n{command.prologue}"
     rows = "".join(
         f"  {arguments({name: value}).rstrip()} \\\n" for name, value in command.settings.items()
     )
     program = command.program
     if program.endswith(".py"):  # Megatron-LM; a recipe of TorchTitan has its own data.
-        notes[0] = f"For {VERSION}, in its checkout. {usage} No arguments: 20 steps on mock data."
-        exports += f"[ $# -gt 0 ] || set -- {_TRIAL}\n"
+        notes[0] = f"For {VERSION}, in its checkout. {usage} Without data: 20 steps on mock data."
+        exports += _MOCK_RUN
     if command.patches:  # The script writes the entry point, so that it is the only file to copy.
         program = '"$folder/entry_point.py"'
         exports += "folder=$(mktemp -d 2>/dev/null || TMPDIR=/tmp mktemp -d)\n"
@@ -133,8 +141,7 @@ case "$node_rank" in
 esac
 {_CHECK}
 {exports}
-exec torchrun --nnodes "$nodes" --node-rank "$node_rank" --nproc-per-node "$gpus" \\
-  --master-addr "$master" --master-port "${{MASTER_PORT:-29500}}" \\
+exec {_TORCHRUN if command.uses_torchrun else "python3"} \\
   {program} \\
 {rows}\
   "$@"

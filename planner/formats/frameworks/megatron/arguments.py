@@ -1,12 +1,12 @@
 """The arguments of a Megatron-LM run, from a shell script, a pasted command or a log."""
 
 import re
-import statistics
 import tomllib
 from collections.abc import Collection
 from pathlib import Path
 from typing import NoReturn
 
+from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
@@ -23,8 +23,12 @@ _OTHER_PROGRAM = re.compile(
     r"(\b|_)(bert|t5|ict|retro|vision|a?vlm?|llava|multimodal|mimo|rl|dpo|grpo|generat[a-z]+"
     r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"
 )
-_ROW = re.compile(r"\b([a-z]\w*)[^\S\n]+\.{3,}[^\S\n]+([^\n\x1b]*)")
-_STEP = re.compile(r"elapsed time per iteration \((m?s)\):\s*(\d+\.?\d*)(?:.*batch size:\s*(\d+))?")
+_ROW = re.compile(r"\b([a-z]\w*)\s+\.{3,}\s+(.*?)(?=\s[a-z]\w*\s+\.{3,}\s|[\x1b\r]|$)")
+_OWN_VALUE = re.compile(
+    r"True|False|None|[\d.]+(?:e-\d+)?(?=[A-Za-z\[/].*\s)"
+    r"|[\w.]+?(?=\s*(?:NCCL |INFO|WARNING|[IWE]\d{4} |\[|\d{4}-\d\d-\d\d))"
+)
+"""The value of a row, where another process may have written directly behind it."""
 _SBATCH = {
     "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
     "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": r"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+)(?:\S+:)?",
@@ -49,6 +53,9 @@ class Arguments(NamedValues):
         self._names: set[str] = set()
         if re.search(r"_(batch|hidden)_size\s+\.{3}", source.text):
             self._read_table()
+        elif logs.TORCHTITAN_STEP.search(source.text):
+            fix = "Plan the job with `--framework torchtitan`, then `planner measured RESULT LOG`."
+            source.stop("import-unsupported", "TorchTitan's log does not describe its job", fix)
         else:
             self._read_script(supplied)
         for name, value in supplied.values.items():
@@ -73,6 +80,9 @@ class Arguments(NamedValues):
 
     def has(self, *names: str) -> bool:
         """Return whether one of these switches is on."""
+        for name in self.rows.intersection(names):
+            if " " in (self.text(name) or ""):
+                self.stop(name, "was overwritten by the output of another process")
         return bool([name for name in names if self.text(name) not in (None, "false", "False")])
 
     def number(self, name: str) -> int:
@@ -121,14 +131,10 @@ class Arguments(NamedValues):
 
     def step_time(self, batch: int | None) -> float | None:
         """Return the median of the later half of the logged steps at the full batch, in seconds."""
-        times = [
-            float(time) / (1000 if unit == "ms" else 1)
-            for unit, time, size in _STEP.findall(self._run)
-            if batch is None or size in ("", str(batch))
-        ]
-        if len(times) < 2 and _STEP.search(self._run):
+        seconds = logs.after_warm_up(logs.megatron_times(self._run, batch))
+        if seconds is None and logs.MEGATRON_STEP.search(self._run):
             self.remark("unresolved", "the log has no step at the full batch after the warm-up")
-        return statistics.median(times[len(times) // 2 :]) if len(times) > 1 else None
+        return seconds
 
     def _define(self, name: str, value: str) -> None:
         if name in self._names and name not in self.written:
@@ -145,20 +151,21 @@ class Arguments(NamedValues):
     def _read_table(self) -> None:
         """Read the last run of a log that has steps; every rank may have printed the table."""
         text = self.source.text.replace("\N{NO-BREAK SPACE}", " ")
-        steps = [step.start() for step in _STEP.finditer(text)]
-        headers = [header.start() for header in re.finditer("--- arguments ---", text)]
-        start = max((at for at in headers if not steps or at < steps[-1]), default=0)
-        self._run = text[start:]
-        if steps and steps[0] < start:
+        run = logs.last_run(text)
+        self._run = text[run]
+        if logs.MEGATRON_STEP.search(text, 0, run.start):
             self.remark("assumed", "of the runs in the log, the last one with steps is meant")
-        for line, row in enumerate(self._run.split("\n"), text.count("\n", 0, start) + 1):
-            match = _ROW.search(row) if "..." in row else None
-            if not match or match[1] in self.rows:
+        lines = enumerate(self._run.split("\n"), text.count("\n", 0, run.start) + 1)
+        rows = ((line, x) for line, row in lines if "..." in row for x in _ROW.finditer(row))
+        for line, match in rows:
+            if match[1] in self.rows:
                 continue
             name = _canonical(match[1])
             self.rows |= {name, match[1]}
             value = re.sub(r"^(torch|AttnBackend)\.", "", match[2].strip())
-            if value.startswith("['"):
+            if own := _OWN_VALUE.match(value):
+                value = own[0]
+            elif value.startswith("['"):
                 value = " ".join(re.findall(r"'(.*?)'", value))
             if value == "False" and f"not {name}" in FLAGS["aliases"]:
                 name, value = FLAGS["aliases"][f"not {name}"], "True"

@@ -54,6 +54,9 @@ class Command(NamedTuple):
     """Python source that must run before the program; with any, the entry point is started."""
     pool_environment: Mapping[str, Mapping[str, str]] = {}
     """Further variables for the nodes of each pool, by its name."""
+    prologue: str = ""
+    """Lines of the launch script that run directly before the program."""
+    uses_torchrun: bool = True
 
     def entry_point(self) -> str:
         """Return a Python script that applies the patches and runs the program."""

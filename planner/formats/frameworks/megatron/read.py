@@ -13,10 +13,11 @@ from planner.formats.frameworks.configuration import (
     Setup,
     Supplied,
 )
+from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import FLAGS, HARMLESS, Arguments, dashed
 from planner.formats.frameworks.megatron.job import MegatronJob
 from planner.formats.frameworks.megatron.shape import read_chunks, read_model
-from planner.formats.source import Source, whole
+from planner.formats.source import whole
 from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding
 from planner.models.descriptions.job import RecomputedModule
 
@@ -33,7 +34,7 @@ _BF16 = ("bf16", "bfloat16", "fp16", "float16")
 
 def read(path: Path, supplied: Supplied) -> Configuration:
     """Return the configuration of a script, a command or a log; raises `InputError`."""
-    arguments = Arguments(Source(path), supplied)
+    arguments = Arguments(Log(path), supplied)
     _refuse_unsupported(arguments)
     model = supplied.model or read_model(arguments)
     stages = arguments.needed("pipeline_model_parallel_size")
