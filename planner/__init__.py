@@ -29,8 +29,10 @@ if TYPE_CHECKING:
     from planner.api.solve import solve
     from planner.api.training.diagnosis import diagnose
     from planner.api.training.diagnosis_record import Diagnosis
+    from planner.api.training.measured import measured
     from planner.api.training.summary.records import TrainingSummary
     from planner.api.training.train import train
+    from planner.api.training.trials import trials
     from planner.api.verify import verify
     from planner.catalog import Problem
     from planner.models.base.array_form import Scores
@@ -104,6 +106,7 @@ __all__ = [
     "import_",
     "instance",
     "load",
+    "measured",
     "methods",
     "new",
     "plot",
@@ -117,6 +120,7 @@ __all__ = [
     "solve",
     "study",
     "train",
+    "trials",
     "types",
     "verify",
 ]
@@ -139,6 +143,8 @@ _WHERE = {
     "planner.api.solve": ("solve",),
     "planner.api.training.diagnosis": ("diagnose",),
     "planner.api.training.diagnosis_record": ("Diagnosis",),
+    "planner.api.training.measured": ("measured",),
+    "planner.api.training.trials": ("trials",),
     "planner.api.training.summary.records": ("TrainingSummary",),
     "planner.api.training.train": ("train",),
     "planner.api.verify": ("verify",),

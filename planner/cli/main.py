@@ -20,6 +20,8 @@ from planner.cli.options import CONTEXT, say_more
 
 VERBS = {
     "train": ("train", "Find the best way to train a model on your GPUs."),
+    "trials": ("trials", "Write short trial launches of the best three training layouts."),
+    "measured": ("measured", "Plan a training job again, from its logs or step times."),
     "new": ("new", "Write a commented instance file to start from."),
     "examples": ("examples", "List the example instances and studies, or copy one."),
     "check": ("check", "Validate an instance file and summarise it."),

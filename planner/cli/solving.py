@@ -144,11 +144,22 @@ def _go_on(solved: Solved, file: Path) -> None:
 
         is_apart = found.instance.sidecars and solved.folder.resolve() != file.parent.resolve()
         export = main_export(found) if solved.offers_export else None
+        if export and export.format != "table" and found.problem == "heterogeneous_training":
+            _offer_trials(found, file)
         next_steps(export, file, solved.folder if is_apart else None)
     elif found.status == "unknown":
         methods = show.command("methods", found.problem)
         longer = "" if found.stopped_by is None else "a longer --time-limit, or "
         show.note(f"next: {longer}another method; {methods} lists them")
+
+
+def _offer_trials(found: "Result", file: Path) -> None:
+    from planner.api.training.summary.key_metrics import summarised_instance
+
+    instance = summarised_instance(found)
+    if instance and all(run.plan != found.plan for run in instance.measurements):
+        folder = ["-o", file.parent] if (file.parent / "trial-1.json").exists() else []
+        click.echo(f"next: {show.command('trials', file, *folder)}", err=True)
 
 
 def _tell(found: "Result", written: list[Path]) -> None:
