@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import combinations, groupby
+from itertools import combinations, groupby, islice, permutations
 from pathlib import Path
 from typing import Any, cast
 
@@ -28,9 +28,11 @@ from planner.api.training.train import train
 from planner.formats.frameworks import reading
 from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
 from planner.formats.frameworks.megatron.run_table import run_table
+from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.errors import InputError, StoppedError, refuse
 from planner.models.descriptions.job import TRAINER_FRAMEWORKS
+from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
@@ -44,6 +46,9 @@ _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
 _RECOMMENDED_ONLY = re.compile(r"search\b|(job|training)\.(?!memory_share|global_batch|sequence)")
 _TIE = 0.005
 """A gain up to this share is not worth an edit."""
+_POOL_ORDERS = 24
+_ORDER_MARGIN = 0.1
+"""The user's order of the pools stays unless another is closer to the log by more than this share."""
 _CHOICES = (
     ("micro_batch",),
     ("recompute",),
@@ -119,15 +124,18 @@ def diagnose(
     if sum(pools.values()) == 1:
         supplied = replace(supplied, has_one_gpu=True)
         configuration, _ = reading.read_configuration(Path(path), supplied)
-    job, plan, remarks = reading.place(configuration, shape, pools)
+    (job, plan, remarks), current = _placed(configuration, shape, pools, posed)
     posed = posed.with_job(job)
-    current = _evaluated(posed, plan)
+    is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
+    logged = configuration.step_time if is_measured else None
 
     wishes = {name: value for name in _JOB_ARGUMENTS if (value := arguments.pop(name, None))}
     _check_wishes(configuration, wishes)
     sizes = {"batch": job["global_batch"], "sequence": job["sequence"]}
     sizes["precision"] = wishes.get("precision", draft["precision"])
     changes = _improved(configuration, job | job_fields(**sizes | wishes), plan, instance.view)
+    if logged and all(each.code == "memory-over-limit" for each in current.violations):
+        changes.append(("measurements", _measurements(current, logged)))
     solve = partial(train, shape, gpus, cluster=cluster, **sizes, **arguments)
     summary = solve(overrides=changes + asked.changes)
     fastest = None if summary.result.stopped_by else summary.result.value
@@ -140,11 +148,9 @@ def diagnose(
     repair = _smallest_repair(posed, plan, search, run) if fastest and current.violations else None
 
     propose = partial(_proposal, configuration, current)
-    is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
-    logged = configuration.step_time if is_measured else None
     # A plan for a job that the user has changed is shown even if it is slower.
     is_rival = not current.violations and not wishes and shared == asked.changes
-    cutoff = (1 - _TIE) * cast("float", current.value) if is_rival else math.inf
+    cutoff = (1 - _TIE) * cast("float", logged or current.value) if is_rival else math.inf
     is_better = (summary.result.value or math.inf) < cutoff
     return Diagnosis(
         file=Path(path).name,
@@ -161,6 +167,27 @@ def diagnose(
         logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(_setup(current), instance.clusters, logged) if logged else None,
     )
+
+
+def _placed(
+    found: Configuration, model: Transformer, pools: Mapping[str, int], posed: Question
+) -> tuple[reading.Placed, Result]:
+    """Return the file's plan, in the order of the pools that explains its logged time best."""
+    logged = found.step_time
+    orders = islice(permutations(pools.items()), _POOL_ORDERS if logged else 1)
+    placements = [reading.place(found, model, dict(order)) for order in orders]
+    results = [_evaluated(posed.with_job(each.job), each.plan) for each in placements]
+    errors = [abs(math.log(x.value / logged)) if x.value and logged else math.inf for x in results]
+    best = next(at for at, error in enumerate(errors) if error <= min(errors) + _ORDER_MARGIN)
+    return placements[best], results[best]
+
+
+def _measurements(current: Result, seconds: float) -> list[Any]:
+    """Return a logged run with the prediction for the file's job, which the search may change."""
+    run = {"plan": current.data()["plan"], "step_time": f"{seconds} s"}
+    with without_notes():
+        instance = load_instance(training_instance(current), overrides={"measurements": [run]})
+    return list(instance.data()["measurements"])
 
 
 def _improved(

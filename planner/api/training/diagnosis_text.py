@@ -54,6 +54,13 @@ def verdict(diagnosis: Diagnosis) -> str:
         return f"{name} fits, and no clearly faster layout was found."
     ratio = figure(best.result, "tokens_per_second") / figure(current, "tokens_per_second")
     error = max(error_of(current), error_of(best.result))
+    if (logged := diagnosis.logged_step_time) and current.value:
+        if logged * (1 + 2 * _USUAL_ERROR) < current.value:
+            return (
+                f"{name} fits, and ran much faster than predicted, so no gain can be stated. "
+                "Measure the changes below before you make them."
+            )
+        ratio *= logged / current.value  # The recommended plan is scaled by the log.
     if ratio < 1:
         return f"{name} fits. The job that you ask for is {100 * (1 - ratio):.0f} % slower."
     if ratio < 1 + error:
@@ -148,18 +155,23 @@ def _speed(result: Result) -> str:
     return f"{line}, {words.host_memory(result)}" if result.metrics.get("host_memory") else line
 
 
-def _plan(result: Result) -> Iterator[str]:
-    plan = cast("PipelinePlan", result.plan)
-    view = training_instance(result).view
+def layout_words(instance: HeterogeneousTraining, given: object) -> str:
+    """Return the choices of a pipeline plan in one line."""
+    plan, view = cast("PipelinePlan", given), instance.view
     degrees = words.degree_words(plan, has_experts=bool(view.transformer.moe_layers), is_short=True)
     modules = ", ".join(view.training.recompute_modules)
     recomputation = f"recomputes {modules}" if modules else words.recomputation_words(plan)
     layout = f"{degrees}, micro-batch {plan.micro_batch}, {recomputation}"
-    yield trainer_settings(view.training, plan) or layout
+    return trainer_settings(view.training, plan) or layout
+
+
+def _plan(result: Result) -> Iterator[str]:
+    plan, instance = cast("PipelinePlan", result.plan), training_instance(result)
+    yield layout_words(instance, plan)
     if result.value is None:
         return
     if result.violations:
-        yield f"GiB {breakdown_words(Iteration(view, plan, simulate=False))}"
+        yield f"GiB {breakdown_words(Iteration(instance.view, plan, simulate=False))}"
     else:
         yield _speed(result)
         teraflops = words.rounded(result, figure(result, "flops_per_gpu") / 1e12)

@@ -14,7 +14,9 @@ MEGATRON_STEP = re.compile(
     r"elapsed time per iteration \((m?s)\):\s*(\d+\.\d+|\d+(?= *\|))(?:.*?batch size:\s*(\d+))?"
 )
 TORCHTITAN_STEP = re.compile(r"step:\s*(\d+)\s.{,200}?tps:\s*([1-9][\d,]*)\s+\S*tflops")
-_TRAINER_STEP = re.compile(r"'num_input_tokens_seen': '?(\d+)'?, 'train_runtime': '?(\d+\.?\d*)[',]")
+_TRAINER_STEP = re.compile(
+    r"'num_input_tokens_seen': '?(\d+)'?, 'train_runtime': '?(\d+\.?\d*)[',]"
+)
 _BAR = re.compile(r"(?m)(?:^|\r|[\d\]]:) *\d+%\|[^|\n]*\| *(\d+)/(\d+) \[(?:(\d+):)?(\d+):(\d+)<")
 """Trainer's progress bar; those for loading and tokenising have a title."""
 _OUT_OF_MEMORY = re.compile(

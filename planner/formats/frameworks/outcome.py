@@ -15,6 +15,8 @@ from planner.models.heterogeneous_training.plan import chunk_layers
 
 Comparison = tuple[str, object, object]
 """A name, its value in the log, and its value in the plan."""
+_SIZE_TOLERANCE = 0.3
+"""Tied embeddings may be counted twice."""
 
 log = logging.getLogger(__name__)
 
@@ -49,16 +51,27 @@ def logged_time(path: Path, launch: Launch, program: str, identity: str) -> floa
 def _stated_sizes(text: str, launch: Launch) -> Iterator[Comparison]:
     """Yield what TorchTitan and Trainer state as they start, and Megatron-LM's largest batch."""
     layout, sequence = launch.costs.layouts[0], launch.sequence or 0
+    in_flight = layout.micro_batch * (layout.micro_batches if layout.pipeline > 1 else 1)
     patterns = {
-        "the batch": (r"(?:global batch size:?|& accumulation\) =) +(\d+)(?: \||, |\n)", launch.batch),
+        "the batch": (
+            r"(?:global batch size:?|& accumulation\) =) +(\d+)(?: \||, |\n)",
+            launch.batch,
+        ),
         "the micro-batch": (r"batch size per device = (\d+)\n", layout.micro_batch),
         "the sequence": (r"(?:context|sequence) length (\d+), total steps", sequence),
         "the number of tokens per step": (r" (\d+) tokens per train step", launch.batch * sequence),
+        "the number of tokens per rank": (r" (\d+) tokens per DP rank", in_flight * sequence),
     }
     for name, (pattern, planned) in patterns.items():
         if values := re.findall(pattern, text):
             yield name, max(map(int, values)), planned
-    if mesh := re.search(r"pp=(\d+), dp_replicate=(\d+), dp_shard=(\d+), cp=(\d+), tp=(\d+),", text):
+    if launch.model and (size := re.search(r"size: (\d[\d,]*) total parameters", text)):
+        logged, planned = int(size[1].replace(",", "")), launch.model.parameters
+        if not math.isclose(logged, planned, rel_tol=_SIZE_TOLERANCE):
+            yield "the number of parameters", logged, planned
+    if mesh := re.search(
+        r"pp=(\d+), dp_replicate=(\d+), dp_shard=(\d+), cp=(\d+), tp=(\d+),", text
+    ):
         pipeline, copies, shards, context, tensor = map(int, mesh.groups())
         degrees = layout.tensor, layout.pipeline, layout.context, layout.data
         yield "(TP, PP, CP, DP)", (tensor, pipeline, context, copies * shards), degrees

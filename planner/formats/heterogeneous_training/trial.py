@@ -41,7 +41,13 @@ _FIRST_GPU = 'visible=${CUDA_VISIBLE_DEVICES:-0}\nexport CUDA_VISIBLE_DEVICES="$
 
 
 def write_trial(
-    result: "Result", instance: "Instance", path: Path, identity: str, given: Mapping[str, Any], *, slurm: bool
+    result: "Result",
+    instance: "Instance",
+    path: Path,
+    identity: str,
+    given: Mapping[str, Any] | None,
+    *,
+    slurm: bool,
 ) -> None:
     """Write a script, and beside it what the framework reads; raises as the exports do."""
     kind = format_for(result.problem, instance.launch_format)

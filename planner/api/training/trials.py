@@ -1,0 +1,107 @@
+"""`trials`: short launches of the best layouts that have not been measured."""
+
+import hashlib
+import json
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, cast
+
+from planner.api.evaluate import evaluate
+from planner.api.sources import ResultSource, result_of
+from planner.api.training.diagnosis_text import layout_words
+from planner.api.training.stored import summary_of
+from planner.api.training.summary.key_metrics import summarised_instance
+from planner.formats.applicable import without_logging
+from planner.formats.heterogeneous_training.trial import write_trial
+from planner.loading.output import unwritable
+from planner.models.base.errors import CapabilityError, refuse
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.results.result import Result
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
+
+TRIALS = 3
+
+
+def trials(
+    result: ResultSource,
+    folder: str | Path = "trials",
+    *,
+    slurm: bool = False,
+    options: Mapping[str, Any] | None = None,
+) -> dict[Path, Result]:
+    """Write short launches of the best three unmeasured layouts; return each script with its plan.
+
+    `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
+    trials in the folder keep their numbers. Raises as `export` does.
+    """
+    found, folder = result_of(result), Path(folder)
+    instance, earlier = measurable_instance(found), stored_trials(folder)
+    if any(identity(x, None) != identity(found, None) for x in earlier.values()):
+        message = f"`{folder}` holds the trials of another job"
+        raise refuse("log-mismatch", message, "Choose another folder.")
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise unwritable(folder, error) from None
+    numbers = {each.plan: number for number, each in earlier.items()}
+    seen = {layout_words(instance, run.plan) for run in instance.measurements}
+    written: dict[Path, Result] = {}
+    for plan in _layouts(found, instance):
+        if (layout := layout_words(instance, plan)) in seen:
+            continue
+        number = numbers.get(plan, max(numbers.values(), default=0) + 1)
+        script, trial = folder / f"trial-{number}.sh", evaluate(instance, plan)
+        try:
+            with without_logging():  # The notes of the exports are about full runs.
+                write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
+        except CapabilityError:
+            if plan == found.plan:
+                raise
+            continue
+        trial.save(script.with_suffix(".json"))
+        seen.add(layout)
+        numbers[plan], written[script] = number, trial
+        if len(written) == TRIALS:
+            break
+    return written
+
+
+def measurable_instance(result: Result) -> HeterogeneousTraining:
+    """Return the instance of a result whose plan can be run; raises `CapabilityError`."""
+    instance = summarised_instance(result)
+    if instance is None or result.plan is None or result.violations:
+        raise CapabilityError("This needs a feasible plan for a `model`, as from `planner train`")
+    return instance
+
+
+def stored_trials(folder: Path) -> dict[int, Result]:
+    """Return the plans of the trials in a folder, by their numbers."""
+    names = (re.fullmatch(r"trial-(\d+)\.json", path.name) for path in folder.glob("*"))
+    return dict(sorted((int(name[1]), result_of(folder / name[0])) for name in names if name))
+
+
+def identity(result: Result, plan: Any) -> str:
+    """Return a digest of a plan and of what it runs on, which no measurement changes."""
+    job = [result.instance.data.get(name) for name in ("clusters", "model", "training")]
+    text = json.dumps([job, plan and plan.model_dump(mode="json")], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
+
+
+def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
+    """Yield a plan, its runners-up, and then the best plans with another value of one choice."""
+    plan, summary = cast("PipelinePlan", result.plan), summary_of(result)
+    yield plan
+    yield from (each.plan for each in (summary and summary.runners_up) or ())
+    view, own = instance.view, pinned_fields(plan)
+    choices = {
+        "micro_batch": view.micro_batches,
+        "recompute": view.ranges.recomputes,
+        "sharding": view.ranges.shardings,
+    }
+    changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]
+    searches = [quick_search(narrowed(instance, each), Run(), steps=0) for each in changes]
+    yield from (x.solution for x in sorted(searches, key=lambda x: x.objective) if x.solution)

@@ -1,0 +1,50 @@
+"""`planner trials`: short launches of the best layouts of a training job."""
+
+import shlex
+from pathlib import Path
+
+import click
+
+from planner.cli import show
+from planner.cli.kinds import noticed
+from planner.cli.options import FILE, own_options, verb
+from planner.cli.values import named_values
+
+_PLACES = {"megatron": "Megatron-LM's checkout", "torchtitan": "TorchTitan's checkout"}
+
+
+@verb("trials", "llama-3-8b.result.json -o trials", "plan.json --slurm --option partition=gpu")
+@click.argument("result", type=FILE)
+@click.option("-o", "--output", metavar="DIR", default="trials", help="By default `trials`.")
+@click.option("--slurm", is_flag=True, help="Write Slurm batch jobs.")
+@own_options("exports, such as hosts")
+def command(
+    *, result: Path, output: str, slurm: bool, options: tuple[str, ...], as_json: bool
+) -> None:
+    """Write short trial launches of the best three training layouts.
+
+    Layouts that were already measured are left out. `planner measured` reads the logs.
+    """
+    import planner as pl
+    from planner.api.training.diagnosis_text import layout_words, training_instance
+
+    with noticed(results=[result]):
+        written = pl.trials(result, output, slurm=slurm, options=named_values(options))
+    if as_json:
+        return show.document({"files": list(map(str, written))})
+    if not written:
+        return show.line("Every promising layout has been measured.")
+    instance = training_instance(next(iter(written.values())))
+    rows = [
+        (x.stem, f"{y.value:.3g} s", layout_words(instance, y.plan)) for x, y in written.items()
+    ]
+    show.table(["trial", "predicted", "layout"], rows, right=[1])
+    place = _PLACES.get(instance.launch_format, "your working directory")
+    nodes = "" if slurm else " on every node, one trial at a time (see each script's first lines)"
+    show.line()
+    show.wrapped(f"With the folder `{output}` in {place}, run there{nodes}:")
+    for script in written:
+        name = shlex.quote(str(script.with_suffix("")))
+        direct = f'sh {name}.sh 2>&1 | tee {name}."$(uname -n)".log'
+        show.line(f"  sbatch -o {name}.log {name}.sh" if slurm else f"  {direct}")
+    return show.line(f"\nnext: {show.command('measured', output)}")
