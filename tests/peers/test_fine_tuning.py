@@ -1,13 +1,17 @@
 """TRL, Accelerate, DeepSpeed and PEFT carry out the exports for fine-tuning, on a CPU."""
 
+import ast
 import copy
 import json
 import math
 import os
 import random
+import re
 import socket
+import statistics
 import subprocess
 import sys
+from itertools import pairwise
 from pathlib import Path
 from pydoc_data.topics import topics
 from typing import NamedTuple
@@ -223,6 +227,21 @@ def test_trl_starts_the_planned_processes(folder):
     _, path = exported(folder, "two-processes", CASES["ddp"])
     _, tokens = run_trl(folder, path, "--master_port", free_port())
     assert tokens[0] == 2 * MICRO_BATCHES * MICRO_BATCH * SEQUENCE
+
+
+@pytest.mark.parametrize("name", ["lora", "ddp"])
+def test_a_trial_runs_and_its_log_is_read(folder, name):
+    case, trials = CASES[name], folder / f"trials-{name}"
+    script, *_ = pl.trials(evaluated(folder / "model", case), trials, options={"model": "model"})
+    log = script.with_suffix(".log")
+    command = f"sh {script} --use_cpu --attn_implementation sdpa > {log} 2>&1"
+    run("env", f"MASTER_PORT={free_port()}", "sh", "-c", command, folder=folder)
+    (measurement,) = pl.load(pl.measured(trials).instance.data).measurements
+    steps = [ast.literal_eval(x) for x in re.findall(r"\{'loss.*\}", log.read_text())]
+    tokens = case.ranks * MICRO_BATCHES * MICRO_BATCH * SEQUENCE
+    assert [x["num_input_tokens_seen"] for x in steps] == [tokens * n for n in range(1, 13)]
+    times = [b - a for a, b in pairwise(float(x["train_runtime"]) for x in steps[5:])]
+    assert measurement.step_time == pytest.approx(statistics.median(times), rel=1e-4)
 
 
 def test_trl_trains_smollm2(tmp_path, record_figures):

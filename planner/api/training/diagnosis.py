@@ -48,7 +48,7 @@ _TIE = 0.005
 """A gain up to this share is not worth an edit."""
 _POOL_ORDERS = 24
 _ORDER_MARGIN = 0.1
-"""The user's order of the pools stays unless another is closer to the log by more than this share."""
+"""The user's order of the pools stays unless another is closer to the log by this share."""
 _CHOICES = (
     ("micro_batch",),
     ("recompute",),

@@ -52,9 +52,13 @@ def verdict(diagnosis: Diagnosis) -> str:
         return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
     if best is None:
         return f"{name} fits, and no clearly faster layout was found."
+    return _gain(name, current, best, diagnosis.logged_step_time)
+
+
+def _gain(name: str, current: Result, best: Proposal, logged: float | None) -> str:
     ratio = figure(best.result, "tokens_per_second") / figure(current, "tokens_per_second")
     error = max(error_of(current), error_of(best.result))
-    if (logged := diagnosis.logged_step_time) and current.value:
+    if logged and current.value:
         if logged * (1 + 2 * _USUAL_ERROR) < current.value:
             return (
                 f"{name} fits, and ran much faster than predicted, so no gain can be stated. "
