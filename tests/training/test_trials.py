@@ -87,12 +87,13 @@ def run_trials(output, *times):
 
 
 def test_the_loop_on_a_mixed_cluster_from_the_printed_commands():
-    output = planner(f"planner train {MODEL} --gpus H100:2,A100-80G:2 --batch 16 --sequence 2048")
+    small = "--batch 8 --sequence 4096 --set search.interleave=1 --set search.context=1"
+    output = planner(f"planner train {MODEL} --gpus H100:1,A100-80G:1 {small}")
     output = planner(following(output, "trials") + " -o 'my trials'")
     run_trials(output, 9000, "oom", 400)
     output = planner(following(output, "measured"))
     folder = Path("my trials")
-    result = pl.load_result(folder / "measured.result.json")
+    result = pl.Result.load(folder / "measured.result.json")
     assert outcomes(result) == [9, "oom", 0.4]
     assert result.value <= 0.4 * (1 + 1e-9)
     assert "out of memory" in output
@@ -201,17 +202,18 @@ def test_torn_interleaved_and_long_logs(end, monkeypatch):
         assert (found.step_time, found.written["--bf16"].line) == (2, 4)
 
 
-def test_arguments_keep_the_trial_settings_unless_they_name_data(own):
-    pl.export(own, "megatron", "start.sh")
+def test_arguments_keep_the_trial_settings_unless_they_name_data():
+    pl.export(pl.train(MODEL, "H100:1", batch=1, sequence=512).result, "megatron", "start.sh")
     words = shlex.split(shell("sh start.sh --train-iters 5", NODE_RANK="0").splitlines()[0])
     assert {"--mock-data", "--log-throughput", "--manual-gc", "--eval-interval"} < set(words)
     assert words[-2:] == ["--train-iters", "5"]
     assert "--mock-data" not in shell("sh start.sh --train-data-path x", NODE_RANK="0")
 
 
+@pytest.mark.slow
 def test_a_logged_time_orders_the_pools_and_scales_the_recommendation():
     uneven = {"pipeline_model_parallel_size": 2, "decoder_first_pipeline_num_layers": 1}
-    Path("run.log").write_text(text := table(**uneven))
+    Path("run.log").write_text(text := table(**uneven, seq_length=8192))
     right = pl.diagnose("run.log", "A100-80G:2,H100:2").current
     Path("run.log").write_text(text + steps(9, 1.1 * right.value))
     found = pl.diagnose("run.log", "H100:2,A100-80G:2")

@@ -16,7 +16,6 @@ from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
-from planner.models.heterogeneous_training.fields import RECOMPUTE
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
@@ -100,7 +99,7 @@ def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[Pipeli
     view, own = instance.view, pinned_fields(plan)
     choices = {
         "micro_batch": view.micro_batches,
-        "recompute": view.search.recompute or RECOMPUTE,
+        "recompute": view.recomputes,
         "sharding": view.ranges.shardings,
     }
     changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]

@@ -34,7 +34,7 @@ def trial():
 _TRAINER = {
     "max_steps": STEPS,
     "logging_steps": 1,
-    "include_num_input_tokens_seen": "all",  # Trainer then logs the time of each step.
+    "include_num_input_tokens_seen": "true",  # Trainer then logs the time of each step.
     "save_strategy": "no",
 }
 _FIRST_GPU = 'visible=${CUDA_VISIBLE_DEVICES:-0}\nexport CUDA_VISIBLE_DEVICES="${visible%%,*}"\n'
