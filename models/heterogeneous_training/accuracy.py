@@ -9,12 +9,20 @@ import re
 from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
+from planner.models.base.instance import digest
 from planner.models.costs.layout import FSDP
-from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED, UNFITTED_ERROR, TimeRange
+from planner.models.costs.uncertainty import (
+    MEASURED_ERROR,
+    SCALED_ERROR,
+    SLOWEST_UNVALIDATED,
+    UNFITTED_ERROR,
+    TimeRange,
+)
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -149,11 +157,30 @@ def _host_share(iteration: Iteration) -> float:
     return seconds / (iteration.batches * stage.work + stage.sync + stage.update)
 
 
+def conditions_of(iteration: Iteration) -> str:
+    """Return `MeasuredOn.conditions` for a plan."""
+    view, used = iteration.view, _used_clusters(iteration)
+    parts = {system_of(view, index) for index in used}
+    for index in used:
+        if len(used) > 1 or sizes_of(iteration)["gpus"] > view.network.width[index]:
+            parts |= {
+                f"{x.protocol} {x.count * x.bandwidth:.3g}" for x in view.clusters[index].nics
+            }
+    return f"{view.training.precision}-{digest(sorted(parts))[:8]}"
+
+
+def _has_similar_trial(iteration: Iteration) -> bool:
+    known = iteration.view.corrections.conditions
+    return iteration.is_measured or (bool(known) and conditions_of(iteration) in known)
+
+
 def expected_error(iteration: Iteration) -> float | None:
     """Return the mean relative error of the time of such plans, of the least certain cluster.
 
     It is `None` if the constants of a cluster come without one.
     """
+    if _has_similar_trial(iteration):
+        return MEASURED_ERROR if iteration.is_measured else SCALED_ERROR
     kind = kind_of(iteration.view.transformer, iteration.plan)
     field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
     constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
@@ -169,7 +196,9 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     if (error := expected_error(iteration)) is None:
         return None
     if not unvalidated(iteration):
-        return TimeRange.of(error)
+        # The margin on untried plans is a preference, not an expected delay.
+        low, high = (end / (1 + iteration.margin) for end in TimeRange.of(error))
+        return TimeRange(low, max(high, 1.0))
     is_one_cluster = len(_used_clusters(iteration)) == 1
     if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
         # Unlike in pre-training, about half of such runs were faster than predicted.
@@ -179,6 +208,8 @@ def time_range(iteration: Iteration) -> TimeRange | None:
 
 def unvalidated(iteration: Iteration) -> list[str]:
     """Return what sets a plan apart from all runs behind its constants."""
+    if _has_similar_trial(iteration):
+        return []
     return list(dict.fromkeys([*_unmeasured_constants(iteration), *_unmeasured_layout(iteration)]))
 
 

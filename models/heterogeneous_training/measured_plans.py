@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
+from planner.models.heterogeneous_training.accuracy import conditions_of
 from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -23,6 +24,7 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
         systems=tuple(sorted({system_of(view, view.index[name]) for name in plan.clusters})),
         gpus=view.gpus,
         parameters=view.transformer.parameters,
+        conditions=conditions_of(iteration),
         predicted_time=float(iteration.time),
         predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
     )

@@ -21,6 +21,9 @@ class MeasuredOn(Record):
     """The GPUs of the instance. Runs at the present size take precedence over others."""
     parameters: int
     """The size of the model. A run of another model counts only towards the median ratio."""
+    conditions: Text
+    """A digest of the precision and of the GPUs and NICs in use. Only plans under the same
+    conditions get a narrower likely range."""
     predicted_time: StepTime
     """The step time without any measurement or margin."""
     predicted_memory: float = Field(gt=0)

@@ -88,7 +88,8 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
         fix = "give the command that starts it to `sbatch --gpus=1 --wrap`"
         raise launch.refusal("a process without torchrun", fix)
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
-    runs = [list(run) for _, run in groupby((x[0] for x in launch.nodes()), lambda x: x.cluster)]
+    nodes = (node[0] for node in launch.nodes(may_renumber=True))
+    runs = [list(run) for _, run in groupby(nodes, lambda node: node.cluster)]
     notes, components, hosts = [_USAGE], [], []
     for number, run in enumerate(runs):
         pool = launch.pools[run[0].cluster]

@@ -1,5 +1,6 @@
 """What a prediction takes for granted about the network and the software, in sentences."""
 
+import math
 from collections.abc import Iterator
 from itertools import combinations
 
@@ -22,7 +23,21 @@ def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
         *(_pool(pool, has_network=not is_one_node) for pool in pools),
         *(() if is_one_node else _network(instance)),
         *_software(instance),
+        *_measurements(instance),
     )
+
+
+def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
+    known = instance.view.corrections
+    if known.timed_runs:
+        margin = f", plus {100 * known.margin:.0f} % (search.untried_margin)" * bool(known.margin)
+        yield (
+            f"Measured over predicted time has a median of {known.median:.2f} in "
+            f"{counted(known.timed_runs, 'run')}. Untried layouts are scaled by that, or by the "
+            f"ratio of a run with their TP, PP, EP and FSDP{margin}."
+        )
+    if math.isfinite(known.common_share):
+        yield "Layouts that need about as much memory as a failed run are excluded."
 
 
 def how_to_change(instance: HeterogeneousTraining) -> str:
