@@ -15,6 +15,8 @@ def document(done):
 
 WORDS = {
     "train": ["gpt2", "--gpus", "H100:1", "--batch", "1", "--sequence", "1024"],
+    "trials": ["gpt2.result.json"],
+    "measured": ["gpt2.result.json", "2"],
     "new": ["dummy"],
     "examples": [],
     "check": ["numbers.yaml"],
@@ -39,6 +41,8 @@ WORDS = {
 @pytest.mark.parametrize("name", [name for name in VERBS if name != "serve"])
 def test_every_verb_prints_one_document(planner, result: Path, name: str) -> None:
     """Each verb's whole stdout is one JSON document."""
+    if "gpt2.result.json" in WORDS[name]:
+        planner("train", *WORDS["train"])
     done = planner(name, *WORDS[name], "--json")
     assert done.exit_code == 0, done.output
     assert document(done)

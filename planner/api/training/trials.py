@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import logging
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -9,8 +10,8 @@ from typing import Any, cast
 
 from planner.api.evaluate import evaluate
 from planner.api.sources import ResultSource, result_of
+from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.diagnosis_text import layout_words
-from planner.api.training.stored import summary_of
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
@@ -24,6 +25,8 @@ from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
 
 TRIALS = 3
+
+log = logging.getLogger(__name__)
 
 
 def trials(
@@ -66,7 +69,8 @@ def trials(
         seen.add(layout)
         numbers[plan], written[script] = number, trial
         if len(written) == TRIALS:
-            break
+            return written
+    log.warning("No further untried layout was found within the instance's `search`.")
     return written
 
 
@@ -93,9 +97,9 @@ def identity(result: Result, plan: Any) -> str:
 
 def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
     """Yield a plan, its runners-up, and then the best plans with another value of one choice."""
-    plan, summary = cast("PipelinePlan", result.plan), summary_of(result)
+    plan = cast("PipelinePlan", result.plan)
     yield plan
-    yield from (each.plan for each in (summary and summary.runners_up) or ())
+    yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
     view, own = instance.view, pinned_fields(plan)
     choices = {
         "micro_batch": view.micro_batches,

@@ -11,6 +11,10 @@ from planner.cli.options import FILE, own_options, verb
 from planner.cli.values import named_values
 
 _PLACES = {"megatron": "Megatron-LM's checkout", "torchtitan": "TorchTitan's checkout"}
+_RANKS = (
+    "Without host names (--option hosts=...), set MASTER_ADDR and NODE_RANK as the first lines of "
+    "each script say: the order of the pools may differ between trials."
+)
 
 
 @verb("trials", "llama-3-8b.result.json -o trials", "plan.json --slurm --option partition=gpu")
@@ -33,18 +37,20 @@ def command(
     if as_json:
         return show.document({"files": list(map(str, written))})
     if not written:
-        return show.line("Every promising layout has been measured.")
+        return show.line("No trial was written.")
     instance = training_instance(next(iter(written.values())))
     rows = [
         (x.stem, f"{y.value:.3g} s", layout_words(instance, y.plan)) for x, y in written.items()
     ]
     show.table(["trial", "predicted", "layout"], rows, right=[1])
     place = _PLACES.get(instance.launch_format, "your working directory")
-    nodes = "" if slurm else " on every node, one trial at a time (see each script's first lines)"
+    nodes = "" if slurm else " on each node, one trial at a time"
     show.line()
     show.wrapped(f"With the folder `{output}` in {place}, run there{nodes}:")
     for script in written:
         name = shlex.quote(str(script.with_suffix("")))
         direct = f'sh {name}.sh 2>&1 | tee {name}."$(uname -n)".log'
         show.line(f"  sbatch -o {name}.log {name}.sh" if slurm else f"  {direct}")
+    if not slurm and sum(pool.nodes for pool in instance.clusters) > 1:
+        show.wrapped(_RANKS)
     return show.line(f"\nnext: {show.command('measured', output)}")
