@@ -27,8 +27,8 @@ TRIAL_ARGUMENTS = (
 )
 _MOCK_RUN = f"""\
 case "$*" in
-  (*data-path*|*data-args-path*|*--mock-data*|*--train-samples*) ;;
-  (*) echo "$0: no data given, so this is a trial on random tokens." >&2
+  (*data-path*|*data-args-path*|*--mock-data*|*--tokenizer*|*--train-samples*) ;;
+  (*) [ $# -eq 0 ] || echo "$0: no data given, so this is a trial on random tokens." >&2
     set -- --mock-data --tokenizer-type NullTokenizer --split 100,0,0 --train-iters 20 \\
       {TRIAL_ARGUMENTS} "$@" ;;
 esac
