@@ -130,6 +130,7 @@ def test_one_gpu_has_three_trials_and_a_folder_one_job(own):
     assert pl.trials(result).keys() == written.keys()
     with pytest.raises(pl.InputError, match="another job"):
         pl.trials(own)
+    assert outcomes(pl.measured("trials", "1=5", "1=oom", "1=5")) == ["oom"]
     with pytest.raises(pl.InputError, match="the program is megatron"):
         measure(result, steps(9, 2, 2, batch=8))
 

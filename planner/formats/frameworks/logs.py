@@ -11,7 +11,8 @@ from planner.loading.documents.text import TextError, decode
 from planner.models.base.errors import InputError
 
 MEGATRON_STEP = re.compile(
-    r"elapsed time per iteration \((m?s)\):\s*(\d+\.\d+|\d+(?=[\s|]))(?:.*?batch size:\s*(\d+))?"
+    r"elapsed time per iteration (?!\(ms\):\s*\d+\Z)"  # A killed job may end within the number.
+    r"\((m?s)\):\s*(\d+\.?\d*)(?:.*?batch size:\s*(\d+))?"
 )
 TORCHTITAN_STEP = re.compile(r"step:\s*(\d+)\s.{,200}?tps:\s*([1-9][\d,]*)\s+\S*tflops")
 _TRAINER_STEP = re.compile(
