@@ -88,6 +88,7 @@ def run_trials(output, *times):
 
 def test_the_loop_on_a_mixed_cluster_from_the_printed_commands():
     small = "--batch 8 --sequence 4096 --set search.interleave=1 --set search.context=1"
+    small += " --set search.mixed_stages=false --set search.sharding=optimizer"
     output = planner(f"planner train {MODEL} --gpus H100:1,A100-80G:1 {small}")
     output = planner(following(output, "trials") + " -o 'my trials'")
     run_trials(output, 9000, "oom", 400)
@@ -220,4 +221,6 @@ def test_a_logged_time_orders_the_pools_and_scales_the_recommendation():
     found = pl.diagnose("run.log", "H100:2,A100-80G:2")
     assert found.current.plan == right.plan
     assert outcomes(found.summary.result) == [found.logged_step_time]
+    kept = found.model_copy(update={"recommended": None}).result
+    assert kept.value == pytest.approx(found.logged_step_time)
     assert "no gain" in found.model_copy(update={"logged_step_time": right.value / 2}).verdict

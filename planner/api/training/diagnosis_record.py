@@ -2,6 +2,7 @@
 
 from html import escape
 
+from planner.api.evaluate import evaluate
 from planner.api.training import diagnosis_text
 from planner.api.training.summary.records import TrainingSummary
 from planner.formats.frameworks.configuration import Change, Remark
@@ -60,6 +61,9 @@ class Diagnosis(Record):
         """The plan to run, with the verdict, the changes and the remarks among its notes."""
         is_kept = self.recommended is None and not self.current.violations
         result = self.current if is_kept else self.summary.result
+        if is_kept and (runs := self.summary.result.instance.data.get("measurements")):
+            instance = diagnosis_text.training_instance(result)
+            result = evaluate(instance, result, overrides={"measurements": runs})
         changes = self.recommended.changes if self.recommended else self.assumed_settings
         notes = [*result.provenance.notes, self.verdict]
         notes += [f"Change: {each}" for each in changes or ()]

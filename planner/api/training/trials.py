@@ -4,7 +4,7 @@ import hashlib
 import json
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -101,7 +101,7 @@ def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[Pipeli
     yield plan
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
     view, own = instance.view, pinned_fields(plan)
-    choices = {
+    choices: dict[str, Sequence[object]] = {
         "micro_batch": view.micro_batches,
         "recompute": view.recomputes,
         "sharding": view.ranges.shardings,
