@@ -207,7 +207,7 @@ def test_an_export_imports_to_the_same_plan(tmp_path, model, gpus, job, search):
     result = pl.solve(
         {
             "problem": "heterogeneous_training",
-            "schema_version": 1,
+            "schema_version": 2,
             "name": "job",
             "cluster": cluster_of(read_gpus(gpus)),
             "model": model,
