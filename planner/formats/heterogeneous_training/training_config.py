@@ -34,13 +34,19 @@ INPUT_ERRORS = {
         "`--tensor-model-parallel-size $1`",
         "Give it with `train --define NAME=VALUE`, or with `import --option define=NAME=VALUE`.",
     ),
+    "log-mismatch": (
+        "A log or a folder of trials belongs to another job or another layout.",
+        "`planner measured trials 2=trial-1.log`",
+        "Give each log with the trial or result that it ran.",
+    ),
 }
 
 
 def signature(sample: Sample) -> Match:
     """Match the arguments of Megatron-LM, as flags or as rows of its log, or a trainer's keys."""
     names = ("micro.batch.size", "num.layers", "seq.length", "tensor.model.parallel.size")
-    found = sum(sample.has(rf"--{name}\b|\b{name}\s+\.{{3}}") for name in names)
+    text = sample.text or sample.head.decode(errors="replace")  # A log may have torn characters.
+    found = sum(bool(re.search(rf"--{name}\b|\b{name}\s+\.{{3}}", text)) for name in names)
     return max(Match.of(found > 1), trainer_signature.signature(sample))
 
 
@@ -49,6 +55,7 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.frameworks import reading
     from planner.formats.frameworks.configuration import Supplied
     from planner.loading.shared.gpus import cluster_of, read_gpus
+    from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
     from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 
     # The service imports uploads in a working directory that holds nothing else.
@@ -82,6 +89,8 @@ def read(source: Path, options: Options) -> InstanceData:
     job, plan, remarks = reading.place(configuration, model, pools)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
+    if job["framework"] == "megatron" and configuration.layout.uses_fsdp:
+        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # Version 1 lacks this default.
     values = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
