@@ -4,13 +4,13 @@ from planner.formats.format import Format, Target
 
 FORMAT = Format(
     name="frr",
-    summary="FRR fragments for each switch that load the plan as BGP weights, and remove it.",
+    summary="FRR route maps that displace a site's own and so risk an outage. Prefer `frr-policy`.",
     problems=("flow_splitting",),
     suffixes=(".txt",),
     write="planner.formats.flow_splitting.plans.bgp_preferences:write",
-    check="planner.formats.flow_splitting.plans.bgp_preferences:checked_hops",
+    check="planner.formats.flow_splitting.plans.bgp_sessions:checked_hops",
     options={
-        "addresses": "file with a host and its IP address on each line",
+        "addresses": "file with a host and its IP address, such as `10.2.0.3/31`, on each line",
         "neighbours": "CSV file `switch,peer,neighbour` (default: `topology.interfaces`)",
         "as_numbers": "CSV file `switch,as` (default: none; FRR opens its only BGP instance)",
         "example": "`true` makes up missing addresses and neighbours, and writes their tables too",

@@ -109,7 +109,7 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
     flows = Flows(leaf[hosts[0]], leaf[hosts[1]], np.ones(len(pairs)), *hosts)
     routes, paths = Routes(fabric, flows), defaultdict[Pair, dict[int, list[str]]](dict)
     if len(pairs) * routes.count > MOST_PATHS:
-        raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; export `frr`")
+        raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; use `frr-policy`")
     flow, route = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count)).nonzero()
     # A plane has switches of its own, so its lane selects no interface.
     up, _, _, down = routes.choices(route * (fabric.port is None))
