@@ -136,7 +136,7 @@ def _how_to_load(instance: FlowSplitting, plan: FlowPlan, ecmp_time: float) -> t
         return ". Stock NCCL cannot follow the plan; the `nccl-env` export tunes ECMP", "nccl-env"
     try:
         if not len(next_hops(instance.view, plan).conflicts):
-            return "", "frr"
+            return "", "frr-policy"
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return "", "plan-csv"
     unsplit = replace(instance.view, splitting="whole")

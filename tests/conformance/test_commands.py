@@ -17,7 +17,7 @@ from planner.formats import formats
 
 COMMAND = re.compile(r"(?:next: |^ *)planner (.+)$|`planner ([^`]+)`|`(--set [^`]+)`", re.MULTILINE)
 MAIN_CONSUMERS = {
-    "flow_splitting": "frr",
+    "flow_splitting": "frr-policy",
     "heterogeneous_training": "megatron",
     "expert_placement": "sglang",
     "entanglement_scheduling": "sequence",
@@ -65,7 +65,7 @@ def test_from_the_template_to_the_export_and_the_report(problem):
     format = next(words[1] for words in done if words[0] == "export")
     assert format == MAIN_CONSUMERS.get(problem.name, format)
     file = (problem.main_exports or {"table": "plan.csv"})[format]
-    options = ("--option", "example=true") if format == "frr" else ()
+    options = ("--option", "example=true") if format == "frr-policy" else ()
     steps = [("export", format, RESULT, "-o", file, *options), ("report", RESULT)]
     for command in (("solve", FILE), ("explain", RESULT)):
         assert list(commands_in(done[command]))[-2:] == steps

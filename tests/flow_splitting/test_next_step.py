@@ -18,7 +18,7 @@ def solved(changes=()):
 @pytest.mark.parametrize(
     ("changes", "decision", "export"),
     [
-        ({}, "Pin ", "frr"),
+        ({}, "Pin ", "frr-policy"),
         ({SPINES: 7}, "Set `NCCL_IB_QPS", "nccl-env"),
         ({"cluster.pools[0].nics[0].profile": "NDR"}, "Pin ", "plan-csv"),
     ],
@@ -33,11 +33,11 @@ def test_the_export_follows_the_decision(changes, decision, export):
 def test_the_example_tables_give_the_same_routes_as_options(changes, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     result = solved(changes)
-    pl.export(result, "frr", "a.txt", options={"example": True})
+    pl.export(result, "frr-policy", "a.txt", options={"example": True})
     tables = {name: f"a.example-{name}.csv" for name in ("addresses", "neighbours")}
-    pl.export(result, "frr", "b.txt", options=tables)
+    pl.export(result, "frr-policy", "b.txt", options=tables)
     example, real = (Path(f"{stem}.leaf0.load.conf").read_text() for stem in "ab")
-    assert re.subn(r"! EXAMPLE.*\n", "", example) == (real, 2)
+    assert re.subn(r"! EXAMPLE.*\n", "", example.replace("a.txt", "b.txt")) == (real, 2)
     # Eight rings leave the leaf, each on an uplink of its own.
     assert len(set(re.findall(r"prefix-list (\S+) seq 1 permit 198.18", real))) == 8
 

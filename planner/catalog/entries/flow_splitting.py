@@ -25,6 +25,6 @@ PROBLEM = Problem(
     array_form="planner.models.flow_splitting.array_form:SpineShares",
     formulations={"linear": "planner.solvers.flow_splitting.formulation:LINEAR"},
     instances="instances/flow_splitting",
-    # `frr` always needs the site's addresses.
-    main_exports={"frr": "routes.txt", "nccl-env": "nccl.sh", "plan-csv": "paths.csv"},
+    # `frr-policy` always needs the site's addresses.
+    main_exports={"frr-policy": "routes.txt", "nccl-env": "nccl.sh", "plan-csv": "paths.csv"},
 )
