@@ -142,6 +142,19 @@ def test_it_imports_only_numpy():
     assert set(done.stdout.split()) <= {"planner", "numpy"}
 
 
+def test_consecutive_experts_drift_together():
+    factors = Forecast.fitted(np.full((1, 4), 20.0), groups=2).factors
+    # One step of equal loads leaves only the groups' drift: 10 % of 20 tokens, squared.
+    covariance = [[4, 4, 0, 0], [4, 4, 0, 0], [0, 0, 4, 4], [0, 0, 4, 4]]
+    np.testing.assert_allclose(factors @ factors.T, covariance)
+
+
+def test_half_of_an_experts_load_has_a_quarter_of_its_variance():
+    expert = Forecast(mean=np.array([10.0]), factors=np.array([[2.0]]), own=np.array([8.0]))
+    replica = expert.of_replicas(np.array([0]), np.array([0.5]))
+    assert (replica.mean.item(), replica.variance.item()) == (5, (2**2 + 8) / 4)
+
+
 def test_the_forecast_has_the_recorded_covariance_of_many_steps():
     steps = mixtures(200, layers=1)[:, 0].astype(float)
     steps *= 50_000 / steps.sum(axis=1, keepdims=True)

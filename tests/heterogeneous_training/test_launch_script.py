@@ -250,6 +250,12 @@ def test_the_components_of_a_batch_job(export):
     assert directives(one_gpu("H100"), partition="a\nb") == ["--nodes=1", "--partition=a b"]
 
 
+def test_srun_names_each_component_once(export):
+    # Slurm numbers three components 0, 1 and 2.
+    assert "--het-group=0-2" in export(two_pools(("old", "new", "old")), "sbatch").split()
+    assert "--het-group" not in export(one_gpu("H100"), "sbatch")
+
+
 def test_a_batch_job_starts_torchtitans_recipe(export, tmp_path):
     result = pl.evaluate(job("llama-3-8b", framework="torchtitan"), pipeline([32], data=8))
     assert "Megatron" not in export(result, "sbatch")

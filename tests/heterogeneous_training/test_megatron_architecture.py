@@ -77,6 +77,7 @@ def export(tmp_path):
             "--quick-geglu --activation-func-clamp-value 7.0 --glu-linear-offset 1.0 "
             "--softmax-type learnable --rotary-base 150000 --position-embedding-type yarn "
             "--rotary-scaling-factor 32.0 --yarn-original-max-position-embeddings 4096 "
+            "--yarn-beta-fast 32.0 --yarn-beta-slow 1.0 "
             "--no-yarn-correction-range-round-to-int --normalization RMSNorm",
             "swiglu disable-bias-linear",
         ),

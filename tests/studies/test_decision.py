@@ -176,6 +176,14 @@ def test_a_failure_is_not_something_to_choose(preloaded_workers, tmp_path):
         pl.study(file, choose=choose | {"worst_over": "failures"})
 
 
+def test_the_worst_of_a_maximised_goal_is_its_least(buyer):
+    gpu, *others = buyer.study.axes
+    choose = {"maximise": "tokens_per_second", "worst_over": others}
+    decision = pl.study(BUYER, choose=choose).results(buyer.store).decision
+    slowest_step = max(case.row.objective for case in buyer if case.labels[gpu] == "H100")
+    assert decision.goal.values[0] == pytest.approx(512 * 8192 / slowest_step)
+
+
 def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
     fastest = min(case.row.metrics["duration"] for case in buyer)
     headline = by_deadline(buyer, 1.05 * fastest).headline

@@ -28,6 +28,14 @@ def test_a_size_between_two_doublings_is_found_and_reproduced(preloaded_workers)
     assert pl.study(sizing.study_text).check() == sizing.run.study.check()
 
 
+def test_bisection_tries_the_last_size_between_a_miss_and_a_hit(preloaded_workers):
+    job = {**JOB, "tokens": "1B"}
+    # Two GPUs need about 1.5 times as long as three, and four are faster.
+    three = pl.train("llama-3.2-1b", "H100:3", **job).result.metrics["duration"]
+    sizing = size("llama-3.2-1b", "H100:2..4", deadline=f"{1.1 * three} s", workers=1, **job)
+    assert [case.labels["GPUs"].split()[0] for case in sizing.run] == ["2", "3", "4"]
+
+
 def test_a_larger_size_that_divides_the_batch_can_be_cheapest(preloaded_workers):
     job = {**JOB, "batch": 1200, "tokens": "1B"}
     job["overrides"] = [*JOB["overrides"], "search.tensor=[1]"]
