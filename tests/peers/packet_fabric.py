@@ -99,6 +99,8 @@ class PacketFabric:
             host: self.leaves[leaf] for host, leaf in zip(hosts, arrays.host_leaf, strict=True)
         }
         self.addresses = {host: f"198.18.0.{n}" for n, host in enumerate(hosts, 1)}
+        self.prefixes = dict(self.addresses)
+        """The route to each host, as `ip route` prints it."""
         self.as_numbers = {switch: 65_000 + n for n, switch in enumerate(self.switches, 1)}
         self.interfaces: dict[Link, str] = {}
         """The interface of `link.tail`, for the links that are up."""
@@ -188,10 +190,16 @@ class PacketFabric:
             return {
                 (switch, target): found
                 for (switch, target), links in expected.items()
-                if (found := installed[switch].get(self.addresses[target])) != links
+                if (found := installed[switch].get(self.prefixes[target])) != links
             }
 
         wait_until_none(differences, "unexpected next hops")
+
+    def log_routes(self, switch: str, path: Path) -> None:
+        """Write every further change of a switch's kernel routes to a file."""
+        command = ["ip", "-n", self._prefix + switch, "monitor", "route"]
+        with path.open("w") as log:
+            self._cleanup.callback(_stop, subprocess.Popen(command, stdout=log))
 
     def fail(self, link: Link) -> None:
         """Take a cable down. Only FRR finds other routes."""
@@ -302,7 +310,8 @@ class PacketFabric:
 
     def _next_hops(self, switch: str) -> dict[str, set[Link | None]]:
         links = self._links_by_interface(switch)
-        routes = json.loads(_run("ip", "-n", self._prefix + switch, "-json", "route"))
+        show = ["ip", "-n", self._prefix + switch, "-json", "route", "show", "table", "all"]
+        routes = json.loads(_run(*show))
         return {
             route["dst"]: {links.get(hop.get("dev")) for hop in route.get("nexthops", [route])}
             for route in routes

@@ -1,7 +1,8 @@
-"""The unedited `frr` export, loaded by FRR into live BGP sessions, and followed by packets."""
+"""The unedited FRR exports, loaded by FRR into live BGP sessions, and followed by packets."""
 
 import itertools
 import json
+import re
 import statistics
 from collections import Counter
 
@@ -38,7 +39,9 @@ def solved(links, workload, **changes):
     return instance, pl.solve(instance)
 
 
-def export(result, fabric, folder, *, addresses=None, neighbours=None, as_numbers=True):
+def export(
+    result, fabric, folder, format="frr", *, addresses=None, neighbours=None, as_numbers=True
+):
     """Write the fragments with the testbed's names."""
     names = {}
     for link in sorted(fabric.switch_links()):
@@ -48,17 +51,33 @@ def export(result, fabric, folder, *, addresses=None, neighbours=None, as_number
         "neighbours": [("switch", "peer", "neighbour")]
         + [(*ends, " ".join(lanes)) for ends, lanes in names.items()],
     }
-    if as_numbers:
+    if as_numbers and format == "frr":
         tables["as_numbers"] = [("switch", "as"), *fabric.as_numbers.items()]
     for name, rows in tables.items():
         (folder / name).write_text("".join(",".join(map(str, row)) + "\n" for row in rows))
-    pl.export(result, "frr", folder / "routes.txt", options={x: folder / x for x in tables})
+    pl.export(result, format, folder / "routes.txt", options={x: folder / x for x in tables})
 
 
 def apply(action, fabric, folder):
     for path in folder.glob(f"routes.*.{action}.conf"):
         printed = fabric.vtysh(path.name.split(".")[1], "-f", path)
         assert "%" not in printed
+
+
+def set_ups(folder):
+    """Return the printed commands for a switch with an inbound map, and for one without."""
+    blocks = re.findall(r"(?m)(?:^!     .*\n)+", (folder / "routes.txt").read_text())
+    with_map, without_map = (block.replace("!     ", "") for block in blocks)
+    return (
+        with_map.replace("MAP", "SITE").replace("NUMBER", "10"),
+        without_map.replace("NEIGHBOUR_OR_GROUP", "FABRIC"),
+    )
+
+
+def configure(fabric, switches, *lines):
+    """Type commands one by one."""
+    for switch in switches:
+        assert "%" not in fabric.vtysh(switch, "-c", "\n".join(["configure", *lines]).strip())
 
 
 def planned_links(row):
@@ -100,7 +119,8 @@ def test_packets_take_the_planned_links(job, tmp_path, record_figures):
         fabric.vary_spine_hashes()
         ecmp = ecmp_seconds(fabric, instance, [1 for _ in steps])
         tuned = ecmp_seconds(fabric, instance, [count * n for n in nccl_connections(instance)])
-        export(result, fabric, tmp_path)
+        export(result, fabric, tmp_path, "frr-policy")
+        configure(fabric, fabric.switches, set_ups(tmp_path)[1])
         apply("load", fabric, tmp_path)
         fabric.wait_for_routes(planned_routes(fabric, rows))
         for row in rows:
@@ -174,7 +194,8 @@ def test_a_second_export_leaves_nothing_of_the_first(tmp_path):
             fabric.wait_for_routes(planned_routes(fabric, list(part_rows(instance, result.plan))))
 
 
-def test_ipv6_targets_over_numbered_sessions(tmp_path):
+@pytest.mark.parametrize("format", ["frr", "frr-policy"])
+def test_ipv6_targets_over_numbered_sessions(format, tmp_path):
     flows = [{"from": f"host{n}", "to": f"host{n + 2}", "size": "1 MB"} for n in range(2)]
     instance, result = solved({"spines": 2}, {"flows": flows}, leaves=2, hosts_per_leaf=2)
     addresses = {f"host{n}": f"2001:db8::{n + 1}" for n in range(4)}
@@ -202,7 +223,10 @@ def test_ipv6_targets_over_numbered_sessions(tmp_path):
 
         rows = list(part_rows(instance, result.plan))
         wait_until_none(lambda: [row for row in rows if len(uplinks(row.target)) != 2], "no ECMP")
-        export(result, fabric, tmp_path, addresses=addresses, neighbours=neighbours)
+        export(result, fabric, tmp_path, format, addresses=addresses, neighbours=neighbours)
+        for link, address in neighbours.items() if format == "frr-policy" else ():
+            set_up = set_ups(tmp_path)[1].replace("ipv4", "ipv6").replace("FABRIC", address)
+            configure(fabric, [link.tail], set_up)
         apply("load", fabric, tmp_path)
         planned = {row.target: {fabric.interfaces[planned_links(row)[0]]} for row in rows}
         wait_until_none(lambda: [x for x in planned if uplinks(x) != planned[x]], "not preferred")

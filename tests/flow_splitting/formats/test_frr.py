@@ -1,4 +1,4 @@
-"""The export `frr`. tests/peers/test_frr.py loads it into FRR."""
+"""The exports `frr` and `frr-policy`. tests/peers/test_frr*.py load them into FRR."""
 
 import re
 
@@ -41,13 +41,13 @@ def export(tmp_path, monkeypatch):
     # `test_link_failure.py` checks the accuracy of the sampled times in the files' comments.
     monkeypatch.setattr(link_failure, "MAX_SAMPLES", 5)
 
-    def run(result, **texts):
+    def run(result, format="frr", **texts):
         options = {}
         for name, text in ({"addresses": ADDRESSES, "neighbours": UPLINKS} | texts).items():
             if text is not None:
                 options[name] = tmp_path / name
                 options[name].write_text(text)
-        written = pl.export(result, "frr", tmp_path / "out.txt", options=options)
+        written = pl.export(result, format, tmp_path / "out.txt", options=options)
         assert {path.parent for path in written} == {tmp_path}
         return {path.name: path.read_text() for path in written}
 
@@ -199,7 +199,7 @@ def test_addresses_of_a_server_whose_ports_were_renumbered_are_refused(export):
         export(result, addresses="\n".join([*lines, "s3/4,10.0.3.5"]))
 
 
-@pytest.mark.parametrize("name", ["frr", "wcmp-weights"])
+@pytest.mark.parametrize("name", ["frr", "frr-policy", "wcmp-weights"])
 def test_infiniband_has_no_ethernet_routes(name, tmp_path):
     with pytest.raises(pl.CapabilityError, match="InfiniBand"):
         pl.export(solved(protocol="ib")[1], name, tmp_path / "out")
@@ -210,3 +210,59 @@ def test_the_terminal_and_every_file_warn_of_the_outage(ring, export, caplog):
     for text in (caplog.text, *files.values()):
         assert "loses ALL its routes" in text
     assert all(text.startswith("! WARNING: ") for text in files.values())
+
+
+def actions(text, neighbour, route):
+    """Return what the first matching entry of a neighbour's map sets, or None if it rejects."""
+    attached = re.search(rf"(?m)^  neighbor {neighbour} route-map (\S+) in$", text)
+    name = attached[1] if attached else "TOPOPLAN"
+    lists = re.findall(rf"(?m)^(\w+) prefix-list (\S+) seq \d+ permit {route}$", text)
+    holding = {f"peer {neighbour}", *(f"{ip} address prefix-list {each}" for ip, each in lists)}
+    entries = re.findall(rf"(?m)^route-map {name} (\w+) (\d+)\n((?: .*\n)*)", text)
+    for verdict, _, body in sorted(entries, key=lambda entry: int(entry[1])):
+        if holding.issuperset(re.findall("match (.*)", body)):
+            return re.findall("set (.*)", body) if verdict == "permit" else None
+    return None
+
+
+@pytest.mark.parametrize("format", ["frr", "frr-policy"])
+def test_only_the_planned_neighbour_wins_and_other_routes_pass_unchanged(format, export):
+    flows = [{"from": "host0", "to": "host9", "size": "1 MB"}]
+    instance, result = solved({"routes": "per_target", "flows": flows}, spines=1, parallel_links=2)
+    rows = ["leaf*,spine0,up0 up1", *(f"spine0,leaf{k},l{k}0 l{k}1" for k in range(4))]
+    files = export(result, format, neighbours=HEAD + "\n".join(rows))
+    leaf, spine = files["out.leaf0.load.conf"], files["out.spine0.load.conf"]
+    up, down = next(iter(part_rows(instance, result.plan))).lanes
+    assert actions(leaf, f"up{up}", prefix("host9")) == ["origin igp"]
+    assert actions(leaf, f"up{1 - up}", prefix("host9")) == ["origin incomplete"]
+    assert actions(spine, f"l2{down}", prefix("host9")) == []
+    assert actions(spine, f"l2{1 - down}", prefix("host9")) == ["metric +1"]
+    assert actions(leaf, "up0", prefix("host8")) == actions(leaf, "up1", "0.0.0.0/0") == []
+
+
+def test_a_policy_deletes_the_one_before_and_touches_no_session(ring, export):
+    files = export(ring[1], "frr-policy")
+    load, remove = files["out.leaf0.load.conf"], files["out.leaf0.remove.conf"]
+    assert remove.startswith("no route-map TOPOPLAN\n")
+    assert re.sub(r"!.*\n", "", load).startswith(remove)
+    assert all(f"no {each}\n" in remove for each in re.findall(r"ip prefix-list \S+", load))
+    assert not re.search("router|neighbor", load)
+    assert actions(remove, "swp0", prefix("host4")) == []
+
+
+@pytest.mark.parametrize("format", ["frr", "frr-policy"])
+@pytest.mark.parametrize(
+    ("address", "matched", "is_shared"),
+    [
+        ("10.2.0.3/31", "10.2.0.2/31 le 32", False),
+        ("10.2.0.2/31\nhost15,10.2.0.2", "10.2.0.2/31 le 32", False),
+        ("10.2.0.6/255.255.255.252", "10.2.0.4/30 le 32", False),
+        ("fd00:1::2/64", "fd00:1::/64 le 128", False),
+        ("10.0.0.16/24", "10.0.0.16/32", True),
+        ("10.0.0.0/31", "10.0.0.0/32", True),
+    ],
+)
+def test_a_subnet_is_matched_unless_it_is_shared(format, address, matched, is_shared, ring, export):
+    files = export(ring[1], format, addresses=ADDRESSES.replace("10.0.0.16", address))
+    assert f" permit {matched}\n" in files["out.leaf2.load.conf"]
+    assert ("(/32 or /128): `host15`." in files["out.txt"]) == is_shared
