@@ -1,6 +1,7 @@
 """The exports `frr` and `frr-policy`. tests/peers/test_frr*.py load them into FRR."""
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -266,3 +267,9 @@ def test_a_subnet_is_matched_unless_it_is_shared(format, address, matched, is_sh
     files = export(ring[1], format, addresses=ADDRESSES.replace("10.0.0.16", address))
     assert f" permit {matched}\n" in files["out.leaf2.load.conf"]
     assert ("(/32 or /128): `host15`." in files["out.txt"]) == is_shared
+
+
+def test_the_manual_has_the_printed_set_ups(ring, export):
+    manual = (Path(__file__).parents[3] / "docs" / "path_pinning.md").read_text()
+    blocks = re.findall(r"(?m)(?:^!     .*\n)+", export(ring[1], "frr-policy")["out.txt"])
+    assert [block.replace("!     ", "") in manual for block in blocks] == [True, True]

@@ -29,6 +29,7 @@ Set up each switch once, before loading a plan. Remove any plan of the export `f
 With an inbound route map, for each existing entry that accepts the routes to the NICs:
     route-map MAP permit NUMBER
      call TOPOPLAN
+Take NUMBER from `show running-config`: a new entry would accept every route.
 If the entry already calls a map, change the accepting entries of that map instead.
 Only if neither the neighbour nor its peer group has an inbound route map (for IPv6, write ipv6):
     route-map TOPOPLAN-IN permit 10
@@ -37,7 +38,8 @@ Only if neither the neighbour nor its peer group has an inbound route map (for I
      address-family ipv4 unicast
       neighbor NEIGHBOUR_OR_GROUP route-map TOPOPLAN-IN in
 Cover every session between leaves and spines. About 5 s after loading a plan,
-`show ip route PREFIX` must list one next hop for each prefix in the switch's file."""
+`show ip route PREFIX` must list one next hop for each prefix in the switch's file.
+Graceful shutdown and prepending drain a spine as usual. Before a drain by MED, remove the plan."""
 # FRR skips a call to a missing map, but rejects a route that matches no entry of an existing one.
 EMPTY_POLICY = "no route-map TOPOPLAN\nroute-map TOPOPLAN permit 65535\nexit\n"
 OUTAGE_WARNING = (
