@@ -10,7 +10,7 @@ import planner as pl
 from planner.formats.flow_splitting.plans.rows import part_rows
 
 from .packet_fabric import Link, packet_fabric, wait_until_none
-from .test_frr import JOBS, apply, configure, export, planned_routes, set_ups, solved
+from .test_frr import JOBS, apply, configure, export, planned_links, planned_routes, set_ups, solved
 
 pytestmark = pytest.mark.slow
 
@@ -174,6 +174,8 @@ def test_a_drained_spine_empties_and_a_failed_link_is_avoided(format, inbound, t
     ring = plan()
     with running(ring, tmp_path, inbound) as site:
         fabric, pinned = site.fabric, site.load(ring, format)
+        for row in part_rows(ring[0], ring[1].plan):
+            assert fabric.trace(row.source, row.target) == planned_links(row)
         drained = {}
         for (switch, target), group in fabric.ecmp_groups().items():
             if switch in fabric.leaves:

@@ -114,7 +114,10 @@ def test_each_plane_has_its_own_leaves(joined, export, caplog):
         expected.add((leaf.replace("/", "%2F"), f"swp{spine[-1]}", prefix(row.target)))
         if joined:
             expected.add((spine, f"p{row.lanes[1]}l{target_leaf[-1]}", prefix(row.target)))
-    assert preferences(export(result, neighbours=HEAD + "\n".join(rows))) == expected
+    files = export(result, neighbours=HEAD + "\n".join(rows))
+    assert preferences(files) == expected
+    # BGP does not compare the MEDs of leaves in different autonomous systems.
+    assert not any("set metric" in text for text in files.values())
     assert "Hosts need routes" in caplog.text
 
 

@@ -100,7 +100,7 @@ def _called_map(pins: Pins) -> tuple[str, str]:
     return remove, load
 
 
-def _attached_maps(pins: Pins, router: str, versions: list[int]) -> tuple[str, str]:
+def _attached_maps(pins: Pins, router: str, versions: Iterable[int]) -> tuple[str, str]:
     """Return the commands that detach and delete each neighbour's map, and those that add it."""
     remove, load, vrf = "", "", router.partition(" vrf ")[2] or "default"
     prefer, avoid = _actions(pins)
