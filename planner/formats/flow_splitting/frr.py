@@ -4,13 +4,13 @@ from planner.formats.format import Format, Target
 
 FORMAT = Format(
     name="frr",
-    summary="FRR fragments for each switch that load the plan as BGP weights, and remove it.",
+    summary="FRR route maps that displace a site's own and so risk an outage. Prefer `frr-policy`.",
     problems=("flow_splitting",),
     suffixes=(".txt",),
     write="planner.formats.flow_splitting.plans.bgp_preferences:write",
-    check="planner.formats.flow_splitting.plans.bgp_preferences:checked_hops",
+    check="planner.formats.flow_splitting.plans.bgp_sessions:checked_hops",
     options={
-        "addresses": "file with a host and its IP address on each line",
+        "addresses": "file with a host and its IP address, such as `10.2.0.3/31`, on each line",
         "neighbours": "CSV file `switch,peer,neighbour` (default: `topology.interfaces`)",
         "as_numbers": "CSV file `switch,as` (default: none; FRR opens its only BGP instance)",
         "example": "`true` makes up missing addresses and neighbours, and writes their tables too",
@@ -18,7 +18,7 @@ FORMAT = Format(
     target=Target(
         program="FRR",
         loaded_in=("FRR 8.4.4",),
-        test="test_frr.py::test_packets_take_the_planned_links",
+        test="test_frr_sites.py::test_a_drained_spine_empties_and_a_failed_link_is_avoided",
         note="TCP between Linux network namespaces took the planned links. No switch ASIC was run.",
     ),
 )
