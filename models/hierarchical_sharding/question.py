@@ -17,7 +17,8 @@ _OVERLAPS = {
 }
 _UNLIKE_TRAIN = (
     "from `planner train`: no time for the optimizer; one collective per layer, hidden behind the "
-    "whole pass (not with `job.framework: deepspeed`); the loss and buffers of its own exports"
+    "whole pass (not with `job.framework: deepspeed`); embeddings gathered like a layer; the loss "
+    "and buffers of its own exports"
 )
 _UNUSED = {
     "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (

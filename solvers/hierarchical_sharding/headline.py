@@ -150,7 +150,7 @@ def _unrestricted_remark(view: View, time: float) -> str:
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
         return "`policy.frameworks: [any]` gives the unrestricted optimum."
     optimum = find_optimum(unrestricted)
-    if optimum is None or optimum.time >= time * (1 - TIE):
+    if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
         return "No other data-parallel sharding is faster."
     if optimum.time >= time * (1 - NEGLIGIBLE):
         return f"It is within {100 * NEGLIGIBLE:g} % of the best data-parallel sharding."

@@ -8,7 +8,7 @@ import planner as pl
 
 def on_ethernet(model, gpus_per_node, sequence, global_batch, **search):
     """Return two nodes of H100 with 25 Gbit/s between them, for one data-parallel layout."""
-    nics = [{"fabric": "eth", "profile": "TCP-25", "count": 1}]
+    nics = [{"fabric": "eth", "profile": "TCP-25", "efficiency": 0.9}]
     pool = {"name": "a", "nodes": 2, "gpus_per_node": gpus_per_node, "gpu": "H100", "nics": nics}
     fixed = dict.fromkeys(("tensor", "pipeline", "context", "micro_batch"), 1)
     return {

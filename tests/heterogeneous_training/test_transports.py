@@ -87,9 +87,9 @@ def test_one_fabric_needs_no_entry_point(tmp_path):
 
 def test_the_headline_names_what_takes_sockets():
     by_stage = pl.evaluate(narrow_sites(), stages())
-    assert by_stage.headline.endswith("puts pipeline sends between fabrics on TCP sockets.")
+    assert "puts pipeline sends between fabrics on TCP sockets." in by_stage.headline
     by_replica = pl.evaluate(narrow_sites(), across_sites(pipeline([16, 16], data=16), True))
-    assert by_replica.headline.endswith("puts data-parallel groups between fabrics on TCP sockets.")
+    assert "puts data-parallel groups between fabrics on TCP sockets." in by_replica.headline
     assert FORK not in [each.code for each in (*by_stage.warnings, *by_replica.warnings)]
 
 
@@ -166,8 +166,8 @@ def tied_time(plan, **training):
 
 
 def test_a_tied_embedding_is_all_reduced_between_the_sites():
-    # 16 replicas each send 128,256 x 2,048 gradients of 4 bytes over a trunk of 12.5 GB/s.
-    seconds = 16 * 128_256 * 2_048 * 4 / 12.5e9 + 2 * (10e-3 + 40e-6)
+    # 16 replicas each send 128,256 x 2,048 gradients of 4 bytes over two NICs that reach 5 GB/s.
+    seconds = 16 * 128_256 * 2_048 * 4 / 10e9 + 2 * (10e-3 + 40e-6)
     plan = across_sites(pipeline([8, 8], data=16))
     assert tied_time(plan) - tied_time(plan, embedding_exchange=False) == pytest.approx(seconds)
     inside = across_sites(pipeline([8, 8], data=16), True)

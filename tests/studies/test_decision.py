@@ -36,7 +36,8 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     assert (buyer.decision.chosen, set(buyer.decision.eligible)) == (cheapest, set(costs))
     cost = f"{round(costs[cheapest], -3):,.0f}"
     days = costs[cheapest] / (128 * 2.5 * 24)
-    answer = f"Use H100, XDR, 16 nodes: about {days:.1f} days, at a cost of {cost} (± "
+    answer = f"Use H100, XDR, 16 nodes: about {days:.1f} days (likely "
+    assert f" days), at a cost of {cost} (likely " in buyer.headline
     assert buyer.headline.startswith(answer)
     assert buyer[cheapest].result().headline in buyer.headline
     assert "is smaller than the expected error" in buyer.headline
@@ -68,6 +69,16 @@ def test_a_narrow_margin_is_flagged_with_the_cheapest_safe_case(buyer):
     assert "To be safe, use H100, XDR, 32 nodes" in run.headline
 
 
+def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
+    case = buyer.decision.chosen
+    metrics = buyer[case].row.metrics
+    for slack, is_safe in ((1.75, False), (1.79, True)):
+        assert (case in by_deadline(buyer, slack * metrics["duration"]).decision.safe) == is_safe
+        least = {"tokens_per_second": metrics["tokens_per_second"] / slack}
+        run = pl.study(BUYER, choose={"minimise": "cost", "at_least": least}).results(buyer.store)
+        assert (case in run.decision.safe) == is_safe
+
+
 def test_without_an_eligible_case_the_closest_is_named(buyer):
     run = by_deadline(buyer, 60)
     assert run.decision.chosen is None
@@ -76,7 +87,7 @@ def test_without_an_eligible_case_the_closest_is_named(buyer):
 
 def test_a_study_without_a_choice_keeps_the_error_and_idle_gpus(buyer):
     run = pl.study(BUYER, choose=None).results(buyer.store)
-    assert "± " in run.headline
+    assert "(likely " in run.headline
     assert "Idle GPUs: 32 in 4 cases with 12 nodes." in run.notes
     assert "cluster.pools[0].gpu" not in str(run)
     assert "cluster.pools[0].gpu" in run.to_frame()
@@ -178,7 +189,10 @@ def test_a_failure_is_not_something_to_choose(preloaded_workers, tmp_path):
 
 def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
     fastest = min(case.row.metrics["duration"] for case in buyer)
-    headline = by_deadline(buyer, 1.05 * fastest).headline
+    # The plans on H100 are not validated, and so are unlikely to be much faster than predicted.
+    assert "worth measuring" not in by_deadline(buyer, 1.05 * fastest).headline
+    on_h100 = min(x.row.metrics["duration"] for x in buyer if "H100" in x.labels.values())
+    headline = by_deadline(buyer, 0.99 * on_h100).headline
     assert headline.startswith("Use H200")
     assert "worth measuring is H100" in headline
     assert "worth measuring" not in buyer.headline

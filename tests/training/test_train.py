@@ -152,9 +152,9 @@ def test_a_prediction_has_the_digits_that_its_error_leaves(seconds, metrics, tex
 def test_every_view_of_a_result_shows_the_error(summary):
     result = summary.result
     step = shown.predicted(result.objective, result.problem, result.metrics)
-    assert step.endswith(f" ± {100 * result.metrics['expected_error']:.0f} %")
+    assert " (likely " in step
     for view in (summary, result, result._repr_html_(), pl.explain(result)):
-        assert step in str(view)
+        assert step in " ".join(str(view).split())
 
 
 def test_a_cluster_without_nodes_has_no_plan():

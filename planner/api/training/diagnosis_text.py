@@ -16,6 +16,7 @@ from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.results import shown
 from planner.results.instance import instance_of
+from planner.results.messages import range_remark, warnings_of
 from planner.results.outline import KeyMetric, Outline, Row, Section, under
 from planner.solvers.heterogeneous_training.headline import trainer_settings
 
@@ -210,4 +211,5 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]
         yield from under(label, lines)
     result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.current
-    yield from under("warning", (each.message for each in result.warnings))
+    yield from under("range", filter(None, [range_remark(result).strip()]))
+    yield from under("warning", (each.message for each in warnings_of(result)))

@@ -1,0 +1,86 @@
+"""A ZeRO layout has one price in both problems, but for the differences that the answer names."""
+
+import random
+
+import pytest
+
+import planner as pl
+from planner.models.costs.layout import ZERO_STAGES
+from planner.models.descriptions.hardware import Gpu, look_up
+from planner.models.descriptions.shipped import shipped
+from planner.results.shown import time_range
+
+LAYOUTS = [(name, stage) for name in ("megatron", "deepspeed") for stage in range(4)]
+LAYOUTS += [("torchtitan", 0), ("torchtitan", 3)]
+
+
+def both(model, pool, job, stage, **recipe):
+    """Return a ZeRO stage over all GPUs, evaluated as a sharding and as a training layout."""
+    shared = {"cluster": {"pools": [{"name": "a", **pool}]}, "model": model, "job": job}
+    gpus = 8 * pool["nodes"]
+    sharding = pl.instance("hierarchical_sharding", **shared)
+    fanout = sharding.view.machine.fanout
+    stages = {"optimizer": 1, "gradients": 2, "parameters": 3, "secondary": 3}
+    degrees = {x: fanout if stage >= first else [1] * len(fanout) for x, first in stages.items()}
+    names = [each.name for each in sharding.view.schedules]
+    schedule = names.index(f"{job['global_batch'] // gpus}x1-none")
+    training = pl.instance("heterogeneous_training", **shared | {"job": job | recipe})
+    layout = {"kind": "pipeline", "data": gpus, "micro_batch": 1, "sharding": ZERO_STAGES[stage]}
+    layout["stages"] = [{"hosts": [{"cluster": "a"}], "layers": training.view.layers}]
+    plan = {"kind": "uniform", "sharding": degrees, "schedule": schedule}
+    return pl.evaluate(sharding, plan), pl.evaluate(training, layout)
+
+
+@pytest.mark.parametrize(
+    ("framework", "stage"), [("megatron", 1), ("megatron", 2), ("megatron", 3), ("torchtitan", 3)]
+)
+def test_llama_13b_with_the_defaults(framework, stage):
+    pool = {"nodes": 4, "gpu": "H200", "nics": [{"fabric": "ib", "profile": "HDR", "count": 4}]}
+    job = {"sequence": 2048, "global_batch": 32, "framework": framework}
+    own, other = both("llama-13b", pool, job, stage)
+    assert own.value == pytest.approx(other.value, rel=0.01)
+    if stage == 1:
+        assert own.metrics["memory"] == pytest.approx(other.metrics["peak_memory"], rel=0.01)
+        assert time_range(own.metrics) == time_range(other.metrics)
+        assert "no time for the optimizer" in own._repr_html_()
+
+
+def test_megatron_on_a100_has_the_wide_range_in_both():
+    job = {"sequence": 2048, "global_batch": 8}
+    results = both("qwen3-0.6b", {"nodes": 1, "gpu": "A100-80G"}, job, 1)
+    assert {time_range(each.metrics) for each in results} == {(0.98, 1.77)}
+
+
+@pytest.mark.parametrize("seed", range(3 * len(LAYOUTS)))
+def test_nothing_differs_but_what_is_named(seed):
+    draw, (framework, stage) = random.Random(seed), LAYOUTS[seed % len(LAYOUTS)]
+    gpu, nodes = draw.choice(["A100-80G", "H100-80G", "L40S", "B200"]), draw.choice([1, 2, 3, 8])
+    # Without overlap and latency, neither the cover nor the number of collectives matters.
+    fit = shipped(Gpu.model_validate(look_up("gpus", gpu)), framework).model_dump(mode="json")
+    nic = {"fabric": "net", "profile": draw.choice(["EDR", "TCP-100"]), "latency": "0 s"}
+    pool = {"nodes": nodes, "gpu": gpu, "nics": [nic], "calibration": fit | {"sharding_exposed": 1}}
+    job = {"sequence": draw.choice([2048, 8192]), "global_batch": 8 * nodes * draw.choice([1, 4])}
+    job |= {"framework": framework, "overlap_gradients": False}
+    model = draw.choice(["llama-3-8b", "qwen3-0.6b", "gemma-3-27b", "mixtral-8x7b"])
+    own, other = both(model, pool, job, stage, as_exported=False)
+    assert own.value == pytest.approx(other.value - other.metrics["update_time"], rel=0.01)
+    state = sum(own.metrics[f"memory_{x}"] for x in ("parameters", "gradients", "optimizer"))
+    expected = sum(other.metrics[f"memory_{x}"] for x in ("weights", "gradients", "optimizer"))
+    if (framework, stage) == ("megatron", 2):  # The layout also counts a shard of the weights.
+        state += own.metrics["memory_parameters"] / (8 * nodes)
+    assert state == pytest.approx(expected, rel=0.01)
+
+
+@pytest.mark.parametrize(("gib", "status"), [(45.5, "infeasible"), (45.6, "optimal")])
+def test_fsdp2_fits_below_the_general_count_of_47_gib(gib, status):
+    instance = pl.instance(
+        "hierarchical_sharding",
+        cluster={"pools": [{"name": "a", "nodes": 1, "gpu": "L40S"}]},
+        model="qwen2.5-14b",
+        job={"sequence": 2048, "global_batch": 64},
+        limits={"memory": f"{gib} GiB"},
+    )
+    result = pl.solve(instance)
+    assert result.status == status
+    assert "FSDP2" in result.headline
+    assert "FSDP2" in str(pl.explain(result))
