@@ -82,6 +82,11 @@ def test_a_wide_range_replaces_the_printed_warning(changes, ends, reason):
     assert "Warning" not in text
 
 
+def test_tcp_does_not_matter_inside_one_node():
+    one_node = {"cluster.pools[0].nodes": 1, "cluster.pools[0].gpus_per_node": 16}
+    assert not evaluated(pl.load(question(nic={"profile": "TCP-100"}), overrides=one_node)).warnings
+
+
 def test_a_rate_has_the_inverse_range():
     metrics = uncertainty.TimeRange(0.8, 2).metrics()
     assert shown.error_words(metrics) == " (time -20 to +100 %)"

@@ -132,7 +132,7 @@ def megatron_terms(
     for name in set(names) - {"megatron_fsdp"}:
         has_format = supports_preset(presets_of(view, name)[0], vectors, plans)
         is_alone &= ~(expressible(name, vectors, plans, keep) & has_format)
-    return is_alone, view.margin * (is_alone & (plans.gradients > 0))
+    return is_alone, np.where(is_alone & (plans.gradients > 0), view.margin, 0.0)
 
 
 FRAMEWORKS = ("deepspeed", "fsdp2", "internevo", "megatron_fsdp")
