@@ -16,9 +16,9 @@ _OVERLAPS = {
     "all": "collectives overlap with compute",
 }
 _UNLIKE_TRAIN = (
-    "from `planner train`: no time for the optimizer; one collective per layer, hidden behind the "
-    "whole pass (not with `job.framework: deepspeed`); embeddings gathered like a layer; the loss "
-    "and buffers of its own exports"
+    "from `heterogeneous_training`: no time for the optimizer; one collective per layer, hidden "
+    "behind the whole pass (not with `job.framework: deepspeed`); embeddings gathered like a "
+    "layer; the loss and buffers of its own exports"
 )
 _UNUSED = {
     "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
