@@ -12,6 +12,9 @@ ERRORS_BELOW, ERRORS_ABOVE = 1.40, 1.48
 """The ends of log(measured / predicted), in expected errors, for runs held out of the fit."""
 FASTEST_UNVALIDATED, SLOWEST_UNVALIDATED = 0.98, 1.77
 """The ends of measured / predicted for runs on mixed clusters, older GPUs and TCP."""
+MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
+"""The expected errors of a plan that has run, and of one scaled by trials of its model on its
+network; see `benchmarks/training_trials.py`."""
 
 RANGE_METRICS = {
     "time_ratio_low": Measure(meaning="Lower end of the 80 % range of measured / predicted time."),

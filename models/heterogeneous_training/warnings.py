@@ -60,7 +60,7 @@ BLOCKING_SHARE = 0.02
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
     yield from _modified_software(iteration)
-    if isinstance(mfu, float):
+    if isinstance(mfu, float) and not iteration.is_measured:
         yield from _implausible_speed(iteration, mfu)
     yield from _tied_embedding(iteration)
     yield from iteration.view.costs.warnings(iteration)
