@@ -49,6 +49,7 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.frameworks import reading
     from planner.formats.frameworks.configuration import Supplied
     from planner.loading.shared.gpus import cluster_of, read_gpus
+    from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
     from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
 
     # The service imports uploads in a working directory that holds nothing else.
@@ -82,6 +83,8 @@ def read(source: Path, options: Options) -> InstanceData:
     job, plan, remarks = reading.place(configuration, model, pools)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
+    if job.get("framework", "megatron") == "megatron" and configuration.layout.uses_fsdp:
+        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # As `planner train --from` prices it.
     values = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
