@@ -23,7 +23,6 @@ from scipy.stats import spearmanr
 import planner as pl
 from benchmarks.driver import DATA, Case, Figure
 from planner.models.heterogeneous_training import evaluate
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan
@@ -204,7 +203,7 @@ def _ours(plans: int) -> Figure:
     assert isinstance(plan, PipelinePlan)
     if plans == 1:
         return _per_second(partial(evaluate, instance, plan), 1)
-    line = PipelineFactory(instance.view).build(Degrees.of(plan), places_of(instance.view, plan))
+    line = PipelineFactory(instance.view).build(Degrees.of(plan), instance.view.places(plan))
     assert line is not None
     layers = np.tile([stage.layers for stage in plan.stages], (plans, 1))
     return _per_second(lambda: line.simulate(line.stage_costs(layers)), plans)

@@ -3,7 +3,7 @@ name: Which cluster trains LLaMA-3 8B on 2T tokens in 30 days at the lowest cost
 description: At these invented prices, 16 nodes of H100. Twice as many cost almost the same and halve the time; 800G NICs (XDR) gain about 1 % or less.
 instance:
   problem: heterogeneous_training
-  schema_version: 1
+  schema_version: 2
   name: LLaMA-3 8B on 2T tokens
   cluster:
     pools:

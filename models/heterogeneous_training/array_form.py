@@ -7,7 +7,6 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.evaluate import evaluate, has_short_stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
@@ -31,7 +30,7 @@ class LayerPartitions(ArrayForm):
                 cause = f"{violation.where} ({violation.code}, `{violation.constraint}`)"
                 raise CapabilityError(f"`around` may violate only the memory limit: {cause}")
         view, extras = instance.view, [stage.extra_warmup for stage in around.stages]
-        pipeline = PipelineFactory(view).build(Degrees.of(around), places_of(view, around), extras)
+        pipeline = PipelineFactory(view).build(Degrees.of(around), view.places(around), extras)
         assert pipeline is not None
         self._view, self._around, self._pipeline = view, around, pipeline
         recomputes = pipeline.degrees.recomputes
@@ -76,4 +75,4 @@ class LayerPartitions(ArrayForm):
         if any(x.cluster not in self._view.index for stage in plan.stages for x in stage.hosts):
             return None
         settings = [(stage.recompute, stage.extra_warmup) for stage in plan.stages]
-        return Degrees.of(plan), places_of(self._view, plan), settings
+        return Degrees.of(plan), self._view.places(plan), settings

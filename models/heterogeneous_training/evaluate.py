@@ -17,7 +17,7 @@ from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.graphs.costs import evaluate_graph
 from planner.models.heterogeneous_training.grids.costs import evaluate_grid
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration, places_of
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import SCOPE, is_contiguous_placement
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
@@ -111,7 +111,7 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
         yield from violations
         return
     errors = list(_schedule_errors(view, plan))
-    for index, place in enumerate(places_of(view, plan)):
+    for index, place in enumerate(view.places(plan)):
         errors += view.costs.stage_errors(plan, index, layouts[index], place)
     for where in dict.fromkeys(filter(None, errors)):
         yield _violation("stages-malformed", "training", where)

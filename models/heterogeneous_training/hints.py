@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from planner.models.base.evaluation import Reason
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.plan import PipelinePlan
 
 REASONS = {
@@ -29,7 +28,7 @@ NOTICEABLE_BUBBLE = 0.05
 def idle_gpus(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, int]:
     """Return how many GPUs a plan leaves out, for each cluster that has such."""
     idle = [cluster.gpus for cluster in instance.clusters]
-    for place in places_of(instance.view, plan):
+    for place in instance.view.places(plan):
         for part in place.parts:
             idle[part.cluster] -= part.replicas * place.tensor
     return {x.name: count for x, count in zip(instance.clusters, idle, strict=True) if count > 0}

@@ -75,9 +75,6 @@ class StageCosts:
         return sum(self.forward) + sum(self.backward)
 
 
-places_of = View.places
-
-
 def replica_error(plan: PipelinePlan, index: int, place: Place) -> str | None:
     """Return an error if the hosts of a stage do not add up to the plan's replicas."""
     if sum(part.replicas for part in place.parts) != plan.data * plan.context:
@@ -89,7 +86,7 @@ class Iteration:
     """The costs of a well-formed plan; times are infinite where GPUs cannot reach each other."""
 
     def __init__(self, view: View, plan: PipelinePlan, *, simulate: bool = True) -> None:
-        self.view, self.plan, self.places = view, plan, places_of(view, plan)
+        self.view, self.plan, self.places = view, plan, view.places(plan)
         self.batches = view.batches(plan.data, plan.micro_batch)
         self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
         """The range of layers of each chunk."""

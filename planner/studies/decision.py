@@ -26,6 +26,8 @@ NOTABLE_GAIN = 0.05
 """Share of the goal from which a case that narrowly misses a limit is worth naming."""
 _CHOSEN_SCENARIOS = ("node_counts", "mesh_shapes", "demand_removed")
 """These list alternatives; all other scenarios list what can go wrong."""
+ONE_SIDED = 10
+"""Ratio of the two sides of a range from which its prediction counts as a best case."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,11 @@ class Limit:
         below, above = self.series.deviations(case)
         error = above if is_adverse == (self.series.sense == "min") else below
         return 0.0 if self.is_relative else error / (abs(self.value) or 1)
+
+    def is_doubtful(self, case: int) -> bool:
+        """Return whether the limit cuts a range that lies almost wholly on the adverse side."""
+        is_one_sided = self.margin(case) > ONE_SIDED * self.margin(case, is_adverse=False)
+        return is_one_sided and self.excess(case, with_error=True) > 0
 
 
 def _adverse_axes(run: "StudyRun") -> list[str]:
@@ -107,11 +114,14 @@ class Decision:
         self._passed_over = list(takewhile(self._shortfalls.__contains__, within))
         self.closest = min(ranked, key=self._excess, default=None)
         self._ranked = ranked = [case for case in ranked if case not in self._shortfalls]
-        self.eligible = [case for case in ranked if self._excess(case) <= 0]
-        """The cases that meet the limits and their own requirements, the best first."""
+        predicted = [case for case in ranked if self._excess(case) <= 0]
+        self.eligible = sorted(predicted, key=lambda x: any(y.is_doubtful(x) for y in self.limits))
+        """The cases that meet the limits and their own requirements: the best first, and those that
+        rely on an optimistic prediction last."""
         self.safe = [case for case in ranked if self._excess(case, with_error=True) <= 0]
         """Those that still do at the adverse end of their likely range."""
         self.chosen = next(iter(self.eligible), None)
+        self._doubtful = [case for case in predicted[:1] if case != self.chosen]
 
     def _pooled(self, name: str) -> "Series":
         series = self.run.series(name)
@@ -183,7 +193,8 @@ class Decision:
     def remarks(self) -> Iterator[str]:
         """Yield sentences on why a case was chosen, on close ones, and on its own plan."""
         if self.chosen is not None:
-            which = f" that {self._requirement}" if self.limits else ""
+            safely = "safely " * bool(self._doubtful)
+            which = f" that {safely}{self._requirement}" if self.limits else ""
             tried = f"{'valid ' * bool(self._passed_over)}{self.noun}s tried"
             yield f"It has the {views.better(self.goal)} of the {tried}{which}."
             close = [case for case in self.eligible[1:] if self.goal.is_close(case, self.chosen)]
@@ -198,7 +209,9 @@ class Decision:
                 yield f"It is tied with {others}, such as {self.name(close[0])}."
             if self.safe and self.chosen not in self.safe:
                 yield f"To be safe, use {self._described(self.safe[0])}."
-            yield from self._near_miss(self.chosen)
+            for case in self._doubtful:
+                yield f"If a trial run confirms the prediction, use {self._described(case)}."
+            yield from () if self._doubtful else self._near_miss(self.chosen)
             # Where the goal is nearly flat, a much better limited value comes almost free.
             for limit in self.limits:
                 values = limit.series

@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.errors import CapabilityError, SpentError
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
@@ -40,7 +39,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     degrees = Degrees.of(around)
     if "recompute" in view.search.per_stage:
         degrees = degrees._replace(recomputes=tuple(view.recomputes))
-    pipeline = PipelineFactory(view).build(degrees, places_of(view, around), extras)
+    pipeline = PipelineFactory(view).build(degrees, view.places(around), extras)
     if pipeline is None:
         raise CapabilityError("the stages of `around` are outside the search space")
     program = PartitionIlp(pipeline, FULL)
@@ -96,7 +95,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     if view.search.extra_warmup:
         scope += " and the warm-up of one plan"
     accuracy: Accuracy = "exact"
-    if not is_contiguous_placement(view, places_of(view, around)):
+    if not is_contiguous_placement(view, view.places(around)):
         accuracy = "restriction"
         scope += "; the given plan places its stages otherwise, and may be faster"
     if program.schedule.estimate:
@@ -140,7 +139,7 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
             f"the model for {config} would have more than {MOST_VARIABLES:,} variables; give a "
             "plan with fewer stages as `around`, or use fewer clusters"
         )
-    if not is_contiguous_placement(view, places_of(view, around)):
+    if not is_contiguous_placement(view, view.places(around)):
         raise CapabilityError(
             "the model places stages contiguously, and no such placement fits the degrees of this "
             "plan; give a plan with other degrees as `around`"

@@ -14,6 +14,14 @@ from planner.studies.sizing import size
 JOB = {"batch": 48, "sequence": 2048, "overrides": ["search.pipeline=[1]", "search.context=[1]"]}
 
 
+def test_a_deadline_uses_the_slow_end_of_an_unvalidated_range(preloaded_workers):
+    job = {**JOB, "tokens": "1B"}
+    one = pl.train("llama-3.2-1b", "A100-80G:1", **job).result.metrics["duration"]
+    sizing = size("llama-3.2-1b", "A100-80G:1..2", deadline=f"{1.1 * one} s", workers=1, **job)
+    assert sizing.gpus == "A100-80G:2"
+    assert "If a trial run confirms the prediction, use 1 A100" in sizing.run.headline
+
+
 def test_a_size_between_two_doublings_is_found_and_reproduced(preloaded_workers):
     job = {**JOB, "tokens": "1B", "price": 2}
     six = pl.train("llama-3-8b", "H100:6", fastest=True, **job).result.metrics["duration"]

@@ -115,7 +115,7 @@ def test_a_changed_result_gets_the_answer_of_a_fresh_question():
     written = pl.train(**SMALL, gpus="H100:8", simplest=True).result.instance.written
     doubled = pl.solve(written, overrides={"cluster.pools[0].nodes": 2})
     assert doubled.metrics["gpus"] == 16
-    assert doubled.plan == pl.train(**SMALL, gpus="H100:16", simplest=True).result.plan
+    assert doubled.plan == pl.train(**SMALL, cluster="H100:16", simplest=True).result.plan
 
 
 def test_a_stored_result_is_ranked_within_the_restrictions_of_its_user():

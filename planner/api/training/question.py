@@ -279,7 +279,7 @@ def _cluster_fields(cluster: ClusterSource) -> dict[str, Any]:
         return {"cluster": _fields(cluster)}
     if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
         if "base" not in (named := named_cluster(cluster)):
-            return named
+            return {"cluster": named}
         name: str = catalog_entry(cluster_fields_of, named["base"])["name"]
         return {"cluster": named | {"base": name} if "nodes" in named else name}
     document = load_document(cluster)

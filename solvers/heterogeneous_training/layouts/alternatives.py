@@ -19,7 +19,6 @@ from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.hints import idle_gpus
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import Candidate
 from planner.models.heterogeneous_training.layouts.ranges import Degrees, Kind
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
@@ -233,7 +232,7 @@ def choose_plan(search: LayoutSearch) -> Answer:
             others = alternatives(TimedPlan(search.objective, search.solution), is_optimal=False)
             others.runners_up()
             time, plan = others.fastest
-            in_scope = is_contiguous_placement(search.view, places_of(search.view, plan))
+            in_scope = is_contiguous_placement(search.view, search.view.places(plan))
             search.submit(plan, time, in_scope=in_scope)
         if margin:
             others = alternatives(TimedPlan(search.objective, search.solution), is_optimal=False)

@@ -13,7 +13,6 @@ from planner.models.base.errors import SpentError, StoppedError
 from planner.models.heterogeneous_training.certificate import WorkCertificate
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.profiles.contiguous.stage_graph import (
@@ -99,7 +98,7 @@ class ProfileSearch(PipelineSearch):
         """Keep and report a plan if it is the best so far; return whether it is."""
         if objective >= self.objective * (1 + 2 * TIE):
             return False
-        is_contiguous = is_contiguous_placement(self.view, places_of(self.view, solution))
+        is_contiguous = is_contiguous_placement(self.view, self.view.places(solution))
         if is_contiguous and not self.is_contiguous:
             self.objective = math.inf  # It wins a tie, as an exhaustion can prove it optimal.
         if is_best := super().submit(solution, objective):
