@@ -6,7 +6,7 @@ from typing import Any, Literal
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
 from planner.models.base.quantities import LinkRate
-from planner.models.base.record import Count, Name, Record
+from planner.models.base.record import Count, Index, Name, Record
 from planner.models.descriptions.cabled import (
     Cabled,
     Planes,
@@ -41,8 +41,8 @@ class Fabric(Record):
     """Topology type; the other fields are those of the same `kind` in `flow_splitting`."""
     leaves: Count | tuple[Name, ...] | None = None
     """Number or names of the leaves of a `leaf_spine`."""
-    spines: Count | tuple[Name, ...] | None = None
-    """Number or names of its spines."""
+    spines: Index | tuple[Name, ...] | None = None
+    """Number or names of its spines; 0 for a rail-only fabric."""
     link_rate: LinkRate | None = None
     """Rate of one link between switches, per direction."""
     parallel_links: Count = 1
@@ -63,7 +63,7 @@ class Fabric(Record):
         if self.kind == "graph":
             return []
         needed = ["leaves"]
-        if not getattr(self, "spine_groups", None):
+        if self.spines != 0 and not getattr(self, "spine_groups", None):
             needed += ["spines", "link_rate"]
         if self.kind == "fat_tree":
             needed += ["pods", "cores_per_spine", "core_rate"]
@@ -101,7 +101,7 @@ class Fabric(Record):
         try:
             if self.kind == "graph":
                 return cabled_graph(self.model_extra or {}, self.link_rate)
-            return cabled_leaf_spine(self._grouped() | {"spines": self.spines})
+            return cabled_leaf_spine(self._grouped() | {"spines": self.spines or None})
         except ValidationError:
             return None
 
@@ -113,7 +113,9 @@ class Fabric(Record):
             "link_rate": f"{self.link_rate!r} B/s",
             "parallel_links": self.parallel_links,
         }
-        return extra | {"spine_groups": extra.get("spine_groups") or [spines]}
+        return extra | {
+            "spine_groups": extra.get("spine_groups") or ([spines] if self.spines else [])
+        }
 
 
 def _count(nodes: int | tuple[str, ...]) -> int:
