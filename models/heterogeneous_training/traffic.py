@@ -61,10 +61,7 @@ def _traffic_by_degrees(
     is_even = len(set(widths.values())) == len(shares) == max(map(len, nodes)) == 1
     if width > 1 and not is_even:
         return None
-    stages = [
-        iteration.view.costs.traffic(iteration, index, node_gpus)
-        for index in range(len(iteration.places))
-    ]
+    stages = [_stage_traffic(iteration, index, node_gpus) for index in range(len(iteration.places))]
     fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // width}
     if len(nodes) > width:
         # A node's last stage faces the next node. Profiled outputs may differ: the largest counts.
@@ -86,7 +83,7 @@ def _traffic_by_degrees(
         if not any(each.size for each in sent):
             continue
         exchange = _between_nodes(name, sent, node_gpus, ports)
-        if name == "data":
+        if name == "data" and exchange.stride == 1:
             fields["data_size"] = exchange.size
         elif name == "experts":
             fields |= {"expert_group": exchange.group, "expert_size": exchange.size}
@@ -107,7 +104,7 @@ def _traffic_as_flows(
     for index, positions in enumerate(node_of):
         # Each such block of an expert group is on one node. DeepEP sends a token once per block.
         block = math.gcd(iteration.layouts[index].expert_gpus, *(node[index] for node in nodes))
-        stage = iteration.view.costs.traffic(iteration, index, block)
+        stage = _stage_traffic(iteration, index, block)
         following = node_of[(index + 1) % len(node_of)]
         chunks = iteration.plan.interleave
         if index == len(node_of) - 1:
@@ -136,6 +133,21 @@ def _traffic_as_flows(
     return TrainingTraffic.model_construct(nodes=len(nodes), flows=sending)
 
 
+def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
+    """Return what a GPU sends, where DeepEP sends a token only once to each NVLink domain."""
+    view, group = iteration.view, iteration.layouts[index].expert_gpus
+    pool = view.clusters[iteration.places[index].parts[0].cluster]
+    if not pool.gpus_per_node < pool.gpus_per_domain < group:
+        return view.costs.traffic(iteration, index, node_gpus)
+    domain_gpus = group // math.ceil(group / pool.gpus_per_domain)
+    stage = view.costs.traffic(iteration, index, domain_gpus)
+    sent = stage.groups["experts"]
+    # The size is shared among all other nodes, of which only those in other domains need NICs.
+    to_all_nodes = sent.size * (group - node_gpus) / (group - domain_gpus)
+    stage.groups["experts"] = sent._replace(size=to_all_nodes)
+    return stage
+
+
 def _refusal(what: str, fix: str) -> CapabilityError:
     return CapabilityError(f"`workload.training` cannot express {what}; {fix}")
 
@@ -155,10 +167,6 @@ def _check_network(iteration: Iteration, nodes: int, is_moved: bool) -> None:
     members = tuple(sorted({part.cluster for place in iteration.places for part in place.parts}))
     if nodes == 1:
         raise _refusal("a job on one node", "it needs neither a rank order nor a fabric")
-    for pool in (view.clusters[index] for index in members):
-        if pool.gpus_per_domain > pool.gpus_per_node:
-            fix = "keep the nodes of each domain together, as the export `hostfile` does"
-            raise _refusal(f"the NVLink domains of `{pool.name}`, which span nodes", fix)
     hops = [view.network.hop(group) for group in (members, *((index,) for index in members))]
     is_hierarchical = any(stage.ring and stage.ring.is_hierarchical for stage in iteration.stages)
     if is_hierarchical or (len({hop and hop.fabric for hop in hops}) > 1 and not is_moved):
@@ -171,12 +179,15 @@ def _check_network(iteration: Iteration, nodes: int, is_moved: bool) -> None:
 def _check_tensor_groups(iteration: Iteration, nodes: list[Counter[int]]) -> None:
     for index, place in enumerate(iteration.places):
         node_gpus = math.gcd(*(node[index] for node in nodes))
-        for field, degree in (
-            ("tensor", place.tensor),
-            ("expert_tensor", iteration.plan.expert_tensor),
+        # A tensor group may span the nodes of one NVLink domain.
+        domains = [iteration.view.clusters[part.cluster].gpus_per_domain for part in place.parts]
+        domain_gpus = math.gcd(*domains, *(part.first for part in place.parts))
+        for field, degree, gpus in (
+            ("tensor", place.tensor, math.lcm(node_gpus, domain_gpus)),
+            ("expert_tensor", iteration.plan.expert_tensor, node_gpus),
         ):
-            if node_gpus % degree:
-                fix = f"solve with `--set search.{field}={math.gcd(node_gpus, degree)}`"
+            if gpus % degree:
+                fix = f"solve with `--set search.{field}={math.gcd(gpus, degree)}`"
                 raise _refusal(f"tensor groups of {degree} GPUs that span nodes", fix)
 
 
@@ -189,7 +200,7 @@ def _between_nodes(name: str, sent: list[Sent], node_gpus: int, ports: int) -> E
     sizes = tuple(float(each.size * senders / ports) for each in sent)
     node_stride = max(stride // node_gpus, 1)
     return Exchange.model_construct(
-        name=name,
+        name="shards" if name == "data" else name,
         pattern="all_to_all" if name == "experts" else "ring",
         group=span // node_gpus // node_stride,
         stride=node_stride,
