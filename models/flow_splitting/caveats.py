@@ -11,7 +11,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.traffic import AllPairs, Step, nic_load
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import rails_of, scale_up_rate
+from planner.models.topologies.fabrics.servers import scale_up_rate
 
 WARNINGS = {
     "link-overloaded": (
@@ -154,7 +154,7 @@ def _stays_in_a_server(step: Step) -> bool:
 
 def scale_up_field(topology: LeafSpine | Graph) -> str:
     """Return the field that holds the rate within a server."""
-    return "topology.rails.scale_up_rate" if rails_of(topology) else "topology.scale_up_rate"
+    return "topology.rails.scale_up_rate" if topology.rails else "topology.scale_up_rate"
 
 
 def _unlimited(field: str, what: str) -> PlanWarning:

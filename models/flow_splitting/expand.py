@@ -44,9 +44,14 @@ def expand(
     collective = given_at(given, "workload.collective")
     has_ranks = isinstance(collective, Mapping) or given_at(given, "workload.jobs")
     has_own_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
-    if not has_ranks or has_own_hosts or not fabric.servers:
+    if has_own_hosts or not fabric.servers:
         return expansion
-    _add_scale_up(expansion, cluster, fabric, given)
+    if domains := _domains(cluster):
+        expansion.fields["topology"].setdefault("domains", domains)
+    if has_ranks or domains:
+        _add_scale_up(expansion, cluster, fabric, given)
+    if not has_ranks:
+        return expansion
     if isinstance(collective, Mapping) and not any(key in collective for key in _RANK_FIELDS):
         _add_ranks(expansion, fabric)
     elif fabric.is_cabled:
@@ -58,6 +63,19 @@ def expand(
         )
     _add_gpus_per_nic(expansion, cluster, fabric, given)
     return expansion
+
+
+def _domains(cluster: Cluster) -> dict[str, list[str]]:
+    """Return the job's nodes in each NVLink domain in which it has several."""
+    domains: dict[str, list[str]] = {}
+    for part in cluster.selected:
+        pool = next(each for each in cluster.pools if each.name == part.name)
+        used = set(part.host_names)
+        for position, host in enumerate(pool.host_names if cluster.hosts else part.host_names):
+            if host in used:
+                name = f"{pool.name}-domain{position // pool.nodes_per_domain}"
+                domains.setdefault(name, []).append(host)
+    return {name: hosts for name, hosts in domains.items() if len(hosts) > 1}
 
 
 def _add_gpus_per_nic(
@@ -84,7 +102,7 @@ def _add_scale_up(
     """Add the servers and the rate within them, unless rails imply both."""
     topology = expansion.fields["topology"]
     jobs = given_at(given, "workload.jobs")
-    owners = [given["workload"], *(jobs if isinstance(jobs, list | tuple) else ())]
+    owners = [given.get("workload"), *(jobs if isinstance(jobs, list | tuple) else ())]
     collectives = (given_at(owner, "collective") for owner in owners)
     own = given.get("topology")
     if (own if isinstance(own, Mapping) and "rails" in own else topology).get("rails") is not None:
@@ -95,6 +113,7 @@ def _add_scale_up(
     # Version 1 gets the servers only where they matter, so that its digests stay the same.
     lacks_servers = "servers" not in topology and usual_ports(fabric.servers) > 1
     is_needed = given.get("schema_version") != 1 or (names_nodes and lacks_servers)
+    is_needed |= "domains" in topology
     if not (is_needed or any(_shares_servers(each, fabric) for each in collectives)):
         return
     topology.setdefault("servers", {node: list(ports) for node, ports in fabric.servers.items()})

@@ -20,7 +20,7 @@ from planner.models.flow_splitting.validation.limits import check_limits
 from planner.models.flow_splitting.view import View, compile_view
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
-from planner.models.topologies.fabrics.servers import job_notes, rails_of, server_ports
+from planner.models.topologies.fabrics.servers import job_notes, server_ports
 
 
 class FlowSplitting(Instance):
@@ -84,7 +84,7 @@ class FlowSplitting(Instance):
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
-        has_servers = topology.servers or rails_of(topology)
+        has_servers = topology.servers or topology.rails or topology.domains
         if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
             return self
         if any(find_issues(topology, workload, normalised=self.is_normalised)):

@@ -6,7 +6,12 @@ import numpy as np
 
 from planner.models.base.quantities import LINK_RATE, SIZE, Dimension
 from planner.models.base.readable import counted, readable
-from planner.models.flow_splitting.input.ranks import ONCE_PER_NIC, rank_hosts, rank_ports
+from planner.models.flow_splitting.input.ranks import (
+    ONCE_PER_NIC,
+    channel_ports,
+    rank_hosts,
+    rank_ports,
+)
 from planner.models.flow_splitting.input.workload import Collective, Workload
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.graph import Graph
@@ -67,8 +72,9 @@ def _ranks_and_algorithm(
         return ranks, "each sends directly to every other" if algorithm == "direct" else algorithm
     if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
         return ranks, f"a single {algorithm}"
-    copies = counted(min(map(len, servers)), algorithm)
-    return ranks, f"{copies} over {len(servers):,} servers, one per NIC"
+    copies = counted(channel_ports(servers, topology).shape[1], algorithm)
+    members = "NVLink domains" if topology.domains else "servers"
+    return ranks, f"{copies} over {len(servers):,} {members}, one per NIC"
 
 
 def network_size(topology: LeafSpine | Graph) -> str:
@@ -89,6 +95,8 @@ def network_size(topology: LeafSpine | Graph) -> str:
         arcs = 2 * len(topology.links) + len(topology.arcs)
         sizes = [counted(len(topology.node_names()), "node"), counted(arcs, "arc")]
         sizes += [counted(len(topology.hosts), "host")] if topology.hosts else []
+    if topology.domains:
+        sizes.append(counted(len(topology.domains), "NVLink domain"))
     if topology.failed_links:
         sizes.append(counted(len(topology.failed_links), "failed link"))
     return ", ".join(sizes)

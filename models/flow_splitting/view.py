@@ -42,19 +42,18 @@ from planner.models.topologies.fabrics.hosts import HostNetwork, compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.rails import RailMap, compile_rails
 from planner.models.topologies.fabrics.servers import (
-    host_servers,
+    host_domains,
     job_ports,
-    rails_of,
     scale_up_rate,
     server_ports,
 )
-from planner.models.topologies.training_traffic import TrainingTraffic, phases
+from planner.models.topologies.training_traffic import RINGS, TrainingTraffic, phases, spread_rings
 
 FEW_PAIRS = 1_000
 """Flows up to which all-pairs traffic on a graph is listed, so that its plan has subflows."""
 MANY_PAIRS = 1_000_000
 """Flows above which all-pairs traffic is not listed to separate that within servers. Where a
-server spans leaves, that share (under 1 % with 8 NICs) then still counts on the links."""
+server spans leaves, that share (under 1 % with 8 NICs, 7 % with 72) still counts on the links."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -122,11 +121,6 @@ def compile_view(
 ) -> View:
     """Return the array form of a validated topology and workload."""
     steps = _compile_steps(workload, topology, normalised=normalised)
-    if isinstance(topology, LeafSpine) and topology.rails is not None:
-        rails = compile_rails(topology)
-        if workload.collective and runs_per_nic(workload.collective):
-            rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
-        steps = tuple(_map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
     hosts = network = None
     if isinstance(topology, Graph) and topology.hosts:
         # Steady rates can overload the cable of a host like any other, so it stays an arc.
@@ -136,8 +130,13 @@ def compile_view(
         steps = tuple(_map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
-    if not rails_of(topology) and any(collective.per_nic for collective in workload.collectives):
-        server = host_servers(topology)
+    if topology.rails:
+        rails = compile_rails(topology, hosts)
+        if workload.collective and runs_per_nic(workload.collective):
+            rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
+        steps = tuple(_map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
+    elif topology.domains or any(collective.per_nic for collective in workload.collectives):
+        server = host_domains(topology)
         steps = tuple(
             _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
         )
@@ -186,6 +185,7 @@ def _map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
     flows = step.flows
     relay = rails.relays(flows.source_host, flows.target_host, flows.target)
     source = np.where(relay >= 0, rails.leaf[relay], flows.source)
+    source = np.where((relay >= 0) & (relay == flows.target_host), flows.target, source)
     return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
 
 
@@ -278,7 +278,7 @@ def _collective_steps(
     if runs_per_nic(collective):
         servers = rank_ports(collective, topology)
         if len(servers) > 1:
-            ports, nics = channel_ports(servers), max(map(len, servers))
+            ports, nics = channel_ports(servers, topology), max(map(len, servers))
     members, channels = ports.shape
     gpus_per_nic = max(ranks_per_host, 1)
     hops_inside = 1 - 1 / (nics * gpus_per_nic)  # Hops of a channel within a server, per GPU.
@@ -312,7 +312,10 @@ def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> t
     leaf = host_switches(topology)
     rings = {"data", *(each.name for each in training.other if each.pattern == "ring")}
     steps = []
-    for phase in phases(training, training.nodes or len(servers)):
+    for between_nodes in phases(training, training.nodes or len(servers)):
+        phase = between_nodes
+        if topology.domains and phase.name in rings | (RINGS & training.flows.keys()):
+            phase = spread_rings(phase, host_domains(topology)[ports[:, 0]])
         source, target = ports[phase.source].ravel(), ports[phase.target].ravel()
         sizes = np.repeat(phase.size, ports.shape[1])
         flows = Flows(leaf[source], leaf[target], sizes, source, target)

@@ -12,7 +12,7 @@ from pydantic import Discriminator, Field, Tag
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import Issue
-from planner.models.base.record import Count, NodeName
+from planner.models.base.record import Count, Index, NodeName
 
 _TRIED = 2_000
 """Names compared at most; long lists of numbered names are covered by their number instead."""
@@ -22,12 +22,11 @@ def _form(value: object) -> str:
     return "names" if isinstance(value, list | tuple) else "count"
 
 
-Nodes = Annotated[
-    Annotated[Count, Tag("count")]
-    | Annotated[tuple[NodeName, ...], Field(min_length=1), Tag("names")],
-    Discriminator(_form),
-]
+_Names = Annotated[tuple[NodeName, ...], Field(min_length=1), Tag("names")]
+Nodes = Annotated[Annotated[Count, Tag("count")] | _Names, Discriminator(_form)]
 """How many nodes there are (named by a prefix and a number from 0), or the list of their names."""
+AnyNodes = Annotated[Annotated[Index, Tag("count")] | _Names, Discriminator(_form)]
+"""`Nodes` whose number may be 0."""
 
 
 class Naming(Sequence[str]):

@@ -13,6 +13,8 @@ from planner.models.descriptions.hostlist import Hosts
 
 Pattern = Literal["ring", "all_to_all"]
 StageSizes = AnySize | tuple[AnySize, ...]
+RINGS = {"data", "shards", "replicas", "expert_gradients", "context"}
+"""The names under which a training plan lists the `flows` of its rings."""
 
 
 class Exchange(Record):
@@ -123,6 +125,25 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
         target = np.array([flow.target for flow in flows])
         found.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
     return tuple(_sending(phase) for phase in found if phase.size.any())
+
+
+def spread_rings(phase: Phase, domain: IntArray) -> Phase:
+    """Return rings whose hops between NVLink domains are shared by their members in both.
+
+    NCCL runs one copy of a ring per NIC, and each leaves a domain[position] at another member.
+    """
+    flows = list(zip(phase.source.tolist(), phase.target.tolist(), phase.size, strict=True))
+    members = [[position] for position in range(len(domain))]
+    rows = [flow for flow in flows if domain[flow[0]] == domain[flow[1]]]
+    for source, target, _ in rows:
+        joined = sorted({*members[source], *members[target]})
+        for position in joined:
+            members[position] = joined
+    for source, target, size in flows:
+        if domain[source] != domain[target]:
+            pairs = list(zip(members[source], members[target], strict=False))
+            rows += [(*pair, size / len(pairs)) for pair in pairs]
+    return Phase(phase.name, *map(np.array, zip(*rows, strict=True)))
 
 
 def _sending(phase: Phase) -> Phase:

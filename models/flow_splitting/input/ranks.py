@@ -12,7 +12,7 @@ from planner.models.topologies.fabrics.arrays import host_leaves
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import rails_of, server_ports
+from planner.models.topologies.fabrics.servers import domain_ports
 
 ONCE_PER_NIC = ("ring", "double_binary_tree")
 """The algorithms of which NCCL runs one copy (channel) per NIC."""
@@ -41,19 +41,24 @@ def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
 
 
 def rank_ports(collective: Collective, topology: LeafSpine | Graph) -> list[IntArray]:
-    """Return the hosts of the ranks by server, in rail order; servers are in order of rank."""
+    """Return the hosts of the ranks by server or NVLink domain, which are in order of rank."""
     hosts = rank_hosts(collective, topology)
     rank = np.full(len(topology.host_names()), -1)
     rank[hosts] = np.arange(len(hosts))
-    used = (ports[rank[ports] >= 0] for ports in server_ports(topology).values())
+    used = (ports[rank[ports] >= 0] for ports in domain_ports(topology))
     return sorted(filter(len, used), key=lambda ports: rank[ports].min())
 
 
-def channel_ports(servers: list[IntArray]) -> IntArray:
+def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:
     """Return host[server, channel].
 
     NCCL takes the least number of channels that any node has (`initTransportsRank`, init.cc).
     """
+    if isinstance(topology, LeafSpine) and topology.spines == 0:
+        # No channel can change rails, so a rail on which one server has no port is lost to all.
+        leaf = host_leaves(topology)
+        if common := list(set.intersection(*(set(leaf[ports]) for ports in servers))):
+            servers = [ports[np.isin(leaf[ports], common)] for ports in servers]
     channels = min(map(len, servers))
     return np.array([ports[:channels] for ports in servers])
 
@@ -65,7 +70,7 @@ def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Co
     servers = rank_ports(collective, topology)
     has_channels = collective.algorithm in ONCE_PER_NIC
     # Rails already keep the traffic within a server off the fabric.
-    has_rails = rails_of(topology) is not None
+    has_rails = topology.rails is not None
     if max(map(len, servers)) == 1 or (has_rails and (len(servers) == 1 or not has_channels)):
         return collective
     if has_channels and "stride" in collective.model_fields_set:
@@ -79,11 +84,19 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
     """Yield which server limits the rings or trees, and where the traffic differs from NCCL's."""
     if not collective.per_nic or len(servers := rank_ports(collective, topology)) == 1:
         return
+    if topology.domains and len(servers) > 2:
+        yield (
+            "The time may be too short on many NVLink domains: a measured all-reduce took 1.15 "
+            "times the prediction on 2 NVL72 racks, and 2.4 times on 20."
+        )
     fewest, most = min(servers, key=len), max(servers, key=len)
     if runs_per_nic(collective) and len(fewest) < len(most):
-        copies = counted(len(fewest), collective.algorithm.replace("_", " "))
+        copies = counted(
+            channel_ports(servers, topology).shape[1], collective.algorithm.replace("_", " ")
+        )
         yield (
-            f"As in NCCL, the collective runs as {copies}, one per NIC. The server of "
+            f"As in NCCL, the collective runs as {copies}, one per NIC. The "
+            f"{'NVLink domain' if topology.domains else 'server'} of "
             f"`{topology.host_names()[int(fewest[0])]}` has the fewest; `ranks` can leave it out."
         )
     if collective.algorithm != "direct" or isinstance(topology, Graph) or topology.rails:

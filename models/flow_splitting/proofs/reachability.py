@@ -162,6 +162,10 @@ def _leaf_reasons(
     topology: LeafSpine, fabric: Fabric, pairs: NDArray[np.bool_]
 ) -> Iterator[Reason]:
     leaves, spines = topology.leaf_names(), topology.spine_names()
+    if not spines:
+        message = "the fabric has no spines; add some, or give `rails` a single leaf each"
+        yield _reason(" to ".join(leaves[end] for end in np.argwhere(pairs)[0]), message)
+        return
     both = (fabric.up_total > 0) & (fabric.down_total > 0)
     isolated = np.logical_not(both.any(axis=1))
     concerned = isolated & (pairs.any(axis=0) | pairs.any(axis=1))

@@ -28,8 +28,8 @@ def find_issues(
     if issues and (workload.training or any(job.training for job in workload.jobs)):
         return  # The servers of an invalid topology are unknown.
     # These features need all-to-all traffic listed flow by flow, which limits the ranks.
-    is_listed = workload.fluid or isinstance(topology, FatTree)
-    is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes or topology.rails)
+    is_listed = workload.fluid or isinstance(topology, FatTree) or bool(topology.rails)
+    is_listed |= isinstance(topology, LeafSpine) and bool(topology.planes)
     if isinstance(topology, Graph) and topology.hosts and workload.collective and not issues:
         is_listed |= workload.splitting != "free" or math.inf in compile_hosts(topology).nic
     yield from _check_traffic(workload, topology, normalised=normalised, is_listed=is_listed)

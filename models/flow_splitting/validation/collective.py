@@ -78,7 +78,7 @@ def check_collective(
     if is_listed and collective.algorithm == "direct" and ranks * (ranks - 1) > LISTABLE:
         causes = "a fat-tree, planes, rails"
         if isinstance(topology, Graph):
-            causes = "`whole` or `equal` splitting, hosts without exactly one cable"
+            causes = "rails, `whole` or `equal` splitting, hosts without exactly one cable"
         yield Issue(
             code="collective-ranks",
             loc=(*loc, "ranks"),

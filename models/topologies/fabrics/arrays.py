@@ -120,13 +120,13 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
     Failed parallel links are taken from the last lane of a bundle downwards.
     """
     leaves, spines = topology.leaf_names(), topology.spine_names()
-    rate = np.zeros(len(spines))
-    lanes = np.zeros((len(leaves), len(spines)), dtype=np.int64)
+    rate = np.zeros(len(spines) or 1)  # Without spines, the arrays have one column of absent links.
+    lanes = np.zeros((len(leaves), len(rate)), dtype=np.int64)
     if topology.spine_groups:
         counts = [group.count for group in topology.spine_groups]
         rate[:] = np.repeat([group.link_rate for group in topology.spine_groups], counts)
         lanes[:] = np.repeat([group.parallel_links for group in topology.spine_groups], counts)
-    else:
+    elif spines:
         rate[:] = topology.link_rate or 0.0
         lanes[:] = topology.parallel_links
     up_rate = np.broadcast_to(rate, lanes.shape).copy()

@@ -219,8 +219,10 @@ def _add_servers(
     if isinstance(rails := topology.get("rails"), dict):
         topology["rails"] = {"count": rail_count} | scale_up_of(pools) | rails
         notes += [note for pool in pools for note in link_notes(pool)]
-    elif nic.count > 1 and not any(
-        given_at(given, f"workload.{x}") for x in ("collective", "jobs")
+    elif (
+        nic.count > 1
+        and pools[0].nodes_per_domain == 1
+        and not any(given_at(given, f"workload.{x}") for x in ("collective", "jobs"))
     ):
         notes.append(
             "Without `rails`, intra-node traffic is charged to the NICs, so times may be "
@@ -228,10 +230,6 @@ def _add_servers(
         )
     if not isinstance(given_at(given, "workload.training"), Mapping):
         expansion.notes += notes
-    if any(pool.gpus_per_domain > pool.gpus_per_node for pool in pools):
-        expansion.notes.append(
-            "NVLink between nodes is not modelled: all traffic that leaves a node uses the fabric."
-        )
 
 
 def scale_up_of(pools: tuple[Pool, ...]) -> dict[str, Any]:

@@ -7,7 +7,9 @@ from pydantic import Field
 
 from planner.models.base.quantities import Duration, LinkRate
 from planner.models.base.record import Count, Name, NodeName, Record
+from planner.models.descriptions.hostlist import Hosts
 from planner.models.topologies.fabrics.forwarding import Forwarding
+from planner.models.topologies.fabrics.leaf_spine import Rails
 from planner.models.topologies.naming import Naming, Nodes
 
 
@@ -72,6 +74,11 @@ class Graph(Record):
     scale_up_rate: LinkRate | None = None
     """Bandwidth of a GPU within its server (NVLink), per direction, for collectives with `per_nic`;
     unlimited if not given."""
+    rails: Rails | None = None
+    """Rail-optimised wiring; needs `servers`."""
+    domains: Mapping[Name, Hosts] = {}
+    """The servers of each multi-node NVLink domain, such as `rack1: "gpu[01-18]"`. Traffic within
+    a domain uses no NIC, and a ring leaves it through the NICs of all its members."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
     protocol: Literal["ib", "roce"] | None = None

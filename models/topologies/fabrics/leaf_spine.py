@@ -8,8 +8,9 @@ from pydantic import BeforeValidator
 
 from planner.models.base.quantities import Duration, LinkRate
 from planner.models.base.record import Count, Index, Name, NodeName, Record
+from planner.models.descriptions.hostlist import Hosts
 from planner.models.topologies.fabrics.forwarding import Forwarding
-from planner.models.topologies.naming import Naming, Nodes
+from planner.models.topologies.naming import AnyNodes, Naming, Nodes
 
 
 class SpineGroup(Record):
@@ -116,8 +117,9 @@ class LeafSpine(Record):
     """Selects the type of topology."""
     leaves: Nodes
     """Number or names of the leaves."""
-    spines: Nodes | None = None
-    """Number or names of the spines, all with `link_rate`; or give `spine_groups`."""
+    spines: AnyNodes | None = None
+    """Number or names of the spines, all with `link_rate`; or give `spine_groups`. A rail-only
+    fabric has 0."""
     spine_groups: tuple[SpineGroup, ...] = ()
     """Groups of spines with different rates; spines are numbered consecutively across groups."""
     link_rate: LinkRate | None = None
@@ -151,6 +153,9 @@ class LeafSpine(Record):
     scale_up_rate: LinkRate | None = None
     """Bandwidth of a GPU within its server (NVLink), per direction, for collectives with `per_nic`;
     unlimited if not given. `rails.scale_up_rate` takes precedence."""
+    domains: Mapping[Name, Hosts] = {}
+    """The servers of each multi-node NVLink domain, such as `rack1: "gpu[01-18]"`. Traffic within
+    a domain uses no NIC, and a ring leaves it through the NICs of all its members."""
     forwarding: Forwarding | None = None
     """The switches' own forwarding tables."""
     protocol: Literal["ib", "roce"] | None = None

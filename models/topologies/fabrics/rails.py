@@ -6,8 +6,10 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.topologies.fabrics.arrays import host_leaves
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.hosts import HostNetwork
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import server_ports
+from planner.models.topologies.fabrics.servers import host_domains, server_ports
 
 
 @dataclass(frozen=True, eq=False)
@@ -18,6 +20,8 @@ class RailMap:
     """Leaf[host]."""
     server: IntArray
     """Server[host]."""
+    domain: IntArray
+    """NVLink domain[host]."""
     rail: IntArray
     """Rail[host]."""
     leaf_rail: IntArray
@@ -29,7 +33,7 @@ class RailMap:
     def relays(self, source: IntArray, target: IntArray, target_leaf: IntArray) -> IntArray:
         """Return the host of the sending server that each flow is handed to first.
 
-        That is the target itself within a server, and otherwise the port on the target's rail if
+        That is the target itself within a domain, and otherwise the port on the target's rail if
         the server forwards and has one. `source` and `target` are hosts, or -1 for a whole leaf.
         """
         relay = source
@@ -37,19 +41,23 @@ class RailMap:
             rail = np.where(target >= 0, self.rail[target], self.leaf_rail[target_leaf])
             on_rail = self.port[self.server[source], rail]
             relay = np.where(on_rail >= 0, on_rail, source)
-        is_inside = (target >= 0) & (self.server[source] == self.server[target])
+        is_inside = (target >= 0) & (self.domain[source] == self.domain[target])
         return np.where(source >= 0, np.where(is_inside, target, relay), source)
 
 
-def compile_rails(topology: LeafSpine) -> RailMap:
-    """Compile a valid topology that has `rails`.
+def compile_rails(topology: LeafSpine | Graph, hosts: HostNetwork | None = None) -> RailMap:
+    """Compile a valid topology that has `rails`; a graph needs its compiled `hosts`.
 
     The k-th port of a complete server is on rail k, whichever leaf it is cabled to. The list of a
     server with fewer ports does not say which are missing, so these take the rail of their leaf.
     """
     assert topology.rails is not None
-    count, leaf = topology.rails.count, host_leaves(topology)
-    leaves = len(topology.leaf_names())
+    count = topology.rails.count
+    if isinstance(topology, LeafSpine):
+        leaf, leaves = host_leaves(topology), len(topology.leaf_names())
+    else:
+        assert hosts is not None
+        leaf, leaves = hosts.start[hosts.node], hosts.network.nodes
     if not topology.servers:
         server, rail = np.divmod(np.arange(len(leaf)), count)
         leaf_rail = np.arange(leaves) % count
@@ -69,4 +77,5 @@ def compile_rails(topology: LeafSpine) -> RailMap:
     port = np.full((server.max() + 1, count + 1), -1)
     on_rail = np.flatnonzero(rail >= 0)
     port[server[on_rail], rail[on_rail]] = on_rail
-    return RailMap(leaf, server, rail, leaf_rail, port, topology.rails.forward)
+    domain = host_domains(topology) if topology.domains else server
+    return RailMap(leaf, server, domain, rail, leaf_rail, port, topology.rails.forward)

@@ -8,7 +8,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.readable import counted
 from planner.models.topologies.fabrics.graph import Graph
-from planner.models.topologies.fabrics.leaf_spine import LeafSpine, Rails
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.naming import Naming
 from planner.models.topologies.training_traffic import TrainingTraffic
 
@@ -36,22 +36,24 @@ def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
     return {name: np.array([hosts.find(port) for port in ports]) for name, ports in named.items()}
 
 
-def host_servers(topology: LeafSpine | Graph) -> IntArray:
-    """Return server[host], numbered as in `server_ports`."""
-    server = np.empty(len(host_names(topology)), dtype=np.int64)
-    for number, ports in enumerate(server_ports(topology).values()):
-        server[ports] = number
-    return server
+def domain_ports(topology: LeafSpine | Graph) -> list[IntArray]:
+    """Return the hosts of each NVLink domain; a server outside `domains` is one by itself."""
+    servers = server_ports(topology)
+    joined = [[servers.pop(name) for name in names] for names in topology.domains.values() if names]
+    return [*map(np.concatenate, joined), *servers.values()]
 
 
-def rails_of(topology: LeafSpine | Graph) -> Rails | None:
-    """Return the rails of a fabric; a graph has none."""
-    return topology.rails if isinstance(topology, LeafSpine) else None
+def host_domains(topology: LeafSpine | Graph) -> IntArray:
+    """Return domain[host], numbered as in `domain_ports`."""
+    domain = np.empty(len(host_names(topology)), dtype=np.int64)
+    for number, ports in enumerate(domain_ports(topology)):
+        domain[ports] = number
+    return domain
 
 
 def scale_up_rate(topology: LeafSpine | Graph) -> float:
     """Return the bytes per second of a GPU within its server; infinite if not given."""
-    rails = rails_of(topology)
+    rails = topology.rails
     return (rails and rails.scale_up_rate) or topology.scale_up_rate or np.inf
 
 

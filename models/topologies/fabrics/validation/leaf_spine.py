@@ -72,7 +72,7 @@ def _check_fields(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
             message="give either `spines` or `spine_groups`",
             fix="Keep one of the two fields.",
         )
-    if fabric.spines is not None and fabric.link_rate is None:
+    if fabric.spines and fabric.link_rate is None:
         yield Issue(
             code="missing-key",
             loc=(*loc, "link_rate"),

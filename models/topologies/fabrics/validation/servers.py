@@ -1,4 +1,4 @@
-"""Errors in `servers` and `host_rates`: unknown ports, and ports that are listed twice."""
+"""Errors in `servers`, `domains` and `host_rates`: unknown and repeated names."""
 
 import itertools
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.servers import host_names, rails_of
+from planner.models.topologies.fabrics.servers import host_names, server_ports, usual_ports
 from planner.models.topologies.naming import Naming, unknown_node
 
 _REPORTED = 10
@@ -14,15 +14,20 @@ _REPORTED = 10
 
 
 def check_servers(topology: LeafSpine | Graph) -> Iterator[Issue]:
-    """Yield the first errors of `servers`, and of `host_rates`."""
+    """Yield the first errors of `servers`, `domains` and `host_rates`."""
     if topology.servers:
         yield from itertools.islice(_check_ports(topology, host_names(topology)), _REPORTED)
+    elif isinstance(topology, Graph) and topology.rails:
+        message, fix = "the rails of a graph need `servers`", "List the ports of each server."
+        yield Issue(code="missing-key", loc=("topology", "rails"), message=message, fix=fix)
+    if topology.domains:
+        yield from itertools.islice(_check_domains(topology), _REPORTED)
     if isinstance(topology, LeafSpine) and topology.host_rates:
         yield from itertools.islice(_check_rates(topology), _REPORTED)
 
 
 def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
-    rails = rails_of(topology)
+    rails, usual = topology.rails, usual_ports(topology.servers)
     owner: dict[str, str] = {}
     for server, ports in topology.servers.items():
         loc = ("topology", "servers", server)
@@ -32,7 +37,7 @@ def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
         elif hosts.find(server) is not None and server not in ports:
             message = f"`{server}` names both a server and a host that is not one of its ports"
             yield Issue(code="name-repeated", loc=loc, message=message, fix="Rename one of them.")
-        if rails is not None and len(ports) > rails.count:
+        if rails is not None and min(len(ports), usual) > rails.count:
             message = f"`{server}` has {len(ports)} ports, but `rails.count` is {rails.count}"
             fix = "Raise `rails.count`, or leave storage ports out of the server."
             yield Issue(code="out-of-range", loc=loc, message=message, fix=fix)
@@ -44,6 +49,15 @@ def _check_ports(topology: LeafSpine | Graph, hosts: Naming) -> Iterator[Issue]:
                 fix = "List each port once."
                 yield Issue(code="name-repeated", loc=(*loc, at), message=message, fix=fix)
             owner[port] = server
+
+
+def _check_domains(topology: LeafSpine | Graph) -> Iterator[Issue]:
+    loc, servers = ("topology", "domains"), Naming(list(server_ports(topology)), "server")
+    listed = Naming(list(itertools.chain(*topology.domains.values())), "server")
+    yield from (unknown_node(loc, x, "server", servers) for x in listed if servers.find(x) is None)
+    for name in listed.repeated():
+        message, fix = f"`{name}` is listed twice", "List each server in one domain."
+        yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
 
 
 def _check_rates(fabric: LeafSpine) -> Iterator[Issue]:

@@ -61,6 +61,8 @@ def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
 
 def _check_core(tree: FatTree) -> Iterator[Issue]:
     yield from _divides(("pods",), tree.pods, tree)
+    if tree.spines == 0:
+        yield _issue("out-of-range", ("spines",), "a fat-tree needs spines", "Use a `leaf_spine`.")
     planes = tree.planes.count if tree.planes and not tree.planes.joined else 0
     for at, link in enumerate(tree.failed_core_links):
         loc = ("failed_core_links", at)
