@@ -7,13 +7,14 @@ from collections.abc import Callable, Sequence
 from fractions import Fraction
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.fabrics import outputs
 from planner.formats.fabrics.default_workload import CHOICES, OPTIONS, default_workload
 from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.inventory import Inventory, take_inventory
 from planner.formats.fabrics.links import RATES, Link, last_line
-from planner.formats.fabrics.report import Finding, findings, summary
+from planner.formats.fabrics.report import Finding, findings, side_switches, summary
 from planner.formats.fabrics.tables import LARGEST_TABLES, read_tables
 from planner.formats.fabrics.tiers import Switches
 from planner.formats.fabrics.units import rate_text
@@ -23,6 +24,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import shorten
 from planner.models.base.readable import counted
+from planner.models.flow_splitting.traffic import LISTABLE
 from planner.models.topologies.fabrics.servers import usual_ports
 
 PROBLEMS = ("flow_splitting", "rank_placement")
@@ -35,7 +37,7 @@ FABRIC_OPTIONS = {
         "cluster description)"
     ),
     "size": OPTIONS["size"],
-    "exclude": "ports to leave out, by words of their description, such as storage*,mlx5_8",
+    "exclude": "switches, servers or ports to leave out, such as oob*,storage*,mlx5_8",
     **outputs.TRAINING_OPTIONS,
     "problem": "flow_splitting or rank_placement (default workload: training)",
     **outputs.CLUSTER_OPTIONS,
@@ -84,7 +86,7 @@ def fabric_data(
     workload = _workload(options)
     fabric = take_inventory(cables, rate_of, options)
     if not fabric.wiring.hosts:
-        fix = "Check that the file is complete, and the options; in a cable sheet, set `switches`."
+        fix = "Check that the file is complete, and the options; for Ethernet, set `switches`."
         file.stop(
             "import-unsupported", "no server is cabled to a switch", fix, line=last_line(file)
         )
@@ -98,7 +100,7 @@ def fabric_data(
         found += irregular
         origin["source"] += f", {path.name}"
     shape = shape_of(fabric.wiring, has_detours=has_detours)
-    topology = {**shape.topology, **routing}
+    topology = {**shape.topology, **routing, **_rail_fields(fabric, workload)}
     if protocol == "ib":
         topology["protocol"] = protocol
     elif topology["kind"] == "leaf_spine" and (names := fabric.interfaces()):
@@ -111,6 +113,11 @@ def fabric_data(
     log.warning("%s", header[0])
     for finding in found:
         log.warning("warning: %s", finding.brief())
+    if side := side_switches(fabric):
+        note(
+            "A management or front-end network seems to be included, and would carry GPU traffic. "
+            f"Leave it out with `--option exclude={','.join(side)}`."
+        )
 
     if workload is None:
         pools, comment = _pools(fabric, options, protocol)
@@ -131,6 +138,22 @@ def fabric_data(
         "workload": traffic,
     }
     return InstanceData(values, header=header, comments={"workload": comment})
+
+
+def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
+    """Return `rails` if most servers span switches, with the `servers` in the order of leaves."""
+    wiring, cables = fabric.wiring, fabric.host_cables()
+    count = usual_ports(wiring.servers)
+    leaves = {name: [cables[port][0].b for port in own] for name, own in wiring.servers.items()}
+    spans = [len(set(own)) > 1 for own in leaves.values() if len(own) == count]
+    if workload == "training" or 2 * sum(spans) <= len(spans):  # Training stays on its rails.
+        return {}
+    ranks = sum(len(leaves[name]) for name in fabric.selected or leaves)
+    if workload in ("all_to_all", "direct") and ranks * (ranks - 1) > LISTABLE:
+        note("NCCL's PXN is not modelled for so many ranks; select up to 2,000 with `hosts`.")
+        return {}
+    servers = sorted(wiring.server_field()["servers"].items(), key=lambda x: min(leaves[x[0]]))
+    return {"servers": dict(servers), "rails": {"count": count}}
 
 
 def _workload(options: Options) -> str | None:
@@ -163,8 +186,10 @@ def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict
         servers = servers or list(wiring.servers)
     ports = [port for name in servers for port in wiring.servers[name]]
     cables = fabric.host_cables()
-    leaves = {cables[port][0].b for port in ports or wiring.hosts}
-    if not any(leaves.issubset(part) for part in Switches(wiring).parts()):
+    part_of = {switch: part[0] for part in Switches(wiring).parts() for switch in part}
+    members = (wiring.servers[name] for name in servers or wiring.servers)
+    # Separate rails are no obstacle if every server is on them.
+    if not set.intersection(*({part_of[cables[port][0].b] for port in own} for own in members)):
         log.warning(
             "warning: the ranks are in parts that are not connected, so the collective is "
             "infeasible. Keep one part: servers with `hosts`, or one plane's ports with `exclude`."

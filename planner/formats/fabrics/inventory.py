@@ -136,11 +136,15 @@ def _usable(cables: Iterable[Link], options: Options) -> tuple[list[Link], dict[
         link if link.far.kind == "switch" else link._replace(near=link.far, far=link.near)
         for link in cables
     ]
-    adapters = {link.near.description for link in turned if link.near.kind == "adapter"}
-    excluded = matching(options, "exclude", adapters)
+    ends = {end for link in turned for end in (link.near, link.far)}
+    switches = _switch_names({x.device: x.description for x in ends if x.kind == "switch"}, ())
+    labels = {x: switches[x.device] if x.kind == "switch" else x.description for x in ends}
+    excluded = matching(options, "exclude", set(labels.values()))
     by_cause: defaultdict[str, list[Link]] = defaultdict(list)
     for link in turned:
-        if link.near.device == link.far.device:
+        if labels[link.near] in excluded or labels[link.far] in excluded:
+            cause = "excluded"
+        elif link.near.device == link.far.device:
             cause = "loopback"
         elif "router" in (link.near.kind, link.far.kind):
             cause = "router"
@@ -148,8 +152,6 @@ def _usable(cables: Iterable[Link], options: Options) -> tuple[list[Link], dict[
             cause = "direct"
         elif link.near.kind == "adapter" and "Aggregation Node" in link.near.description:
             cause = "aggregation"
-        elif link.near.kind == "adapter" and link.near.description in excluded:
-            cause = "excluded"
         else:
             cause = ""
         by_cause[cause].append(link)

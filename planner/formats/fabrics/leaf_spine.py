@@ -46,14 +46,14 @@ def recognise(wiring: Wiring) -> Shape:
         **{spine: f"spine{place}" for place, spine in enumerate(tiers.spines)},
         **{host: f"host{host}" for host in wiring.hosts},
     }
-    usual = _usual_bundles(tiers, all_alike=bool(wiring.names))
+    usual = _usual_bundles(tiers, all_alike=bool(wiring.names)) if tiers.spines else []
     topology: dict[str, object] = {"kind": "leaf_spine", "leaves": len(tiers.leaves)}
-    topology |= _spine_fields(tiers, usual)
+    topology |= _spine_fields(tiers, usual) if usual else {"spines": 0}
     topology |= _host_fields(tiers, names)
     notes = []
     if wiring.names:
         topology["leaves"] = [names[leaf] for leaf in tiers.leaves]
-        topology["spines"] = [names[spine] for spine in tiers.spines]
+        topology["spines"] = [names[spine] for spine in tiers.spines] or 0
     else:
         latencies = [cable.latency for cable in wiring.cables]
         topology["latency"] = time_text(max(latencies))
@@ -96,9 +96,10 @@ def _tiers(wiring: Wiring) -> _Tiers:
         leaves = tuple(each for each in wiring.switches if each in below or each not in above)
     spines = tuple(sorted(set(wiring.switches) - set(leaves)))
     bundles = _bundles(fabric, set(leaves), wiring.names)
-    if len(bundles) < LEAST_LINKED * len(leaves) * len(spines) or not bundles:
+    is_rail_only = wiring.names and not fabric and len(leaves) > 1
+    if len(bundles) < LEAST_LINKED * len(leaves) * len(spines) or not (bundles or is_rail_only):
         raise NotLeafSpine("fewer than half of the leaf-spine pairs are linked")
-    if wiring.names:
+    if wiring.names and spines:
         reach = {frozenset(spine for spine in spines if (leaf, spine) in bundles) for leaf in below}
         if any(one.isdisjoint(other) for one, other in itertools.combinations(reach, 2)):
             raise NotLeafSpine("some leaves have no spine in common")

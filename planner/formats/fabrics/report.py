@@ -1,6 +1,7 @@
 """What is wrong with a fabric. A dump has no cabling plan, so the majority serves as one."""
 
 import itertools
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,6 +19,9 @@ MOST_CROSSED = 0.25
 """Share of ports that may be off their leaf's rail in a fabric that has rails at all."""
 MOST_ALIKE = 2 / 3
 """Share of leaves with equally many uplinks from which the others stand out, without a pattern."""
+SIDE_NETWORK_RATIO = 2
+"""How many times faster a server's best port is than one that is taken for a side network."""
+MANAGEMENT_NAME = re.compile(r"oob|mgmt|management|ipmi|bmc|front-?end|inband", re.IGNORECASE)
 
 _LEFT_OUT = {
     "loopback": "Loopback cables, left out",
@@ -78,6 +82,29 @@ def findings(fabric: Inventory) -> list[Finding]:
         links = fabric.left_out.get(cause, ())
         found.append(Finding(title, [f"{link.near} to {link.far}" for link in links]))
     return found
+
+
+def side_switches(fabric: Inventory) -> list[str]:
+    """Return the switches that seem to form a management or front-end network.
+
+    They are named so, have only the slow ports of servers, or lead to a switch's management port.
+    """
+    names, cables = fabric.wiring.names, fabric.host_cables()
+    is_slow = defaultdict(list)
+    for ports in (ports for ports in fabric.wiring.servers.values() if len(ports) > 1):
+        own = [cables[port][0] for port in ports]
+        limit = max(cable.rate for cable in own) / SIDE_NETWORK_RATIO
+        for cable in own:
+            is_slow[names[cable.b]].append(cable.rate <= limit)
+    found = {name for name, ports in is_slow.items() if len(ports) > 1 and all(ports)}
+    ends = [pair for x in fabric.links for pair in ((x.near, x.far), (x.far, x.near))]
+    forwards_on_eth = {end.device for end, _ in ends if end.port == "eth1"}
+    for end, peer in ends:
+        is_eth0 = end.port == "eth0" and end.device not in forwards_on_eth
+        if end.kind == "switch" and (is_eth0 or MANAGEMENT_NAME.match(end.port)):
+            found.add(peer.device)
+    switches = (names[switch] for switch in fabric.wiring.switches)
+    return [name for name in switches if name in found or MANAGEMENT_NAME.search(name)]
 
 
 def _switch_findings(fabric: Inventory) -> list[Finding]:

@@ -31,7 +31,7 @@ class Wiring:
     servers: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     """With `names`: the hosts that are the ports of each server, in rail order."""
 
-    def server_field(self) -> dict[str, object]:
+    def server_field(self) -> dict[str, dict[str, list[str]]]:
         """Return the field `servers` of a topology, which leaves out those with one port."""
         listed = {
             server: [self.names[port] for port in ports]

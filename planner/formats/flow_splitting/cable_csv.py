@@ -1,7 +1,7 @@
 """A cable sheet: rows with two devices, a rate, and optionally ports, a count and a status."""
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection
 from fractions import Fraction
 from pathlib import Path
@@ -9,8 +9,9 @@ from pathlib import Path
 from pydantic_core import PydanticCustomError
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.importer import FABRIC_OPTIONS, PROBLEMS, fabric_data
-from planner.formats.fabrics.inventory import UNNAMED_PORT, clean_name, matching
+from planner.formats.fabrics.ethernet import ETHERNET_OPTIONS, ethernet_data, port_of
+from planner.formats.fabrics.importer import PROBLEMS
+from planner.formats.fabrics.inventory import UNNAMED_PORT, clean_name
 from planner.formats.fabrics.links import End, Link, merge_ends
 from planner.formats.fabrics.port_ranges import dashed_prefixes, may_be_range, ports_in
 from planner.formats.fabrics.report import Finding
@@ -23,9 +24,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table
 from planner.loading.words import fold, in_lines, quote
 from planner.models.base.field_errors import fix_of
-from planner.models.base.lookalikes import lookalike_notes
 from planner.models.base.quantities import LINK_RATE, parse
-from planner.models.descriptions.hostlist import natural
 
 FORMAT = Format(
     name="cable-csv",
@@ -41,18 +40,14 @@ FORMAT = Format(
         "to_port_column": "the column of the second port (default: EndPort, ..., or none)",
         "rate_column": "the column of the rate (default: BandWidth, speed, rate, ...)",
         "rate_unit": "the unit of bare rates (default: from the heading; Mbit/s in SONiC's sheets)",
-        "rate": "the rate of cables that have none in the sheet, such as 400G",
         "count_column": "the column of the number of cables, or `none` (default: Qty, count, ...)",
         "status_column": "the column of the status, or `none` (default: status, state, ...)",
         "connected": "statuses of working cables besides connected, up, active, ...",
         "single_ports": "true: a port such as 1-2 is a name, not a range (default: false)",
-        "switches": "the devices that forward, such as leaf*,spine* (default: guessed, and listed)",
-        **FABRIC_OPTIONS,
+        **ETHERNET_OPTIONS,
     },
 )
 
-SERVER_PORTS = 8
-"""Most cables to a single neighbour with which a device is still guessed to be a server."""
 MOST_PER_ROW = 1024
 MOST_ADDED = 100_000
 """Most cables that counts and ranges may add to the rows of a sheet."""
@@ -99,9 +94,6 @@ _COLUMNS = {
     "status_column": (*_headings(("", "cable", "link", "oper"), "status", "state"), "connected"),
     **dict.fromkeys(_TYPES, ()),
 }
-_SWITCH_NAME = re.compile(
-    r"leaf|spine|switch|core|(?<![a-z])(sw|tor|aggr?|t[0-2])(?![a-z])", re.IGNORECASE
-)
 _CONNECTED = re.compile(
     r"connected|(link)?up|active|ok|installed|in(service|use)|live|online|enabled|y(es)?|true|1"
 )
@@ -138,28 +130,10 @@ def read(source: Path, options: Options) -> InstanceData:
     )
     rates: dict[str, Fraction] = {}
     cables, unconfirmed = merge_ends(file, _links(file, table, options, rates))
-    devices = {end.device for link in cables for end in (link.near, link.far)}
-    doubts = [Finding("Similar names", list(lookalike_notes(sorted(devices), "devices")))]
     pairs = {(link.near.device, link.far.device) for link in unconfirmed}
     both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
     title = "Devices listed in both directions without matching ports; each row counts as a cable"
-    doubts.append(Finding(title, both_ways))
-    if "switches" in options:
-        switches = matching(options, "switches", devices)
-    else:
-        switches = _guess_switches(cables)
-        title = "Devices taken as switches, which the option `switches` corrects"
-        doubts.append(Finding(title, sorted(switches, key=natural)))
-
-    def typed(end: End) -> End:
-        return (
-            end._replace(kind="switch", description=end.device) if end.device in switches else end
-        )
-
-    cables = [link._replace(near=typed(link.near), far=typed(link.far)) for link in cables]
-    return fabric_data(
-        file, cables, options, doubts=doubts, rate_of=rates.__getitem__, protocol="roce"
-    )
+    return ethernet_data(file, cables, options, rates, Finding(title, both_ways))
 
 
 def _links(file: Source, table: Table, options: Options, rates: dict[str, Fraction]) -> list[Link]:
@@ -251,11 +225,10 @@ def _port_pairs(
 
 
 def _end(file: Source, line: int, cell: str, port: str) -> End:
-    device = clean_name(cell)
     if re.search(r"^#|\d,\S|\[\d+[-,]", cell):
         message = f"{quote(cell)} is {'a comment' if cell[0] == '#' else 'several devices'}"
         file.stop("import-syntax", message, "Name one device at each end.", line=line)
-    return End("adapter", device, port, f"{device} {port}")
+    return port_of(cell, port)
 
 
 def _unit(table: Table, options: Options) -> str:
@@ -285,20 +258,3 @@ def _rate(file: Source, line: int, cell: str, unit: str, options: Options) -> Fr
         fix = "Fill it in, name its column with `rate_column`, or give the option `rate`."
         file.stop("import-syntax", "the cable has no rate above zero", fix, line=line)
     return 8 * Fraction(rate)
-
-
-def _guess_switches(cables: Collection[Link]) -> set[str]:
-    """Return the devices named like switches, and those not cabled like servers.
-
-    A server is cabled only to devices named like switches, or to one device by a few cables.
-    """
-    peers: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for link in cables:
-        peers[link.near.device][link.far.device] += 1
-        peers[link.far.device][link.near.device] += 1
-    named = {device for device in peers if _SWITCH_NAME.search(device)}
-    return named | {
-        device
-        for device, own in peers.items()
-        if not named.issuperset(own) and (len(own) > 1 or own.total() > SERVER_PORTS)
-    }
