@@ -144,9 +144,10 @@ def _merged(derived: Any, own: Any, path: Path, replaced: list[Path]) -> Any:
 def _cluster_notes(described: Descriptions, expansion: Expansion) -> Iterator[str]:
     if described.cluster is None or "cluster" not in expansion.uses:
         return
+    has_own_domains = "domains" in expansion.fields.get("topology", ())
     whole = {pool.name: pool.nodes_per_domain for pool in described.cluster.pools}
     for pool in described.cluster.selected:
-        if pool.nodes_per_domain < whole[pool.name]:
+        if pool.nodes_per_domain < whole[pool.name] and not has_own_domains:
             yield (
                 f"The job's hosts of `{pool.name}` lie in several NVLink domains. They are planned "
                 f"with `nodes_per_domain: {pool.nodes_per_domain}`."
