@@ -56,6 +56,8 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         overview=_overview(instance, flows, outcome),
         exports=["plan-csv"],
     )
+    if getattr(instance.topology, "spines", None) == 0:
+        return replace(summary, decision="No flow leaves its leaf, so there are no paths to choose")
     # A failure outdates the fabric's own tables, and then they refuse.
     if (
         outcome.method != "tables"

@@ -37,6 +37,23 @@ def flows(instance, plan):
     }
 
 
+def test_tensor_groups_may_span_the_nodes_of_an_nvlink_domain():
+    instance = job("llama-3-8b")
+    instance["clusters"][0] |= {"gpus_per_node": 4, "nodes_per_domain": 2}
+    (ring,) = flows(instance, pipeline([32], 8, data=2)).values()
+    assert set(ring) == {(0, 2), (2, 0), (1, 3), (3, 1)}
+
+
+@pytest.mark.parametrize("dispatcher", ["alltoall", "deepep"])
+def test_an_nvlink_domain_sends_as_many_tokens_as_a_node_of_its_size(dispatcher):
+    instance, plan = job("mixtral-8x7b", dispatcher=dispatcher), pipeline([32], data=8, expert=8)
+    instance["clusters"][0]["gpus_per_node"] = 4
+    from_node = flows(instance, plan)["experts"][0, 1]
+    instance["clusters"][0] |= {"gpus_per_node": 2, "nodes_per_domain": 2}
+    sent = flows(instance, plan)["experts"]
+    assert sum(sent[a, b] for a in (0, 1) for b in (2, 3)) == pytest.approx(from_node)
+
+
 def between_nodes(sends):
     total = Counter()
     for source, target, size in sends:
@@ -186,7 +203,6 @@ def test_cost_model_1_gives_the_same_bytes():
     [
         (pipeline([32], 2, data=4), {}, "one node"),
         (pipeline([32], 16), {}, "tensor groups of 16.*--set search.tensor=8"),
-        (pipeline([32], data=16), {"nodes_per_domain": 2}, "NVLink domains"),
     ],
 )
 def test_refusals(plan, pool, message):

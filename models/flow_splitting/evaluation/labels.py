@@ -26,7 +26,7 @@ class Labels:
         self._lanes = 1 if instance.view.fabric is None else instance.view.fabric.lanes
         if isinstance(topology, LeafSpine):
             self.ends, self.hosts = topology.leaf_names(), topology.host_names()
-            self.spines = topology.spine_names()
+            self.spines = topology.spine_names() or Naming(["no spine"], "")
         else:
             self.ends = self.hosts = self.spines = topology.node_names()
         if (hosts := instance.view.hosts) is not None:

@@ -163,8 +163,8 @@ def _leaf_reasons(
 ) -> Iterator[Reason]:
     leaves, spines = topology.leaf_names(), topology.spine_names()
     if not spines:
-        message = "the fabric has no spines; add some, or give `rails` a single leaf each"
-        yield _reason(" to ".join(leaves[end] for end in np.argwhere(pairs)[0]), message)
+        message = "the fabric has no spines; add some, or set `rails` with one leaf per rail"
+        yield _reason(" to ".join(leaves[end] for end in np.argwhere(pairs)[0]), message, "spines")
         return
     both = (fabric.up_total > 0) & (fabric.down_total > 0)
     isolated = np.logical_not(both.any(axis=1))

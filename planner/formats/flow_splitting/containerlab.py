@@ -13,7 +13,7 @@ from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.yaml_reader import read_yaml
-from planner.loading.words import in_lines, quote
+from planner.loading.words import fold, in_lines, quote
 from planner.models.base.errors import InputError
 from planner.models.descriptions.expansion import given_at
 
@@ -30,7 +30,7 @@ FORMAT = Format(
 
 _OUTSIDE = {"host", "mgmt-net", "macvlan"}
 """Reserved node names for the machine that runs the lab."""
-_ANY_ROLE = (None, "linux", "generic_vm", "ext-container", "k8s-kind", "freebsd", "openbsd")
+_ANY_ROLE = ("", "linux", "genericvm", "extcontainer", "k8skind", "freebsd", "openbsd")
 """Kinds of node that are no network operating system."""
 _FIX = "List `topology.links` as `- endpoints: [leaf1:e1-1, gpu1:eth1]`; render a template first."
 
@@ -75,9 +75,11 @@ def read(source: Path, options: Options) -> InstanceData:
     return data_at_one_rate(file, merge_ends(file, links)[0], options, is_switch)
 
 
-def _kind(topology: Any, node: Any) -> object:
+def _kind(topology: Any, node: Any) -> str:
     of_group = given_at(topology, f"groups.{given_at(node, 'group')}.kind")
-    return given_at(node, "kind") or of_group or given_at(topology, "defaults.kind")
+    return fold(
+        str(given_at(node, "kind") or of_group or given_at(topology, "defaults.kind") or "")
+    )
 
 
 def _end(written: object) -> tuple[str, str]:

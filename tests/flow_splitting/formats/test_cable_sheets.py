@@ -250,7 +250,7 @@ def test_other_headings_of_devices(read):
     assert "`from_column=HEADING`" in finding.fix
 
 
-def test_servers_on_a_management_network_need_the_option_switches(read):
+def test_servers_on_a_management_network_are_not_taken_for_switches(read):
     text = sheet(TWO_UPLINKS + "".join(f"gpu{at},BMC,oob1,{at},1G\n" for at in range(1, 5)))
-    assert "`switches`" in refusal(read, text).fix
+    assert read(text, exclude="oob1")["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
     assert read(text, switches="leaf*,spine*")["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]

@@ -82,15 +82,15 @@ def test_split_ports_do_not_hide_a_lost_lane(read):
     assert set(items(read(fabric))) == {"bad to leaf0 port 4 at 1xHDR"}
 
 
-def test_a_collective_across_planes_gets_a_warning(read, caplog):
+def test_a_collective_without_a_common_plane_gets_a_warning(read, caplog):
     fabric = Fabric()
     for plane in range(2):
         leaf = fabric.switch(f"plane{plane}")
         for server in "ab":
             fabric.adapter(f"{server} mlx5_{plane}", leaf)
-    read(fabric, exclude="mlx5_1")
-    assert "infeasible" not in caplog.text
     read(fabric)
+    assert "infeasible" not in caplog.text
+    read(fabric, exclude="a mlx5_1,b mlx5_0")
     assert "one plane's ports with `exclude`" in caplog.text
 
 
