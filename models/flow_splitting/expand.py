@@ -102,7 +102,7 @@ def _add_scale_up(
     """Add the servers and the rate within them, unless rails imply both."""
     topology = expansion.fields["topology"]
     jobs = given_at(given, "workload.jobs")
-    owners = [given.get("workload"), *(jobs if isinstance(jobs, list | tuple) else ())]
+    owners = [given.get("workload", {}), *(jobs if isinstance(jobs, list | tuple) else ())]
     collectives = (given_at(owner, "collective") for owner in owners)
     own = given.get("topology")
     if (own if isinstance(own, Mapping) and "rails" in own else topology).get("rails") is not None:

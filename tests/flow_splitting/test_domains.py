@@ -43,6 +43,12 @@ def test_a_domain_is_one_server(topology, workload, seconds):
     assert pl.solve(instance(workload, topology=racks)).value == pytest.approx(seconds)
 
 
+def test_a_ring_keeps_its_bytes_between_domains_of_different_sizes():
+    racks = FABRIC | {"domains": {"one": "a,b,c"}}
+    (step,) = pl.load(instance({"training": {"data_size": "6 GB"}}, topology=racks)).view.steps
+    assert step.flows.size.tolist() == [6e9] * 8
+
+
 def test_two_nvl72_racks_are_limited_by_nvlink():
     racks = instance(RING, cluster={"base": "gb200_nvl72", "nodes": 36})
     assert pl.solve(racks).value == pytest.approx(2 * 143 / 144 * 71 / 72 * 8 / 900)

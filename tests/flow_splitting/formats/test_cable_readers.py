@@ -126,6 +126,11 @@ def test_imported_rails_relay_within_the_server(read, further):
     assert pl.solve(data).value == pytest.approx(28 / 32 / 50)
 
 
+def test_servers_on_rails_keep_the_order_of_their_leaves(read):
+    cables = [(f"gpu{n}", f"eth{k}", f"leaf{n % 2}{k}", "") for n in range(4) for k in range(2)]
+    assert list(read(sheet(cables))["topology"]["servers"]) == ["gpu0", "gpu2", "gpu1", "gpu3"]
+
+
 def test_one_server_may_have_more_ports_than_there_are_rails(read):
     data = read(sheet([*CABLES, ("GPU1", "eth9", "leaf1", "swp9")]))
     assert pl.load(data).topology.rails.count == 4
