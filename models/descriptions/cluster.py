@@ -176,6 +176,8 @@ class Cluster(Record):
     groups: Mapping[Name, Hosts] = {}
     """The hosts of each scheduler group, such as a switch of Slurm's `topology.conf`. Only
     `rank_placement` uses them."""
+    further_groups: tuple[Mapping[Name, Hosts], ...] = Field(default=(), max_length=32)
+    """Further levels of the hosts in `groups`, such as the leaves below pods, by importance."""
     links: tuple[Link, ...] = ()
     """Trunks and distances between pools."""
     storage: Storage | None = None

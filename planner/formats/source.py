@@ -15,6 +15,7 @@ from planner.loading.data_files.tables import Table, TableError, read_table
 from planner.loading.documents.json_reader import read_json
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.text import TextError
+from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.words import choices, in_lines
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.quantities import Dimension
@@ -184,6 +185,18 @@ class Source:
         self.stop_if_faulty()
         if keys is not None:
             accounting.note_unused_keys(accounting.unknown_keys(reading.data, keys, named or {}))
+        return reading.data
+
+    def document(self, fix: str) -> Any:
+        """Return the text as JSON if it begins as JSON does, else as YAML; raises `InputError`."""
+        if self.text.lstrip().startswith(("{", "[")):
+            return self.json(fix, None)
+        try:
+            reading = read_yaml(self.text)
+        except InputError as error:
+            self.stop("import-syntax", error.findings[0].message, fix, line=error.findings[0].line)
+        self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
+        self.stop_if_faulty()
         return reading.data
 
     def record(self, model: type[Record], values: object, fix: str) -> Record:
