@@ -3,6 +3,7 @@
 An `order` is an integer array with one entry per position: an index into `Allocation.names`.
 """
 
+import functools
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -27,6 +28,15 @@ class Allocation:
     width: int
     """Positions in a pipeline stage."""
     phases: tuple[Phase, ...]
+    tree: Sequence[Sequence[str]]
+    """Name[level][candidate] of its pod, leaf or group, from the top level down."""
+
+    @functools.cached_property
+    def by_path(self) -> IntArray:
+        """All candidates, sorted by the names on their path from the top of the tree."""
+        paths = zip(*self.tree, self.names, strict=True)
+        keys = [[(natural(name), name) for name in path] for path in paths]
+        return np.array(sorted(range(len(keys)), key=keys.__getitem__))
 
     def fill(self, ranking: Iterable[int], path: IntArray | None = None) -> IntArray:
         """Return the order that gives each position the next candidate of its pool in `ranking`.
@@ -50,9 +60,5 @@ class Allocation:
         return self.fill(sorted(range(len(self.names)), key=lambda at: natural(self.names[at])))
 
     def by_leaf(self) -> IntArray:
-        """Return the order of the leaves' names, and within a leaf that of the nodes' names."""
-        keys = [
-            (natural(leaf), leaf, natural(name))
-            for leaf, name in zip(self.leaves, self.names, strict=True)
-        ]
-        return self.fill(sorted(range(len(keys)), key=keys.__getitem__))
+        """Return the order by path: pod by pod, leaf by leaf, and then by name."""
+        return self.fill(self.by_path)

@@ -1,7 +1,7 @@
 """The candidate nodes on a fabric with cables, and the link loads of an order."""
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -11,12 +11,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.rank_placement.adaptive import Balancer
 from planner.models.rank_placement.allocation import Allocation
+from planner.models.rank_placement.tiers import Tiers
 from planner.models.topologies.fabrics.cabling import Cabling, table_paths
 from planner.models.topologies.fabrics.forwarding import Forwarding
 from planner.models.topologies.training_traffic import Phase
 
-_CUT_LEVELS = 2
-"""Leaves and pods."""
+Links = NDArray[np.int32]
 
 
 @dataclass(frozen=True, eq=False)
@@ -25,14 +25,14 @@ class Routes:
 
     site: IntArray
     """Site[candidate]. The nodes of a site have the same switch on every rail."""
-    link: NDArray[np.int32]
-    """Link[site of the source, target candidate, slot]; -1 in unused slots."""
+    links: Callable[[IntArray, IntArray], Links]
+    """Maps the sources' sites and the target candidates to link[flow, slot]; -1 in unused slots."""
     rate: FloatArray
     """Rate[link] in byte/s."""
 
     def times(self, phase: Phase, order: IntArray) -> FloatArray:
         """Return the seconds that each link needs for a phase."""
-        links = self.link[self.site[order[phase.source]], order[phase.target]]
+        links = self.links(self.site[order[phase.source]], order[phase.target])
         sizes = np.repeat(phase.size, links.shape[1])
         return np.bincount(links.ravel() + 1, sizes, len(self.rate) + 1)[1:] / self.rate
 
@@ -59,6 +59,7 @@ class Cables:
     """Host[candidate, rail]."""
     forwarding: Forwarding | None
     """The tables that traffic follows; `None` for adaptive routing."""
+    tiers: Tiers
 
     @functools.cached_property
     def switch(self) -> IntArray:
@@ -95,34 +96,26 @@ class Cables:
     def cuts(self) -> list[Cut]:
         """The switches one by one, then joined with the tier above the leaves."""
         tail, head, count = self.cabling.tail, self.cabling.head, len(self.cabling.switches)
-        is_low = np.isin(np.arange(count), self.cabling.host_switch)
-        part = np.arange(count)
         cuts: list[Cut] = []
-        for _ in range(_CUT_LEVELS):
+        for part in (np.arange(count), self.tiers.pods()):
             if cuts and (part[self.switch] == part[self.switch[0]]).all():
                 break
             crosses = part[tail] != part[head]
             rate = self.cabling.rate[crosses]
             rates = (sum_by(part[end[crosses]], rate, count) for end in (tail, head))
             cuts.append(Cut(part, *rates))
-            low = is_low[tail] | is_low[head]
-            part = _components(count, np.r_[tail[low], head[low]], np.r_[head[low], tail[low]])
         return cuts
 
     @functools.cached_property
     def cut_routes(self) -> Routes:
         """Routes with one link out of, and one into, each part of a cut. No routing is faster."""
         site_switch, site = self.sites
-        slots = []
-        rates: list[FloatArray] = []
-        for cut in self.cuts:
-            source = cut.part[site_switch].astype(np.int32)[:, None]
-            target = cut.part[self.switch].astype(np.int32)[None]
-            for end, rate in ((source, cut.out_rate), (target, cut.in_rate)):
-                slots.append(np.where(source != target, end + len(rates) * len(rate), -1))
-                # No route uses a part without links, as the candidates are connected.
-                rates.append(np.where(rate > 0, rate, np.inf))
-        return Routes(site, np.concatenate(slots, axis=2), np.concatenate(rates))
+        count = len(self.cabling.switches)
+        parts = [cut.part[site_switch] + 2 * at * count for at, cut in enumerate(self.cuts)]
+        links = functools.partial(_cut_links, np.hstack(parts).astype(np.int32), site, count)
+        rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
+        # No route uses a part without links, as the candidates are connected.
+        return Routes(site, links, np.where(rate > 0, rate, np.inf))
 
     @functools.cached_property
     def routes(self) -> Routes:
@@ -136,7 +129,8 @@ class Cables:
             pairs = np.repeat(sources, len(targets)), np.tile(targets, len(sources))
             links = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
             rails.append(links.reshape(len(sources), len(targets), links.shape[1])[row])
-        return Routes(site, np.concatenate(rails, axis=2), self.cabling.rate)
+        table = functools.partial(_table_links, np.concatenate(rails, axis=2))
+        return Routes(site, table, self.cabling.rate)
 
     def nic_times(self, order: IntArray) -> FloatArray:
         """Return the times of the busiest ports."""
@@ -150,6 +144,8 @@ class Cables:
     def adaptive_times(self, order: IntArray) -> FloatArray:
         """Return the times when flows are balanced over all shortest paths."""
         switch, least = self.switch[order], self.route_times(self.cut_routes, order)
+        if self.tiers.is_intact:
+            return least
         return np.array(
             [
                 self.balancer.time(switch[phase.source], switch[phase.target], phase.size, floor)
@@ -186,9 +182,13 @@ class Cables:
         return min(tied, key=lambda order: np.float32(self.crossing(order)))
 
 
-def _components(count: int, tail: IntArray, head: IntArray) -> IntArray:
-    """Return the lowest switch that each is connected to, by links listed in both directions."""
-    lowest = np.arange(count)
-    while (lowest[tail] != lowest[head]).any():
-        np.minimum.at(lowest, head, lowest[tail])
-    return lowest
+def _table_links(table: Links, sources: IntArray, targets: IntArray) -> Links:
+    return table[sources, targets]
+
+
+def _cut_links(
+    outward: Links, site: IntArray, count: int, sources: IntArray, targets: IntArray
+) -> Links:
+    """`outward` is link[site, cut and rail]; the link into a part comes `count` links later."""
+    source, target = outward[sources], outward[site[targets]]
+    return np.hstack([np.where(source != target, link, -1) for link in (source, target + count)])

@@ -49,11 +49,22 @@ METRICS = {
         unit=SIZE,
         names=lambda instance: [phase.name for phase in instance.allocation.phases],
     ),
+    "crossings": Measure(
+        meaning="With `further_groups`: flows per port that leave their group, on each level. The "
+        "bytes of the further levels are the objectives `group_traffic_2` and so on.",
+        names=lambda instance: [f"level {at}:" for at, _ in enumerate(instance.grouping.levels, 1)],
+        is_main=True,
+        is_complete=True,
+    ),
     "groups_used": Measure(meaning="On `groups`: groups with a node of the job.", is_main=True),
 }
 _NO_TIME = (
     "The objective is traffic in bytes, and says nothing about time. A time needs the cables and "
     "their rates: import the fabric's `ibnetdiscover` output or a cable sheet."
+)
+_DOMAINS = (
+    "The first level of groups is the NVLink domains. The objective is traffic in bytes; rates, "
+    "failed links and forwarding tables are not used."
 )
 _MODEL = (
     "The objective is communication time from a link-load model. It is not step time, and was not "
@@ -68,20 +79,28 @@ def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
     order = plan.order(instance.allocation) if is_order else None
     groups = instance.grouping
     found = _on_groups(groups, order) if groups else _on_cables(instance.cables, order)
-    return found.model_copy(update={"violations": broken})
+    notes = (_DOMAINS,) if instance.domains else found.notes
+    return found.model_copy(update={"violations": broken, "notes": notes})
+
+
+def traffic_name(level: int) -> str:
+    """Return the name of the objective of a level; 0 stands for `groups`."""
+    return f"{TRAFFIC}_{level + 1}" if level else TRAFFIC
 
 
 def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
     sent = sum(float(phase.size.sum()) for phase in grouping.allocation.phases)
     metrics: dict[str, Metric] = {"total_traffic": sent}
-    total = None
     if order is not None:
-        leaving = grouping.leaving(order)
-        total = float(leaving.sum())
-        metrics["phase_traffic"] = leaving.tolist()
+        metrics["phase_traffic"] = grouping.leaving(order).tolist()
         metrics["groups_used"] = len(set(grouping.group[order].tolist()))
-    objective = Objective(name=TRAFFIC, value=total, unit="B")
-    return Evaluation(objectives=(objective,), metrics=metrics, notes=(_NO_TIME,))
+        if grouping.further:
+            metrics["crossings"] = [level.crossings(order) for level in grouping.levels]
+    objectives = tuple(
+        Objective(name=traffic_name(level), value=total, unit="B")
+        for level, total in enumerate([None] if order is None else grouping.by_level(order))
+    )
+    return Evaluation(objectives=objectives, metrics=metrics, notes=(_NO_TIME,))
 
 
 def _on_cables(cables: Cables, order: IntArray | None) -> Evaluation:

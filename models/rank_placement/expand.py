@@ -6,6 +6,7 @@ from typing import Any
 from planner.models.descriptions.cluster import Cluster
 from planner.models.descriptions.expansion import Expansion, given_at
 from planner.models.descriptions.job import Job
+from planner.models.descriptions.levels import dividing, level_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.topologies.fabrics.expand import job_nodes, topology_of
 
@@ -18,13 +19,21 @@ def expand(
     if cluster is None:
         return expansion
     if given_at(given, "topology.kind") == "groups" or (cluster.groups and not cluster.fabrics):
-        groups = {name: list(hosts) for name, hosts in cluster.groups.items()}
-        expansion.fields["topology"] = {"kind": "groups", "groups": groups}
+        stated = (cluster.groups, *cluster.further_groups)
+        levels = [{name: list(hosts) for name, hosts in level.items()} for level in stated]
+        first, *further = dividing(levels, job_nodes(cluster)) or levels[:1]
+        topology = {"kind": "groups", "groups": first, "further_groups": further}
+        expansion.fields["topology"] = topology
         expansion.fields["workload"] = {"training": {"hosts": job_nodes(cluster)}}
         expansion.sources |= {"topology": "cluster.groups", "workload": "cluster"}
         expansion.uses.add("cluster")
     else:
         topology_of(expansion, cluster, given)
+    wants_times = given.get("schema_version") == 1 or "routing" in given
+    if not wants_times and "domains" not in given and (domains := _domains(cluster)):
+        expansion.fields["domains"] = domains
+        expansion.sources["domains"] = "cluster.pools"
+        expansion.notes.clear()  # They concern rates, which are then not used.
     # A layout is planned for the GPUs of each stage, so only equal nodes may change places.
     kinds = [(pool.gpu, pool.gpus_per_node) for pool in cluster.selected]
     pools: dict[int, list[str]] = {}
@@ -34,3 +43,15 @@ def expand(
         expansion.fields["limits"] = {"pools": listed}
         expansion.sources["limits"] = "cluster.pools"
     return expansion
+
+
+def _domains(cluster: Cluster) -> list[list[str]]:
+    """Return the selected nodes of each NVLink domain that spans nodes."""
+    selected = set(job_nodes(cluster))
+    domain = {
+        host: f"{pool.name}/{at // pool.nodes_per_domain}"
+        for pool in (cluster.pools if cluster.hosts else cluster.selected)
+        for at, host in enumerate(pool.host_names)
+        if pool.nodes_per_domain > 1 and host in selected
+    }
+    return list(level_of(domain).values())

@@ -26,7 +26,8 @@ def explain(
     if violations(instance.allocation, plan):
         return []
     if instance.grouping:
-        return _between_groups(instance.grouping, plan.order(instance.allocation))
+        order = plan.order(instance.allocation)
+        return [why for level in instance.grouping.levels for why in _between_groups(level, order)]
     cables, order = instance.cables, plan.order(instance.allocation)
     times, nic_times = cables.times(order), cables.nic_times(order)
     reasons = []
@@ -54,11 +55,12 @@ def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
     job = grouping.allocation
     group = grouping.group[order]
     leaving = grouping.leaving(order)
+    groups = counted(len(grouping.members), "group")
     reasons = []
     for at in np.argsort(-leaving, kind="stable").tolist():
         phase = job.phases[at]
         is_cut = group[phase.source] != group[phase.target]
-        message = f"All traffic of `{phase.name}` stays within the groups."
+        message = f"All traffic of `{phase.name}` stays within the {groups}."
         if is_cut.any():
             by_group = np.bincount(group[phase.source], phase.size * is_cut)
             name = job.leaves[grouping.members[by_group.argmax()][0]]
@@ -89,7 +91,7 @@ def _busiest(cables: Cables, order: IntArray, at: int, time: float) -> str:
         place = f"{'the pod of ' * bool(level)}`{cabling.switches[int(part)]}`"
         return f"The links {'into' if is_inward else 'out of'} {place} are full."
     sources, targets = order[phase.source], order[phase.target]
-    flows = np.flatnonzero((routes.link[routes.site[sources], targets] == link).any(axis=1))
+    flows = np.flatnonzero((routes.links(routes.site[sources], targets) == link).any(axis=1))
     pairs = [f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]]
     more = f" and {len(flows) - 3:,} more" if len(flows) > 3 else ""
     tail, head = (cabling.switches[int(end[link])] for end in (cabling.tail, cabling.head))

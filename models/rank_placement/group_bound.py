@@ -23,6 +23,8 @@ def lower_bound(
     `free` has the candidates of each group; together they are at least `nodes`.
     """
     cut = least_leaving(traffic, nodes, min(max(free), nodes))
+    if sum(free) == nodes:
+        return float(cut[list(free)].sum()), np.array(free)
     # All groups have the same costs, so the k-th largest may take the k-th largest share.
     largest_first = np.argsort(np.negative(free), kind="stable")[:nodes]
     least = np.full(nodes + 1, np.inf)  # By the number of positions placed so far.

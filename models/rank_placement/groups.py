@@ -11,36 +11,49 @@ from pydantic import Field
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.base.record import Name, Record
-from planner.models.descriptions.hostlist import Hosts, natural
+from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.levels import group_of
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.group_bound import lower_bound
 from planner.models.topologies.training_traffic import TrainingTraffic
 
 
 class Groups(Record):
-    """Groups of nodes without cables or rates, such as one level of Slurm's `topology.conf`."""
+    """Groups of nodes without cables or rates, such as the switches of Slurm's `topology.conf`."""
 
     kind: Literal["groups"]
     """Selects this kind of topology."""
     groups: Mapping[Name, Hosts] = Field(min_length=1)
     """The nodes of each group, as a list or a range such as `"gpu[01-16]"`."""
+    further_groups: tuple[Mapping[Name, Hosts], ...] = Field(default=(), max_length=32)
+    """Further levels, each with the nodes of `groups`, such as the leaves below pods. The traffic
+    on a level decides between orders that are equal on all levels before it."""
 
     @functools.cached_property
     def group_of(self) -> dict[str, str]:
         """The group of each node."""
-        return {host: name for name, hosts in self.groups.items() for host in hosts}
+        return group_of(self.groups)
 
     def issues(self) -> Iterator[Issue]:
-        """Yield an error for the first node that is listed twice."""
-        seen: dict[str, str] = {}
-        for name, hosts in self.groups.items():
-            for host in hosts:
-                if host in seen:
-                    message = f"`{host}` is already in the group `{seen[host]}`"
-                    loc = ("topology", "groups", name)
-                    yield Issue(code="name-repeated", loc=loc, message=message, fix="List it once.")
-                    return
-                seen[host] = name
+        """Yield an error for the first node that a level lists twice, adds or lacks."""
+        for at, groups in enumerate((self.groups, *self.further_groups)):
+            loc = ("topology", "further_groups", at - 1) if at else ("topology", "groups")
+            seen: dict[str, str] = {}
+            for name, hosts in groups.items():
+                for host in hosts:
+                    if host in seen:
+                        message = f"`{host}` is already in the group `{seen[host]}`"
+                        fix = "List it once."
+                        yield Issue(
+                            code="name-repeated", loc=(*loc, name), message=message, fix=fix
+                        )
+                        return
+                    seen[host] = name
+            if odd := seen.keys() ^ self.group_of.keys():
+                message = f"this level and `groups` differ in the node `{min(odd)}`"
+                fix = "List the same nodes on every level."
+                yield Issue(code="unknown-node", loc=loc, message=message, fix=fix)
+                return
 
 
 @dataclass(frozen=True, eq=False)
@@ -49,20 +62,27 @@ class Grouping:
 
     allocation: Allocation
     traffic: TrainingTraffic
+    further: tuple["Grouping", ...] = ()
+    """The same job on each level of `further_groups`."""
+
+    @property
+    def levels(self) -> tuple["Grouping", ...]:
+        """All levels, in the order in which they are compared."""
+        return (self, *self.further)
 
     @functools.cached_property
     def group(self) -> IntArray:
-        """The group of each candidate; groups are numbered in the order of their names."""
-        names = sorted(dict.fromkeys(self.allocation.leaves), key=natural)
+        """The group of each candidate; groups are numbered in the order of their paths."""
+        names = dict.fromkeys(self.allocation.leaves[at] for at in self.allocation.by_path)
         number = {name: at for at, name in enumerate(names)}
         return np.array([number[name] for name in self.allocation.leaves])
 
     @functools.cached_property
     def members(self) -> list[IntArray]:
-        """The candidates of each group, in the order of their names."""
-        names = self.allocation.names
-        ranking = sorted(range(len(names)), key=lambda at: (self.group[at], natural(names[at])))
-        return np.split(np.array(ranking), np.bincount(self.group).cumsum()[:-1])
+        """The candidates of each group, in the order of their paths."""
+        by_path = self.allocation.by_path
+        ranking = by_path[np.argsort(self.group[by_path], kind="stable")]
+        return np.split(ranking, np.bincount(self.group).cumsum()[:-1])
 
     @functools.cached_property
     def bound(self) -> tuple[float, IntArray]:
@@ -75,12 +95,22 @@ class Grouping:
         phases = self.allocation.phases
         return np.array([p.size[group[p.source] != group[p.target]].sum() for p in phases])
 
+    def crossings(self, order: IntArray) -> int:
+        """Return the number of flows per port that leave their group."""
+        group = self.group[order]
+        return sum(int((group[p.source] != group[p.target]).sum()) for p in self.allocation.phases)
+
+    def by_level(self, order: IntArray) -> list[float]:
+        """Return the bytes that leave the groups of each level."""
+        return [float(level.leaving(order).sum()) for level in self.levels]
+
     def best_of(self, orders: Iterable[IntArray]) -> IntArray:
-        """Return the first of the orders in which the fewest bytes leave the groups."""
-        return min(orders, key=lambda order: self.leaving(order).sum())
+        """Return the first of the orders with the lexicographically least `by_level`."""
+        # Rounding errors on one level must not overrule a saving on the next.
+        return min(orders, key=lambda order: [float(f"{x:.12g}") for x in self.by_level(order)])
 
     def best_fit(self) -> IntArray:
-        """Return the order by group of a best-fit choice of nodes.
+        """Return the order by path of a best-fit choice of nodes.
 
         For each pool it takes the groups with most candidates, and last the smallest that suffices.
         """
@@ -96,5 +126,5 @@ class Grouping:
                     taken = min((at for at in offers if len(at) >= missing), key=len)[:missing]
                 is_chosen[taken] = True
                 missing -= len(taken)
-        ranking = np.concatenate(self.members)
+        ranking = self.allocation.by_path
         return self.allocation.fill(ranking[is_chosen[ranking]])

@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Annotated, Any, Literal
 
 import numpy as np
@@ -12,9 +13,11 @@ from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.models.base.record import Record
 from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.levels import dividing, group_of, level_of
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.cables import Cables
 from planner.models.rank_placement.groups import Grouping, Groups
+from planner.models.rank_placement.tiers import Tiers
 from planner.models.topologies.fabrics.cabling import check_cabling, compile_cabling
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
@@ -33,6 +36,8 @@ INPUT_ERRORS = {
 }
 MOST_PATHS = 10_000_000
 """Sites times candidates times rails; each path takes about 40 bytes."""
+MOST_ARCS = 200_000_000
+"""Links times the job's leaves, up to which adaptive routing is balanced beyond `MOST_PATHS`."""
 
 _HOSTS = ("workload", "training", "hosts")
 
@@ -57,7 +62,7 @@ class RankPlacement(Instance):
 
     The objective is the communication time of a training step: the sum over its phases of the time
     that the busiest link or NIC needs. On `groups`, which have no rates, it is the traffic between
-    the groups.
+    the groups, level by level.
     """
 
     problem: Literal["rank_placement"]
@@ -72,6 +77,9 @@ class RankPlacement(Instance):
     routing: Literal["tables", "adaptive"] | None = None
     """`tables` follows `topology.forwarding`; `adaptive` balances flows over all shortest paths.
     If not given, `tables` where the topology has them."""
+    domains: tuple[Hosts, ...] = ()
+    """The nodes of each NVLink domain; in version 2 those of `cluster`, unless `routing` is given.
+    The objective is then the traffic between the domains, followed by that on the other levels."""
     limits: Limits = Limits()
     """Which node may take which position."""
 
@@ -82,13 +90,27 @@ class RankPlacement(Instance):
 
     @functools.cached_property
     def grouping(self) -> Grouping | None:
-        """The job on a topology of `groups`; `None` on one with cables."""
-        if not isinstance(self.topology, Groups):
-            return None
+        """The job on `groups` or `domains`; `None` where the objective is a time."""
         traffic = self.workload.training
-        names = traffic.hosts or list(self.topology.group_of)
-        groups = [self.topology.group_of[name] for name in names]
-        return Grouping(self._allocate(names, groups), traffic)
+        if isinstance(self.topology, Groups):
+            names = traffic.hosts or tuple(self.topology.group_of)
+            levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
+        elif self.domains:
+            names = tuple(self.cables.allocation.names)
+            levels = [dict(zip(names, tier, strict=True)) for tier in self.cables.allocation.tree]
+        else:
+            return None
+        if self.domains:
+            domain = {name: name for name in names}
+            domain |= group_of({f"domain{at}": hosts for at, hosts in enumerate(self.domains)})
+            distinct = dividing(map(level_of, [domain, *levels]), names)
+            is_one_domain = len({domain[name] for name in names}) == 1
+            levels = [domain] if is_one_domain else list(map(group_of, distinct))
+        first, *further = ([level[name] for name in names] for level in levels)
+        tree = sorted([first, *further], key=lambda groups: len(set(groups)))
+        job = self._allocate(names, first, tree)
+        others = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
+        return Grouping(job, traffic, tuple(others))
 
     @functools.cached_property
     def cables(self) -> Cables:
@@ -96,17 +118,20 @@ class RankPlacement(Instance):
         assert not isinstance(self.topology, Groups)
         cabling = compile_cabling(self.topology)
         names, ports = cabling.job_ports(self.workload.training)
-        leaves = [cabling.switches[at] for at in cabling.host_switch[ports[:, 0]].tolist()]
+        tiers = Tiers.of(self.topology, cabling)
+        pods, leaves = tiers.names_above(ports[:, 0])
         tables = None if self.routing == "adaptive" else self.topology.forwarding
-        return Cables(self._allocate(names, leaves), cabling, ports, tables)
+        return Cables(self._allocate(names, leaves, (pods, leaves)), cabling, ports, tables, tiers)
 
-    def _allocate(self, names: Sequence[str], leaves: Sequence[str]) -> Allocation:
+    def _allocate(
+        self, names: Sequence[str], leaves: Sequence[str], tree: Sequence[Sequence[str]]
+    ) -> Allocation:
         traffic = self.workload.training
         nodes = traffic.nodes or len(names)
         pool_of = {name: at for at, pool in enumerate(self.limits.pools) for name in pool}
         pool = np.array([pool_of.get(name, len(self.limits.pools)) for name in names])
         width = nodes // traffic.pipeline
-        return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes))
+        return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes), tree)
 
     @property
     def has_stages(self) -> bool:
@@ -132,6 +157,9 @@ class RankPlacement(Instance):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the first check that finds any; each relies on those before it."""
         topology = self.topology
+        if self.domains and self.routing:
+            message = "with `domains` the objective is traffic, which no routing changes"
+            yield Issue(code="one-of", loc=("routing",), message=message, fix="Keep one of them.")
         if isinstance(topology, Groups):
             yield from self._check_groups(topology)
             return
@@ -139,8 +167,8 @@ class RankPlacement(Instance):
             list(check_topology(topology))
             or list(check_cabling(topology))
             or list(check_training(self.workload.training, topology))
-            or list(self._check_pools(self.cables.cabling.servers))
-            or list(self._check_paths())
+            or list(self._check_node_sets(self.cables.cabling.servers))
+            or list(() if self.domains else self._check_paths())
         )
 
     def _check_groups(self, topology: Groups) -> Iterator[Issue]:
@@ -152,19 +180,21 @@ class RankPlacement(Instance):
         yield from (
             list(topology.issues())
             or list(check_training(self.workload.training, servers))
-            or list(self._check_pools(servers))
+            or list(self._check_node_sets(servers))
         )
 
-    def _check_pools(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:
-        seen: set[str] = set()
-        for at, pool in enumerate(self.limits.pools):
-            loc = ("limits", "pools", at)
-            for name in [name for name in pool if name not in servers][:1]:
-                yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
-            for name in [name for name in pool if name in seen][:1]:
-                message, fix = f"`{name}` is in two pools", "List each node in one pool."
-                yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
-            seen.update(pool)
+    def _check_node_sets(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:
+        fields = {("limits", "pools"): self.limits.pools, ("domains",): self.domains}
+        for field, sets in fields.items():
+            seen: set[str] = set()
+            for at, hosts in enumerate(sets):
+                loc = (*field, at)
+                for name in [name for name in hosts if name not in servers][:1]:
+                    yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
+                for name in [name for name in hosts if name in seen][:1]:
+                    message, fix = f"`{name}` is in two {field[-1]}", "List each node once."
+                    yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
+                seen.update(hosts)
 
     def _check_paths(self) -> Iterator[Issue]:
         cables, names = self.cables, self.allocation.names
@@ -178,9 +208,14 @@ class RankPlacement(Instance):
             message = f"port {rail} of `{names[node]}` has no working cable"
             yield Issue(code=code, loc=_HOSTS, message=message, fix=remove)
             return
-        if (paths := len(cables.sites[0]) * cables.ports.size) > MOST_PATHS:
+        if cables.forwarding is None and cables.tiers.is_intact:
+            return
+        arcs = len(cables.cabling.rate) * len(np.unique(cables.switch))
+        paths = len(cables.sites[0]) * cables.ports.size
+        if paths > MOST_PATHS and (cables.forwarding is not None or arcs > MOST_ARCS):
             message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
-            yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix="List fewer `hosts`.")
+            fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
+            yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix=fix)
             return
         # All pairs of a rail are connected if every node reaches the first, and the first all.
         column = np.searchsorted(np.unique(cables.switch), cables.switch)

@@ -22,6 +22,8 @@ def table(instance: RankPlacement, plan: OrderPlan) -> Table:
         *([Column("stage", position // job.width)] if instance.has_stages else []),
         Column("group" if instance.grouping else "leaf", pick(job.leaves, plan.order(job))),
     ]
+    for at, level in enumerate(instance.grouping.further if instance.grouping else (), start=2):
+        columns.append(Column(f"group_{at}", pick(level.allocation.leaves, plan.order(job))))
     return Table.of("nodes", columns)
 
 

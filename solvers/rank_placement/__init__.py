@@ -16,7 +16,7 @@ METHODS = (
     *(
         Method(name=name, proves="baseline", summary=summary, entry=f"{__name__}.baselines:{name}")
         for name, summary in {
-            "by_leaf": "Nodes sorted by their leaf switch or group, then by name.",
+            "by_leaf": "Nodes sorted by their path: pod, leaf switch or group, then name.",
             "by_name": "Nodes sorted by name, with numbers compared as numbers.",
             "as_given": "Nodes in the order of `workload.training.hosts`.",
         }.items()

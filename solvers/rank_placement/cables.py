@@ -2,8 +2,9 @@
 
 from planner.models.base.arrays import IntArray
 from planner.models.rank_placement.certificate import (
-    CountingCertificate,
     EnumerationCertificate,
+    PodCountingCertificate,
+    Proof,
     counting_bound,
 )
 from planner.models.rank_placement.enumeration import best_order
@@ -28,7 +29,7 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     cables, job = instance.cables, instance.allocation
     bound = counting_bound(instance)[1]
     enough = bound * (1 + max(run.budget.gap, 1e-9))
-    proof: CountingCertificate | EnumerationCertificate = CountingCertificate(value=bound)
+    proof: Proof = PodCountingCertificate(value=bound)
 
     def report(phase: str, order: IntArray) -> float:
         time = float(cables.times(order).sum())
@@ -45,7 +46,7 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
         block = instance.workload.training.expert_group
         descent = Descent(cables, best_start(cables, order, block), block, run.rng("descent"))
         effort = min(_EFFORT_PER_NODE * job.nodes, _MOST_EFFORT)
-        is_small = cables.forwarding and len(cables.routes.link) * len(job.names) <= _MOST_ROUTES
+        is_small = cables.forwarding and len(cables.sites[0]) * len(job.names) <= _MOST_ROUTES
         period = effort + (_TRADE_EFFORT * min(job.nodes, 32) ** 2 if is_small else 0)
         limit = period * (1 if run.budget.time_limit is None else _WITH_TIME_LIMIT)
         exact = best_order(instance)

@@ -1,10 +1,13 @@
 """The headline: the order, against the usual ones, and what adaptive routing changes."""
 
 import math
+from collections.abc import Iterator
 
-from planner.models.base.quantities import DURATION
+from planner.models.base.arrays import IntArray
+from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.rank_placement.certificate import counting_bound
+from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.instance import RankPlacement
 from planner.models.rank_placement.plan import OrderPlan
 from planner.solvers.headline import LESS, Baseline, Headline, Outcome
@@ -17,8 +20,9 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     """Return what to do with the nodes, and the communication time or the traffic."""
     job = instance.allocation
     groups = instance.grouping
+    key = "path" if groups and groups.further else "group"
     by_leaf = (
-        {"sorted by group": groups.best_fit()} if groups else {"sorted by leaf": job.by_leaf()}
+        {f"sorted by {key}": groups.best_fit()} if groups else {"sorted by leaf": job.by_leaf()}
     )
     usual = {
         "in the given order": job.as_given(),
@@ -31,12 +35,15 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     decision = f"Use {nodes} {how or 'in this order'}"
     by_name = Baseline(name="the order by name", method="by_name")
     if groups:
+        between = "NVLink domains" if instance.domains else "groups"
+        needs = "" if instance.domains else "; a time needs the fabric's cables and rates"
+        remarks = [*_level_remarks(groups, plan.order(job)), f"This is traffic, not time{needs}."]
         return Headline(
             decision=decision,
-            outcome="{} of traffic between groups per port and step",
-            baselines=[Baseline(name="the order by group", method="by_leaf"), by_name],
+            outcome=f"{{}} of traffic between {between} per port and step",
+            baselines=[Baseline(name=f"the order by {key}", method="by_leaf"), by_name],
             comparative=LESS,
-            remark="This is traffic, not time; a time needs the fabric's cables and rates.",
+            remark=" ".join(remarks),
         )
     return Headline(
         decision=decision,
@@ -44,6 +51,18 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
         baselines=[Baseline(name="the order by leaf", method="by_leaf"), by_name],
         remark=f"{_step_remark(instance, outcome)} {_adaptive_remark(instance, outcome)}".strip(),
     )
+
+
+def _level_remarks(grouping: Grouping, order: IntArray) -> Iterator[str]:
+    """Yield the traffic of each further level; the status of a result covers only the first."""
+    by_path = grouping.best_fit()
+    for number, level in enumerate(grouping.further, start=2):
+        own, usual = (float(level.leaving(each).sum()) for each in (order, by_path))
+        proof = "optimal" if own <= level.bound[0] * (1 + 1e-9) else "not proved optimal"
+        yield (
+            f"Level {number} ({counted(len(level.members), 'group')}): {readable(own, SIZE)}, "
+            f"{proof}; by path {readable(usual, SIZE)}."
+        )
 
 
 def _step_remark(instance: RankPlacement, outcome: Outcome) -> str:

@@ -4,9 +4,10 @@ from dataclasses import dataclass
 from functools import cached_property
 
 import numpy as np
+from numpy.typing import NDArray
 from scipy import sparse
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.rank_placement.cables import Cables
 
@@ -31,19 +32,15 @@ class Loads:
         count = len(job.names)
         flows = [(each.source, each.target, each.size) for each in job.phases]
         phase_of = list(range(len(flows)))
-        self._site, links, rate = routes.site, routes.link, routes.rate
-        self._nic_site = len(links)
-        if (cables.node_rate != cables.node_rate[0]).any():
+        self._site, self._fabric_links, rate = routes.site, routes.links, routes.rate
+        self._nic_site, self._first_nic = len(cables.sites[0]), len(rate)
+        self._has_nics = bool((cables.node_rate != cables.node_rate[0]).any())
+        if self._has_nics:
             # The order matters to the NICs: a flow from a position to itself loads its node's.
-            nics = np.full((1, count, max(links.shape[2], 1)), -1, np.int32)
-            nics[0, :, 0] = len(rate) + np.arange(count)
-            links = np.pad(links, ((0, 0), (0, 0), (0, not links.shape[2])), constant_values=-1)
-            links, rate = np.concatenate([links, nics]), np.append(rate, cables.node_rate)
+            rate = np.append(rate, cables.node_rate)
             flows += [(np.arange(job.nodes),) * 2 + (sizes,) for sizes in cables.port_bytes]
             phase_of *= 2
-        self._links = links.reshape(len(links) * count, links.shape[2])
-        """Link[route, slot]; a route is site x candidates + target."""
-        self._has_links = np.asarray((self._links >= 0).any(axis=1))
+        self._route_count = (self._nic_site + self._has_nics) * count
         self.source, self.target, self._size = map(np.concatenate, zip(*flows, strict=True))
         self._first_cell = np.repeat(phase_of, [len(each[0]) for each in flows]) * len(rate)
         self._pace = np.tile(1 / rate, len(job.phases))
@@ -71,7 +68,7 @@ class Loads:
 
     def flow_costs(self, price: FloatArray) -> FloatArray:
         """Return for each flow the sum of price[cell] along its route."""
-        flows = np.flatnonzero(self._has_links[self._route])
+        flows = np.flatnonzero(self._has_links(self._route))
         entry, cell = self._cells(flows, self._route[flows])
         return sum_by(flows[entry], price[cell], len(self.source))
 
@@ -92,7 +89,7 @@ class Loads:
         move, flow = np.tile(move[changed], 2), np.tile(flow[changed], 2)
         route = np.append(route[changed], self._route[flow[: len(changed)]])
         size = self._size[flow] * np.repeat([1, -1], len(changed))
-        used = np.flatnonzero(self._has_links[route])
+        used = np.flatnonzero(self._has_links(route))
         entry, cell = self._cells(flow[used], route[used])
         keys = np.sort((move[used][entry] * len(self._pace) + cell) << _ENTRY_BITS | entry)
         entry, keys = keys & (1 << _ENTRY_BITS) - 1, keys >> _ENTRY_BITS
@@ -104,7 +101,7 @@ class Loads:
 
     def of_orders(self, orders: IntArray) -> FloatArray:
         """Return seconds[distinct link, phase, trial] for the orders node[position, trial]."""
-        routes, phases, trials = len(self._links), self.shape[0], orders.shape[1]
+        routes, phases, trials = self._route_count, self.shape[0], orders.shape[1]
         key = self._routes(orders[self.source], orders[self.target]) * (phases * trials)
         key += self._first_cell[:, None] // self.shape[1] * trials + np.arange(trials)
         sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), routes * phases * trials)
@@ -114,8 +111,9 @@ class Loads:
     @cached_property
     def _route_pace(self) -> sparse.csr_array:
         """Seconds[distinct link, route] per byte; links that always load alike count once."""
-        used = np.unique(self._links[self._links >= 0])
-        pace = [(self._links == link).sum(axis=1) * self._pace[link] for link in used]
+        links = self._links(np.arange(self._route_count))
+        used = np.unique(links[links >= 0])
+        pace = [(links == link).sum(axis=1) * self._pace[link] for link in used]
         return sparse.csr_array(np.unique(pace, axis=0))
 
     def exchange(self, these: IntArray, those: IntArray) -> None:
@@ -134,9 +132,22 @@ class Loads:
         site = np.where(sender == receiver, self._nic_site, self._site[sender])
         return np.asarray(site * len(self._site) + receiver)
 
+    def _has_links(self, routes: IntArray) -> BoolArray:
+        site, target = np.divmod(routes, len(self._site))
+        return np.asarray(site != self._site[target])
+
+    def _links(self, routes: IntArray) -> NDArray[np.integer]:
+        """Return link[route, slot]; a route is site x candidates + target."""
+        site, target = np.divmod(routes, len(self._site))
+        if not self._has_nics:
+            return self._fabric_links(site, target)
+        is_nic = site == self._nic_site
+        links = self._fabric_links(np.where(is_nic, self._site[target], site), target)
+        return np.column_stack([links, np.where(is_nic, self._first_nic + target, -1)])
+
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
         """Return an entry per link of some flows' routes: the index in `flows`, and the cell."""
-        links = self._links[routes]
+        links = self._links(routes)
         used = np.flatnonzero(links >= 0)
         entry = used // max(links.shape[1], 1)
         self.effort += len(used) // 4

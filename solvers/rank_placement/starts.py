@@ -5,7 +5,6 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.descriptions.hostlist import natural
 from planner.models.rank_placement.cables import Cables
 
 
@@ -30,9 +29,9 @@ def _strips(cables: Cables, block: int) -> Iterator[IntArray]:
 def _ranking(cables: Cables, block: int) -> IntArray:
     """Return the candidates leaf by leaf in whole blocks, then the rest; slow nodes come last."""
     job = cables.allocation
-    by_leaf: dict[str, list[int]] = {leaf: [] for leaf in sorted(set(job.leaves), key=natural)}
-    for node in sorted(range(len(job.names)), key=lambda at: natural(job.names[at])):
-        by_leaf[job.leaves[node]].append(node)
+    by_leaf: dict[str, list[int]] = {}
+    for node in job.by_path.tolist():
+        by_leaf.setdefault(job.leaves[node], []).append(node)
     leaves = list(by_leaf.values())
     if job.nodes < len(job.names):
         leaves.sort(key=len, reverse=True)

@@ -73,7 +73,9 @@ def job_fields(
     step_time = result.objectives[0].value
     assert step_time is not None
     job["step_time"] = readable(step_time, DURATION)
-    values = {"problem": problem, "cluster": fields, "workload": {"training": job}}
+    values: dict[str, Any] = {"problem": problem, "cluster": fields, "workload": {"training": job}}
+    if problem == "rank_placement" and any(x.nodes_per_domain > 1 for x, _ in pools.values()):
+        values["schema_version"] = 2  # Version 1 ignores NVLink domains.
     stages = "Stages that share a node count as one."
     if traffic.flows:
         stages = "The flows are listed because stages or groups do not line up with the nodes."
@@ -98,7 +100,7 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
     if written := (result.instance.written or {}).get("cluster"):
         return {"base": written} if isinstance(written, str) else dict(written)
     data = result.instance.data
-    kept = {"name", "nodes", "hosts", "gpus_per_node", "gpu", "nics"}
+    kept = {"name", "nodes", "hosts", "gpus_per_node", "nodes_per_domain", "gpu", "nics"}
     pools = [
         pool.model_dump(mode="json", include=kept, exclude_none=True)
         for pool in launch.view.clusters

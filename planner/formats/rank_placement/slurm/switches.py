@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pydantic_core import PydanticCustomError
 
 from planner.formats.fabrics.hosts import hostlist
+from planner.formats.rank_placement.slurm.topology_yaml import YAML_ENTRY, yaml_records
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
 from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, natural
@@ -16,8 +17,6 @@ from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, nat
 COMMAND = re.compile(r"[^=]*[$#%>]\s*(sudo\s+)?(scontrol|sinfo|cat)(\s|$)")
 """A command line that was copied with its output."""
 COPY_AGAIN = "Correct the line, or copy the file again if it is cut off."
-YAML_ENTRY = r"^[ \t]*-[ \t{]+topology[ \t]*:"
-"""How a topology begins in `topology.yaml`."""
 
 _KEYS = {
     "switchname": ("switchname", "nodes", "switches", "linkspeed", "level"),
@@ -35,7 +34,7 @@ _MOST_LEVELS = 32
 class Switch:
     """A switch or block, with the names of its children."""
 
-    line: int
+    line: int | None
     nodes: Sequence[str]
     switches: Sequence[str]
 
@@ -57,7 +56,7 @@ class Tree:
         for name in sorted(self.level, key=natural):
             is_highest = all(self.level[parent] > level for parent in self.parents[name])
             if self.level[name] <= level and is_highest:
-                for host in self.below[name] & above.keys():
+                for host in filter(above.__contains__, self.below[name]):
                     above[host].append(name)
         members = defaultdict(list)
         for host in sorted(hosts, key=natural):
@@ -71,7 +70,7 @@ class Tree:
         return groups
 
 
-def host_names(source: Source, line: int, text: str) -> list[str]:
+def host_names(source: Source, line: int | None, text: str) -> list[str]:
     """Return the names in a host list at a line of a file; raises `InputError`."""
     if text.endswith(","):
         source.stop("import-syntax", "the list ends with a comma", COPY_AGAIN, line=line)
@@ -84,13 +83,13 @@ def host_names(source: Source, line: int, text: str) -> list[str]:
     return names
 
 
-def read_tree(source: Source) -> Tree:
+def read_tree(source: Source, topology: str = "") -> Tree:
     """Return the tree of a file. Raises `InputError` with the first error and its line."""
     switches: dict[str, Switch] = {}
     kinds = set()
-    block_sizes: dict[str, int] = {}  # The line of each size.
+    block_sizes: dict[str, int | None] = {}  # The line of each size.
     listed = 0
-    for line, fields in _records(source):
+    for line, fields in _entries(source, topology):
         kind, name = next(iter(fields.items()))
         if odd := [key for key in fields if key not in _KEYS.get(kind, ())]:
             fix = "Start the line with `SwitchName` or `BlockName`, then `Nodes` or `Switches`."
@@ -104,7 +103,8 @@ def read_tree(source: Source) -> Tree:
         if kind in ("blocksizes", "aggregatedblock"):
             continue
         if name in switches:
-            message = f"{quote(name)} is already defined in line {switches[name].line}"
+            where = f" in line {switches[name].line}" if line else ""
+            message = f"{quote(name)} is already defined{where}"
             source.stop("import-syntax", message, "Define it once.", line=line)
         switches[name] = _switch(source, line, name, fields)
         listed += len(switches[name].nodes) + len(switches[name].switches)
@@ -116,11 +116,11 @@ def read_tree(source: Source) -> Tree:
         source.stop("import-syntax", "the file has no switch or block with nodes", fix)
     if block_sizes:
         text = ",".join(sorted(block_sizes, key=natural))
-        switches |= _aggregated(source, list(switches), max(block_sizes.values()), text)
+        switches |= _aggregated(source, list(switches), [*block_sizes.values()][-1], text)
     return _linked(source, switches, is_blocks="blocks" in kinds)
 
 
-def _switch(source: Source, line: int, name: str, fields: Mapping[str, str]) -> Switch:
+def _switch(source: Source, line: int | None, name: str, fields: Mapping[str, str]) -> Switch:
     if not _NAME.fullmatch(name):
         source.stop("import-syntax", f"{quote(name)} is not a name", COPY_AGAIN, line=line)
     # Generators pad a list of blocks with empty ones.
@@ -131,11 +131,16 @@ def _switch(source: Source, line: int, name: str, fields: Mapping[str, str]) -> 
     return Switch(line, nodes, host_names(source, line, fields.get("switches", "")))
 
 
+def _entries(source: Source, topology: str) -> Iterator[tuple[int | None, dict[str, str]]]:
+    if re.search(YAML_ENTRY, source.text, re.MULTILINE):
+        return yaml_records(source, topology)
+    if topology:
+        source.stop("option-value", "this file has no named topologies", "Leave out `topology`.")
+    return _records(source)
+
+
 def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield the first line and the fields of each entry, with keys in lower case."""
-    if re.search(YAML_ENTRY, source.text, re.MULTILINE):
-        fix = "Import the output of `scontrol show topology` instead."
-        source.stop("import-unsupported", "Slurm's `topology.yaml` is not read", fix)
     text = ""
     first = 0
     for number, line in enumerate(source.text.rstrip().split("\n"), start=1):
@@ -164,7 +169,9 @@ def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
         source.stop("import-syntax", "the file ends in a continued line", COPY_AGAIN, line=first)
 
 
-def _aggregated(source: Source, blocks: list[str], line: int, text: str) -> dict[str, Switch]:
+def _aggregated(
+    source: Source, blocks: list[str], line: int | None, text: str
+) -> dict[str, Switch]:
     """Return the larger blocks that the node counts in `text` make of consecutive blocks."""
     sizes = [whole(word) or 0 for word in text.split(",")]
     larger: dict[str, Switch] = {}

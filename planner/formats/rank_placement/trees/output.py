@@ -1,0 +1,96 @@
+"""A tree without cables or rates, as a cluster description or a `rank_placement` instance."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from planner.formats.accounting import note
+from planner.formats.fabrics.hosts import hostlist
+from planner.formats.fabrics.outputs import (
+    CLUSTER_OPTIONS,
+    TRAINING_OPTIONS,
+    cluster_data,
+    refuse_unused,
+    training_workload,
+)
+from planner.formats.options import Options
+from planner.formats.yaml_writer import InstanceData
+from planner.loading.shared.gpus import RACK_GPUS, read_gpus
+from planner.models.base.readable import counted
+from planner.models.descriptions.levels import Level, dividing
+
+TREE_OPTIONS = {
+    "workload": "`training` for a rank_placement instance (default: a cluster description)",
+    "problem": "only `rank_placement`, because the file has no cables",
+    "level": "the highest level to compare, 0 for leaves or blocks (default: all levels)",
+    **TRAINING_OPTIONS,
+    **CLUSTER_OPTIONS,
+}
+
+
+def tree_data(
+    levels: Sequence[Level],
+    blocks: Level,
+    names: Mapping[str, str],
+    about: Mapping[str, str],
+    options: Options,
+) -> InstanceData:
+    """Return a cluster description with `groups`, or an instance; raises `InputError`.
+
+    `levels` begin at the leaves. They are compared from the top, but after `blocks`, which may be
+    NVLink domains. `names` has the user's name of each selected node by its name in the tree.
+    """
+    for name, only in {"workload": "training", "problem": "rank_placement"}.items():
+        if options.text(name, only) != only:
+            fix = f"Write `{only}`, or import the fabric's `ibnetdiscover` output."
+            raise options.refuse(name, "this topology has no cables or rates", fix)
+    top = options.whole("level", len(levels) - 1, least=0, most=len(levels) - 1)
+    if "level" in options:
+        compared = dividing([*levels[top::-1], blocks], names) or [levels[top]]
+    else:
+        compared = dividing([blocks, *levels[::-1]], names) or [levels[0]]
+    counts = ", then ".join(counted(len(level), "group") for level in compared)
+    note(summary := f"{counted(len(names), 'node')}; rank orders are compared on {counts}")
+    header = [summary, "This topology has no cables or rates, so it gives no times."]
+    first, *further = (
+        {group: hostlist(names[host] for host in hosts) for group, hosts in level.items()}
+        for level in compared
+    )
+    groups = {"groups": first, "further_groups": further} if further else {"groups": first}
+    hosts = list(names.values())
+    if "workload" not in options:
+        refuse_unused(options, ["problem"], "with `workload=training`")
+        pool = {"name": "nodes", "hosts": hostlist(hosts)}
+        data = cluster_data(options, [pool], {**about, **groups}, header=header)
+        if blocks:
+            _set_domains(data["pools"][0], [[names[x] for x in block] for block in blocks.values()])
+        return data
+    refuse_unused(options, CLUSTER_OPTIONS, "without `workload`")
+    values = {
+        "problem": "rank_placement",
+        "schema_version": 1,
+        **about,
+        "topology": {"kind": "groups", **groups},
+        "workload": training_workload(options, hosts),
+    }
+    return InstanceData(values, header=header)
+
+
+def _set_domains(pool: dict[str, Any], blocks: list[list[str]]) -> None:
+    """Make the blocks the pool's NVLink domains, or say why they are not."""
+    blocks = sorted(blocks, key=len, reverse=True)
+    size = len(blocks[0])
+    (gpus,) = read_gpus({pool["gpu"]: 1})
+    if not gpus.usual.is_in_rack or size * pool["gpus_per_node"] > RACK_GPUS:
+        note(
+            f"Blocks of {size} x {pool['gpus_per_node']} {gpus.name} are not taken as NVLink "
+            "domains; for NVL72 racks give options such as `gpu=GB200` and `gpus_per_node=4`."
+        )
+    elif any(len(block) < size for block in blocks[:-1]):
+        note(
+            f"warning: the blocks have {len(blocks[-1])} to {size} nodes, so `nodes_per_domain` is "
+            "not set and layouts will not use NVLink between nodes; select equally many nodes of "
+            "each block with `hosts`"
+        )
+    else:
+        pool["hosts"] = hostlist(host for block in blocks for host in block)
+        pool["nodes_per_domain"] = size
