@@ -16,7 +16,12 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
 from planner.models.flow_splitting.input.ranks import ONCE_PER_NIC
 from planner.models.flow_splitting.input.workload import nccl_algorithm
-from planner.models.topologies.fabrics.expand import JobFabric, scale_up_of, topology_of
+from planner.models.topologies.fabrics.expand import (
+    JobFabric,
+    job_domains,
+    scale_up_of,
+    topology_of,
+)
 from planner.models.topologies.fabrics.servers import usual_ports
 
 _RANK_FIELDS = ("ranks", "offset", "stride", "placement")
@@ -46,7 +51,7 @@ def expand(
     has_own_hosts = any(given_at(given, f"topology.{key}") for key in ("hosts", "hosts_per_leaf"))
     if has_own_hosts or not fabric.servers:
         return expansion
-    if domains := _domains(cluster):
+    if domains := job_domains(cluster):
         expansion.fields["topology"].setdefault("domains", domains)
     if has_ranks or domains:
         _add_scale_up(expansion, cluster, fabric, given)
@@ -63,19 +68,6 @@ def expand(
         )
     _add_gpus_per_nic(expansion, cluster, fabric, given)
     return expansion
-
-
-def _domains(cluster: Cluster) -> dict[str, list[str]]:
-    """Return the job's nodes in each NVLink domain in which it has several."""
-    domains: dict[str, list[str]] = {}
-    for part in cluster.selected:
-        pool = next(each for each in cluster.pools if each.name == part.name)
-        used = set(part.host_names)
-        for position, host in enumerate(pool.host_names if cluster.hosts else part.host_names):
-            if host in used:
-                name = f"{pool.name}-domain{position // pool.nodes_per_domain}"
-                domains.setdefault(name, []).append(host)
-    return {name: hosts for name, hosts in domains.items() if len(hosts) > 1}
 
 
 def _add_gpus_per_nic(

@@ -47,6 +47,18 @@ def training_traffic(
     return traffic
 
 
+def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:
+    """Return the traffic of tensor groups that span nodes, estimated from the first stage."""
+    view, layout = iteration.view, iteration.layouts[0]
+    node_gpus = view.clusters[iteration.places[0].parts[0].cluster].gpus_per_node
+    if layout.tensor <= node_gpus:
+        return ()
+    output = view.costs.traffic(iteration, 0, node_gpus).output * layout.sequence_split
+    all_reduces = 4 * view.layers / layout.pipeline * iteration.batches  # Two per layer and pass.
+    size = all_reduces * output * 2 * (layout.tensor - 1) / layout.tensor
+    return (_between_nodes("tensor", [Sent(layout.tensor, 1, size)], node_gpus, ports),)
+
+
 def _traffic_by_degrees(
     iteration: Iteration, nodes: list[Counter[int]], ports: int
 ) -> TrainingTraffic | None:

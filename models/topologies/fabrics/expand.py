@@ -111,6 +111,19 @@ def job_nodes(cluster: Cluster) -> list[str]:
     return list(cluster.hosts) or [host for pool in cluster.selected for host in pool.host_names]
 
 
+def job_domains(cluster: Cluster) -> dict[str, list[str]]:
+    """Return the job's nodes in each NVLink domain in which it has several."""
+    domains: dict[str, list[str]] = {}
+    for part in cluster.selected:
+        pool = next(each for each in cluster.pools if each.name == part.name)
+        used = set(part.host_names)
+        for position, host in enumerate(pool.host_names if cluster.hosts else part.host_names):
+            if host in used:
+                name = f"{pool.name}-domain{position // pool.nodes_per_domain}"
+                domains.setdefault(name, []).append(host)
+    return {name: hosts for name, hosts in domains.items() if len(hosts) > 1}
+
+
 def _pool_rates(
     cluster: Cluster,
     nic: PoolNic,

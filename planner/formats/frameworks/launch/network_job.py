@@ -35,7 +35,7 @@ def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
     """Return an instance with the whole `cluster` inline; raises `CapabilityError`."""
-    from planner.models.heterogeneous_training.traffic import training_traffic
+    from planner.models.heterogeneous_training.traffic import tensor_rings, training_traffic
 
     launch = Launch(result, instance, f"A `{problem}` instance")
     fields = _cluster_fields(result, launch, options)
@@ -46,6 +46,9 @@ def job_fields(
     ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
     is_moved = "cluster" in options and len({nic and nic.fabric for nic in nics}) == 1
     traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
+    if problem == "rank_placement":  # Without them, an order could split tensor groups among racks.
+        other = traffic.other + tensor_rings(launch.costs, ports)
+        traffic = traffic.model_copy(update={"other": other})
 
     unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
     hosts = [next(unused[node[0].cluster]) for node in nodes]
