@@ -79,7 +79,7 @@ def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
     order = plan.order(instance.allocation) if is_order else None
     groups = instance.grouping
     found = _on_groups(groups, order) if groups else _on_cables(instance.cables, order)
-    notes = (_DOMAINS,) if instance.domains else found.notes
+    notes = (_DOMAINS,) if instance.topology.domains else found.notes
     return found.model_copy(update={"violations": broken, "notes": notes})
 
 

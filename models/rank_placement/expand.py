@@ -6,9 +6,9 @@ from typing import Any
 from planner.models.descriptions.cluster import Cluster
 from planner.models.descriptions.expansion import Expansion, given_at
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.levels import dividing, level_of
+from planner.models.descriptions.levels import dividing
 from planner.models.descriptions.transformer import Transformer
-from planner.models.topologies.fabrics.expand import job_nodes, topology_of
+from planner.models.topologies.fabrics.expand import job_domains, job_nodes, topology_of
 
 
 def expand(
@@ -29,11 +29,13 @@ def expand(
         expansion.uses.add("cluster")
     else:
         topology_of(expansion, cluster, given)
-    wants_times = given.get("schema_version") == 1 or "routing" in given
-    if not wants_times and "domains" not in given and (domains := _domains(cluster)):
-        expansion.fields["domains"] = domains
-        expansion.sources["domains"] = "cluster.pools"
-        expansion.notes.clear()  # They concern rates, which are then not used.
+    domains = job_domains(cluster)
+    if domains and (given.get("schema_version") == 1 or "routing" in given):
+        expansion.notes.append(
+            "NVLink between nodes is not modelled; it needs `schema_version: 2` and no `routing`."
+        )
+    elif domains:
+        expansion.fields["topology"].setdefault("domains", domains)
     # A layout is planned for the GPUs of each stage, so only equal nodes may change places.
     kinds = [(pool.gpu, pool.gpus_per_node) for pool in cluster.selected]
     pools: dict[int, list[str]] = {}
@@ -43,15 +45,3 @@ def expand(
         expansion.fields["limits"] = {"pools": listed}
         expansion.sources["limits"] = "cluster.pools"
     return expansion
-
-
-def _domains(cluster: Cluster) -> list[list[str]]:
-    """Return the selected nodes of each NVLink domain that spans nodes."""
-    selected = set(job_nodes(cluster))
-    domain = {
-        host: f"{pool.name}/{at // pool.nodes_per_domain}"
-        for pool in (cluster.pools if cluster.hosts else cluster.selected)
-        for at, host in enumerate(pool.host_names)
-        if pool.nodes_per_domain > 1 and host in selected
-    }
-    return list(level_of(domain).values())

@@ -28,6 +28,8 @@ class Groups(Record):
     further_groups: tuple[Mapping[Name, Hosts], ...] = Field(default=(), max_length=32)
     """Further levels, each with the nodes of `groups`, such as the leaves below pods. The traffic
     on a level decides between orders that are equal on all levels before it."""
+    domains: Mapping[Name, Hosts] = {}
+    """The nodes of each NVLink domain. They are compared before all other levels."""
 
     @functools.cached_property
     def group_of(self) -> dict[str, str]:
@@ -36,23 +38,26 @@ class Groups(Record):
 
     def issues(self) -> Iterator[Issue]:
         """Yield an error for the first node that a level lists twice, adds or lacks."""
-        for at, groups in enumerate((self.groups, *self.further_groups)):
-            loc = ("topology", "further_groups", at - 1) if at else ("topology", "groups")
+        levels: dict[tuple[str | int, ...], Mapping[str, Hosts]]
+        levels = {("topology", "groups"): self.groups, ("topology", "domains"): self.domains}
+        levels |= {
+            ("topology", "further_groups", at): x for at, x in enumerate(self.further_groups)
+        }
+        for loc, groups in levels.items():
             seen: dict[str, str] = {}
-            for name, hosts in groups.items():
-                for host in hosts:
-                    if host in seen:
-                        message = f"`{host}` is already in the group `{seen[host]}`"
-                        fix = "List it once."
-                        yield Issue(
-                            code="name-repeated", loc=(*loc, name), message=message, fix=fix
-                        )
-                        return
-                    seen[host] = name
-            if odd := seen.keys() ^ self.group_of.keys():
+            for name, host in ((name, host) for name, hosts in groups.items() for host in hosts):
+                if host in seen:
+                    message, fix = (
+                        f"`{host}` is already in the group `{seen[host]}`",
+                        "List it once.",
+                    )
+                    yield Issue(code="name-repeated", loc=(*loc, name), message=message, fix=fix)
+                    return
+                seen[host] = name
+            known = self.group_of.keys()
+            if odd := seen.keys() - known if "domains" in loc else seen.keys() ^ known:
                 message = f"this level and `groups` differ in the node `{min(odd)}`"
-                fix = "List the same nodes on every level."
-                yield Issue(code="unknown-node", loc=loc, message=message, fix=fix)
+                yield Issue(code="unknown-node", loc=loc, message=message, fix="List it in both.")
                 return
 
 

@@ -62,7 +62,7 @@ class RankPlacement(Instance):
 
     The objective is the communication time of a training step: the sum over its phases of the time
     that the busiest link or NIC needs. On `groups`, which have no rates, it is the traffic between
-    the groups, level by level.
+    the groups, level by level. So it is with NVLink `domains`, which are then the first level.
     """
 
     problem: Literal["rank_placement"]
@@ -77,9 +77,6 @@ class RankPlacement(Instance):
     routing: Literal["tables", "adaptive"] | None = None
     """`tables` follows `topology.forwarding`; `adaptive` balances flows over all shortest paths.
     If not given, `tables` where the topology has them."""
-    domains: tuple[Hosts, ...] = ()
-    """The nodes of each NVLink domain; in version 2 those of `cluster`, unless `routing` is given.
-    The objective is then the traffic between the domains, followed by that on the other levels."""
     limits: Limits = Limits()
     """Which node may take which position."""
 
@@ -95,14 +92,13 @@ class RankPlacement(Instance):
         if isinstance(self.topology, Groups):
             names = traffic.hosts or tuple(self.topology.group_of)
             levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
-        elif self.domains:
+        elif self.topology.domains:
             names = tuple(self.cables.allocation.names)
             levels = [dict(zip(names, tier, strict=True)) for tier in self.cables.allocation.tree]
         else:
             return None
-        if self.domains:
-            domain = {name: name for name in names}
-            domain |= group_of({f"domain{at}": hosts for at, hosts in enumerate(self.domains)})
+        if self.topology.domains:
+            domain = {name: name for name in names} | group_of(self.topology.domains)
             distinct = dividing(map(level_of, [domain, *levels]), names)
             is_one_domain = len({domain[name] for name in names}) == 1
             levels = [domain] if is_one_domain else list(map(group_of, distinct))
@@ -157,7 +153,7 @@ class RankPlacement(Instance):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the first check that finds any; each relies on those before it."""
         topology = self.topology
-        if self.domains and self.routing:
+        if self.topology.domains and self.routing:
             message = "with `domains` the objective is traffic, which no routing changes"
             yield Issue(code="one-of", loc=("routing",), message=message, fix="Keep one of them.")
         if isinstance(topology, Groups):
@@ -167,8 +163,8 @@ class RankPlacement(Instance):
             list(check_topology(topology))
             or list(check_cabling(topology))
             or list(check_training(self.workload.training, topology))
-            or list(self._check_node_sets(self.cables.cabling.servers))
-            or list(() if self.domains else self._check_paths())
+            or list(self._check_pools(self.cables.cabling.servers))
+            or list(self._check_paths())
         )
 
     def _check_groups(self, topology: Groups) -> Iterator[Issue]:
@@ -180,21 +176,19 @@ class RankPlacement(Instance):
         yield from (
             list(topology.issues())
             or list(check_training(self.workload.training, servers))
-            or list(self._check_node_sets(servers))
+            or list(self._check_pools(servers))
         )
 
-    def _check_node_sets(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:
-        fields = {("limits", "pools"): self.limits.pools, ("domains",): self.domains}
-        for field, sets in fields.items():
-            seen: set[str] = set()
-            for at, hosts in enumerate(sets):
-                loc = (*field, at)
-                for name in [name for name in hosts if name not in servers][:1]:
-                    yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
-                for name in [name for name in hosts if name in seen][:1]:
-                    message, fix = f"`{name}` is in two {field[-1]}", "List each node once."
-                    yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
-                seen.update(hosts)
+    def _check_pools(self, servers: Mapping[str, Container[Any]]) -> Iterator[Issue]:
+        seen: set[str] = set()
+        for at, pool in enumerate(self.limits.pools):
+            loc = ("limits", "pools", at)
+            for name in [name for name in pool if name not in servers][:1]:
+                yield unknown_node(loc, name, "server", Naming(list(servers), "server"))
+            for name in [name for name in pool if name in seen][:1]:
+                message, fix = f"`{name}` is in two pools", "List each node in one pool."
+                yield Issue(code="name-repeated", loc=loc, message=message, fix=fix)
+            seen.update(pool)
 
     def _check_paths(self) -> Iterator[Issue]:
         cables, names = self.cables, self.allocation.names

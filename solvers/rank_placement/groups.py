@@ -67,8 +67,11 @@ def _incumbents(grouping: Grouping, run: Run) -> Iterator[IntArray]:
     for moved, kept, improved in (*nested, *free, *nested[1:]):
         if _at_bounds(improved, best, run):
             continue
-        for order in GroupSearch(moved, kept, improved, best, rng).orders():
-            best = grouping.best_of([best, order[: job.nodes]])
+        search = GroupSearch(moved, kept, improved, best, rng)
+        for order in search.orders():
+            # The sorted one spares the lower levels, in case the run ends before their stages.
+            tried = [order, search.sorted_within_groups(order)] if grouping.further else [order]
+            best = grouping.best_of([best, *(each[: job.nodes] for each in tried)])
             yield best
             if _at_bounds(improved, best, run):
                 break
@@ -142,6 +145,12 @@ class GroupSearch:
             yield order
             yield self._swapped(order, swaps)
         yield self._swapped(self.start, swaps)
+
+    def sorted_within_groups(self, order: IntArray) -> IntArray:
+        """Return the order in which each group fills the same positions by path."""
+        by_path = self.allocation.by_path
+        positions, ranks = (np.lexsort((self.pool[x], self.group[x])) for x in (order, by_path))
+        return np.asarray(by_path[ranks][np.argsort(positions)])
 
     def _layouts(self) -> Iterator[Layout]:
         stages = self.traffic.pipeline

@@ -35,8 +35,8 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     decision = f"Use {nodes} {how or 'in this order'}"
     by_name = Baseline(name="the order by name", method="by_name")
     if groups:
-        between = "NVLink domains" if instance.domains else "groups"
-        needs = "" if instance.domains else "; a time needs the fabric's cables and rates"
+        between = "NVLink domains" if instance.topology.domains else "groups"
+        needs = "" if instance.topology.domains else "; a time needs the fabric's cables and rates"
         remarks = [*_level_remarks(groups, plan.order(job)), f"This is traffic, not time{needs}."]
         return Headline(
             decision=decision,

@@ -48,6 +48,8 @@ TEXTS = {
     "sailor": '{"A100-40": {"2": {"1": {"0": [0.004, 0.008, 0.003]}}}}',
     "sequence": '{"nodes": [{"name": "a", "type": "QuantumRouter"}]}',
     "sglang-recorder": '{"logical_count": [[1, 2], [3, 4]]}',
+    "aws-topology": '{"Instances": [{"InstanceId": "i-1", "NetworkNodes": ["nn-1"]}]}',
+    "kubernetes-nodes": "items:\n- kind: Node\n  metadata: {name: a}\n",
     "slurm-topology": "# Rack 1\nSwitchName=s0 Nodes=gpu[01-16]\n",
     "sndlib": "?SNDlib native format\nNODES (\n  N1 ( 1 2 )\n)\n",
     "spark-events": SPARK,

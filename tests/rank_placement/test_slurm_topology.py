@@ -77,7 +77,7 @@ def test_the_default_level_divides_the_selected_nodes(imported):
     data = imported(TREE, hosts="n04,n[01-03]", workload="training", data_size="1 GB")
     assert data["topology"] == {"kind": "groups", "groups": {"a": "n[01-02]", "b": "n[03-04]"}}
     assert expand_hostlist(data["workload"]["training"]["hosts"]) == ["n04", "n01", "n02", "n03"]
-    assert "2 groups of level 0" in data.header[0]
+    assert "compared on 2 groups" in data.header[0]
 
 
 def test_host_lists_with_several_brackets(imported):
@@ -214,8 +214,46 @@ def test_placeholders_are_left_out_unless_selected(imported):
     assert (job["hosts"], job["nodes"]) == ("n[1-3]", 2)
 
 
-def test_topology_yaml_is_recognised_and_names_scontrol(imported, tmp_path):
-    text = "---\n- topology: t\n  tree:\n    switches:\n      - {switch: a, nodes: n1}\n"
-    with pytest.raises(InputError, match=r"topology.yaml.*scontrol show topology"):
-        imported(text)
+YAML = """\
+---
+- cluster_default: true
+  flat: true
+  topology: none
+- topology: ib
+  tree:
+    switches:
+      - {switch: top, children: "ab,c"}
+      - {switch: ab, children: [a, b]}
+      - {switch: a, nodes: "n[01-02]"}
+      - {switch: b, nodes: "n[03-04]"}
+      - {switch: c, nodes: "n[05-08]"}
+- topology: racks
+  block:
+    block_sizes: [2, 4]
+    blocks:
+      - {block: r1, nodes: "n[1,3]"}
+      - {block: r2, nodes: "n[2,4]"}
+      - {block: r3, nodes: n0}
+"""
+
+
+def test_topology_yaml_equals_topology_conf(imported, tmp_path):
+    assert imported(TREE) == imported(YAML)
     assert [kind.name for kind in recognise(tmp_path / "site.txt")] == ["slurm-topology"]
+    assert imported(YAML + "  cluster_default: true\n") == imported(YAML, topology="racks")
+    with pytest.raises(InputError, match=r"`ib`.*`racks`"):
+        imported(YAML, topology="none")
+    with pytest.raises(InputError, match=r"switches\[4\].node"):
+        imported(YAML.replace("c, nodes", "c, node"))
+
+
+def test_blocks_of_rack_gpus_are_nvlink_domains(imported):
+    racks = {"topology": "racks", "gpu": "GB200", "gpus_per_node": 4}
+    cluster = imported(YAML, **racks)
+    (pool,) = cluster["pools"]
+    assert (pool["hosts"], pool["nodes_per_domain"]) == ("n[1,3,2,4,0]", 2)
+    assert [len(cluster["groups"]), *map(len, cluster["further_groups"])] == [3, 2]
+    for change in ({"gpu": "H100"}, {"hosts": "n[0-3]"}, {"gpus_per_node": 64}):
+        cluster = imported(YAML, **racks | change)
+        assert "nodes_per_domain" not in cluster["pools"][0]
+        assert "NVLink" in " ".join(cluster.header)

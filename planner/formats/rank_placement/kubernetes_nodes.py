@@ -1,7 +1,6 @@
 """The topology labels of Kubernetes nodes as groups of nodes."""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from pydantic import AliasPath, BaseModel, Field
@@ -9,9 +8,9 @@ from pydantic import AliasPath, BaseModel, Field
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.formats.rank_placement.trees.cloud import CLOUD_OPTIONS, Node, cloud_data
+from planner.formats.rank_placement.trees.cloud import CLOUD_OPTIONS, Node, cloud_data, only
 from planner.formats.sample import Match, Sample
-from planner.formats.source import Source
+from planner.formats.source import Source, whole
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import choices, quote
 from planner.models.base.record import Name
@@ -28,15 +27,21 @@ FORMAT = Format(
 )
 _SCHEMES = (
     [f"fabric.topograph.run/tier-{tier}" for tier in reversed(range(8))],
-    [f"network.topology.nvidia.com/{tier}" for tier in ("core", "spine", "leaf")],
+    [f"network.topology.nvidia.com/{x}" for x in ("datacenter", "core", "spine", "block", "leaf")],
     [f"topology.k8s.aws/network-node-layer-{layer}" for layer in range(1, 8)],
     ["cloud.google.com/gce-topology-block", "cloud.google.com/gce-topology-subblock"],
+    [f"oci.oraclecloud.com/rdma.{x}_id" for x in ("hpc_island", "network_block", "local_block")],
     ["oci.oraclecloud.com/host.network_block_id", "oci.oraclecloud.com/host.rack_id"],
 )
 """The label keys of each provider, from the top level down."""
-_DOMAINS = ("nvidia.com/gpu.clique", "accelerator.topograph.run/domain")
+_DOMAINS = (
+    "nvidia.com/gpu.clique",
+    "accelerator.topograph.run/domain",
+    "network.topology.nvidia.com/accelerator",
+)
 _ZONE = "topology.kubernetes.io/zone"
 _MACHINE = "node.kubernetes.io/instance-type"
+_PRODUCT = "nvidia.com/gpu.product"
 _FIX = "Save the whole output of `kubectl get nodes -o json`."
 
 
@@ -54,8 +59,8 @@ class _Node(BaseModel, defer_build=True):
         ready = [str(each.get("status")) for each in self.states if each.get("type") == "Ready"]
         return not self.is_cordoned and ready in ([], ["True"])
 
-    def has_gpus(self) -> bool:
-        return any(key.endswith("/gpu") and str(n) != "0" for key, n in self.capacity.items())
+    def gpus(self) -> int:
+        return sum(whole(str(n)) or 0 for key, n in self.capacity.items() if key.endswith("/gpu"))
 
 
 class _List(BaseModel, defer_build=True):
@@ -75,11 +80,11 @@ def read(source: Path, options: Options) -> InstanceData:
     if listed.next_page:
         message = "this is only one page of the nodes"
         file.stop("import-count", message, _FIX, path="metadata.continue")
-    items = _only(listed.items, _Node.is_usable, "are cordoned or not ready")
+    items = only(listed.items, _Node.is_usable, "are cordoned or not ready")
     if not items:
         file.stop("import-count", "the file has no node that is ready", _FIX)
-    if any(map(_Node.has_gpus, items)):
-        items = _only(items, _Node.has_gpus, "have no GPUs")
+    if any(map(_Node.gpus, items)):
+        items = only(items, _Node.gpus, "have no GPUs")
     present = Counter(key for item in items for key in item.labels if item.label(key))
     domain = max(_DOMAINS, key=present.__getitem__)
     scheme = max(_SCHEMES, key=lambda keys: max(present[key] for key in keys))
@@ -89,22 +94,18 @@ def read(source: Path, options: Options) -> InstanceData:
         what = f"the label {quote(absent[0])}" if "labels" in options else "known topology labels"
         fix = f"Give `--option labels=TOP,...,LEAF`, from {choices(present, most=60)}."
         raise options.refuse("labels", f"no node has {what}", fix)
-    items = _only(items, lambda item: any(map(item.label, keys)), "have no topology labels")
+    items = only(items, lambda item: any(map(item.label, keys)), "have no topology labels")
     if present[_ZONE] and "labels" not in options:
         keys.insert(0, _ZONE)
     note(f"Levels from the top: {choices(keys, len(keys))}.", is_warning=False)
-    note_unused_keys(sorted(present.keys() - {*keys, domain, _MACHINE}), "Labels", is_warning=False)
+    unused = present.keys() - {*keys, domain, _MACHINE, _PRODUCT}
+    note_unused_keys(sorted(unused), "Labels", is_warning=False)
     if partial := [item.name for item in items if not all(map(item.label, keys))]:
         note(f"A missing label is read as the group `unknown`: {choices(partial)}.")
     nodes = []
     for item in items:
         path = tuple(item.label(key) or "unknown" for key in keys)
-        nodes.append(Node(item.name, path, item.label(_MACHINE), item.label(domain)))
+        gpu = item.label(_PRODUCT)
+        machine = item.label(_MACHINE) or gpu
+        nodes.append(Node(item.name, path, machine, item.label(domain), gpu, item.gpus()))
     return cloud_data(file, nodes, options)
-
-
-def _only(items: Sequence[_Node], is_kept: Callable[[_Node], bool], reason: str) -> list[_Node]:
-    """Return some of the nodes, and name the others."""
-    if others := [item.name for item in items if not is_kept(item)]:
-        note(f"Left out, as they {reason}: {choices(others)}.")
-    return list(filter(is_kept, items))

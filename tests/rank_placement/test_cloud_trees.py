@@ -1,0 +1,102 @@
+"""Kubernetes node labels and AWS's instance topology, through to a host file."""
+
+import json
+
+import pytest
+import yaml
+
+import planner as pl
+
+PATHS = {"a": ("p1", "r1"), "b": ("p2", "r1"), "c": ("p1", "r2"), "d": ("p1", "r1")}
+GOOGLE = ("cloud.google.com/gce-topology-block", "cloud.google.com/gce-topology-subblock")
+INSTANCES = [
+    {"InstanceId": f"i-{name}", "InstanceType": "p5.48xlarge", "NetworkNodes": path}
+    for name, path in PATHS.items()
+]
+
+
+def nodes(keys=GOOGLE):
+    return [
+        {"kind": "Node", "metadata": {"name": name, "labels": dict(zip(keys, path, strict=True))}}
+        for name, path in PATHS.items()
+    ]
+
+
+@pytest.fixture
+def imported(tmp_path):
+    def run(data, dump=json.dumps, **options):
+        (tmp_path / "site.txt").write_text(dump(data))
+        return pl.import_(tmp_path / "site.txt", options=options)
+
+    return run
+
+
+def host_file(data, folder):
+    result = pl.solve(data)
+    assert list(result.metrics["crossings"]) == [2, 3]
+    (file,) = pl.export(result, "hostfile", folder / "hosts")
+    return [line.split()[0] for line in file.read_text().splitlines() if line[:1].isalpha()]
+
+
+@pytest.mark.parametrize(
+    ("keys", "options"),
+    [
+        (GOOGLE, {"dump": yaml.safe_dump}),
+        (("fabric.topograph.run/tier-1", "fabric.topograph.run/tier-0"), {}),
+        (("topology.k8s.aws/network-node-layer-2", "topology.k8s.aws/network-node-layer-3"), {}),
+        (("row", "rack"), {"labels": "row, rack"}),
+    ],
+)
+def test_labels_give_a_host_file(imported, tmp_path, keys, options):
+    data = imported({"items": nodes(keys)}, workload="training", **options)
+    assert host_file(data, tmp_path) == ["a", "d", "c", "b"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"spec": {"unschedulable": True}},
+        {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}},
+        {"metadata": {"name": "a"}},
+    ],
+)
+def test_unusable_nodes_are_named(imported, change):
+    first, *others = nodes()
+    data = imported({"items": [first | change, *others]})
+    assert data["pools"][0]["hosts"] == "d,c,b"
+    assert any(line.startswith("Left out") and "`a`" in line for line in data.header)
+
+
+def test_cliques_are_nvlink_domains(imported):
+    items = nodes()
+    for item, clique in zip(items, "xyyx", strict=True):
+        item["metadata"]["labels"] |= {"nvidia.com/gpu.clique": clique}
+        item["metadata"]["labels"] |= {"nvidia.com/gpu.product": "NVIDIA-GB200"}
+        item["status"] = {"capacity": {"nvidia.com/gpu": "4"}}
+    data = imported({"items": items})
+    assert data["groups"] == {"x": "a,d", "y": "c,b"}
+    assert (data["pools"][0]["nodes_per_domain"], data["pools"][0]["gpus_per_node"]) == (2, 4)
+
+
+def test_instances_give_a_host_file_and_a_cluster(imported, tmp_path):
+    (names := tmp_path / "names.csv").write_text("id,host\ni-a,a\nb\ti-b\ni-c c\ni-d;d\ni-e e\n")
+    other = {"InstanceId": "i-e", "InstanceType": "trn1.2xlarge", "NetworkNodes": ["p3"]}
+    reply = {"Instances": [other, *INSTANCES], "NextToken": None}
+    data = imported(reply, workload="training", names=names)
+    assert host_file(data, tmp_path) == ["a", "d", "c", "b"]
+    (pool,) = imported(reply)["pools"]
+    assert (pool["gpu"], pool["nics"][0]["count"]) == ("H100-80G", 32)
+
+
+@pytest.mark.parametrize(
+    ("data", "words"),
+    [
+        ({"Instances": INSTANCES, "NextToken": "x"}, "only one page"),
+        ({"Instances": INSTANCES * 2}, "`i-a` is listed twice"),
+        ({"items": nodes(), "metadata": {"continue": "x"}}, "only one page"),
+        ({"items": nodes(("row", "rack"))}, "labels=.*`row`"),
+    ],
+)
+def test_refused_files(imported, data, words):
+    with pytest.raises(pl.InputError, match=words):
+        imported(data)
