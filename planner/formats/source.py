@@ -189,6 +189,8 @@ class Source:
 
     def document(self, fix: str) -> Any:
         """Return the text as JSON if it begins as JSON does, else as YAML; raises `InputError`."""
+        # A command may have been copied with its output.
+        self.text = re.sub(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*", r"\1", self.text)
         if self.text.lstrip().startswith(("{", "[")):
             return self.json(fix, None)
         try:

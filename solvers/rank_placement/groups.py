@@ -22,7 +22,8 @@ from planner.solvers.contract import Answer, Run
 
 LAYOUTS_IMPROVED = 12
 LATER_LAYOUTS_IMPROVED = 3
-"""In the stages after the first."""
+LATER_WORK = 10_000_000
+"""The limits of the stages after the first."""
 REARRANGEMENTS = 1500
 """Trials per layout. Larger jobs get fewer, so that the trials handle at most `WORK` entries."""
 SWEEPS = 12
@@ -138,9 +139,10 @@ class GroupSearch:
             yield order
         scored.sort(key=lambda each: each[0])
         size = (self.pairs.nnz + len(self.group)) * len(self.improved)
-        swaps = min(SWEEPS * self.allocation.nodes, WORK // size)
+        work = WORK if self.is_first else LATER_WORK
+        swaps = min(SWEEPS * self.allocation.nodes, work // size)
         for _, layout in scored[: LAYOUTS_IMPROVED if self.is_first else LATER_LAYOUTS_IMPROVED]:
-            trials = WORK // (size + PIECE_WORK * len(layout.pieces))
+            trials = work // (size + PIECE_WORK * len(layout.pieces))
             order = self._rearranged(layout, min(REARRANGEMENTS, trials))
             yield order
             yield self._swapped(order, swaps)

@@ -84,7 +84,7 @@ def test_instances_give_a_host_file_and_a_cluster(imported, tmp_path):
     reply = {"Instances": [other, *INSTANCES], "NextToken": None}
     data = imported(reply, workload="training", names=names)
     assert host_file(data, tmp_path) == ["a", "d", "c", "b"]
-    (pool,) = imported(reply)["pools"]
+    (pool,) = imported(reply, lambda x: f"me@head:~$ aws ec2 ...\n{json.dumps(x)}")["pools"]
     assert (pool["gpu"], pool["nics"][0]["count"]) == ("H100-80G", 32)
 
 
