@@ -4,25 +4,16 @@ The fabric is a rail-optimised three-tier fat-tree of 16,384 ports with static d
 baselines sort the nodes by leaf and by name.
 
 The cases on groups have no cables. They give the bytes per port and step that leave the groups.
-
-The cases on whole trees order all servers of an intact fat-tree, whose pods have a quarter of their
-NICs' rate, or of a cloud's three uneven levels. Each runs `planner solve` in a new process, so its
-time includes start-up, loading and verification; the memory is sampled, and includes its workers.
 """
 
-import contextlib
 import json
-import subprocess
-import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import psutil
 
 import planner as pl
 from benchmarks.driver import Case, Figure
@@ -53,66 +44,6 @@ def cases(*, quick: bool) -> Iterator[Case]:
             methods = {"topoplan": "auto", "by group": "by_leaf", "by name": "by_name"}
             contenders = {name: partial(_solve, data, each) for name, each in methods.items()}
             yield Case(f"{job} on groups (bytes)", f"{nodes} nodes", contenders)
-    yield from whole_trees((320,) if quick else (1280, 12_800))
-
-
-def whole_trees(sizes: tuple[int, ...]) -> Iterator[Case]:
-    """Yield the search and the sort on both kinds of tree, for some numbers of nodes."""
-    for nodes in sizes:
-        for name, tree in {"fat-tree": fat_tree(nodes), "cloud (bytes)": cloud(nodes)}.items():
-            head = {"problem": "rank_placement", "schema_version": 2, "name": "tree"}
-            data = head | tree | {"workload": {"training": JOBS["dense"]}}
-            methods = {"topoplan": "auto", "by path": "by_leaf"}
-            contenders = {key: partial(_command, data, each) for key, each in methods.items()}
-            yield Case(f"dense on a whole {name}", f"{nodes * RAILS} GPUs", contenders)
-
-
-def fat_tree(nodes: int) -> dict[str, Any]:
-    """Return a rail-optimised cluster of ten pods."""
-    leaves = nodes * RAILS // RADIX
-    switches = {"pods": 10, "leaves": leaves, "spines": RADIX, "cores_per_spine": leaves // 40}
-    rates = dict.fromkeys(("link_rate", "core_rate"), "400 Gbit/s")
-    nics = [{"fabric": "ib", "profile": "NDR", "count": RAILS}]
-    pool = {"name": "gpu", "nodes": nodes, "gpu": "H100", "nics": nics}
-    fabrics = {"ib": switches | rates | {"rails": {"count": RAILS}}}
-    return {"cluster": {"pools": [pool], "fabrics": fabrics}}
-
-
-def cloud(nodes: int) -> dict[str, Any]:
-    """Return nodes on random leaves, about 16 on each, with 8 leaves per block, in five pods."""
-    leaf = np.random.default_rng(0).integers(nodes // 16, size=nodes)
-    pods, *further = (
-        {f"s{at}": [f"n{node}" for node in np.flatnonzero(level == at)] for at in np.unique(level)}
-        for level in (leaf // (nodes // 80), leaf // 8, leaf)
-    )
-    return {"topology": {"kind": "groups", "groups": pods, "further_groups": further}}
-
-
-def _command(data: dict[str, Any], method: str) -> Figure:
-    with tempfile.TemporaryDirectory() as folder:
-        source, target = Path(folder, "tree.json"), Path(folder, "result.json")
-        source.write_text(json.dumps(data))
-        command = [
-            sys.executable,
-            "-m",
-            "planner",
-            "solve",
-            source,
-            "--method",
-            method,
-            "-o",
-            target,
-        ]
-        peak = 0
-        with psutil.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-            while process.poll() is None:
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    family = (process, *process.children(recursive=True))
-                    peak = max(peak, sum(each.memory_info().rss for each in family))
-                time.sleep(0.05)
-        result = pl.Result.load(target)
-    below = "".join(f"; then {each.value:.4g}" for each in result.objectives[1:])
-    return Figure.of(result, f"{peak / 1e6:.0f} MB{below}")
 
 
 def on_groups(nodes: int, job: str) -> dict[str, Any]:
