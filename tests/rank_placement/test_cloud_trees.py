@@ -76,6 +76,8 @@ def test_cliques_are_nvlink_domains(imported):
     data = imported({"items": items})
     assert data["groups"] == {"x": "a,d", "y": "c,b"}
     assert (data["pools"][0]["nodes_per_domain"], data["pools"][0]["gpus_per_node"]) == (2, 4)
+    items[1]["status"]["capacity"]["nvidia.com/gpu"] = "3"
+    assert imported({"items": items})["pools"][0]["hosts"] == "a,d,c"
 
 
 def test_instances_give_a_host_file_and_a_cluster(imported, tmp_path):
