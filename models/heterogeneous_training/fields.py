@@ -24,6 +24,7 @@ from planner.models.heterogeneous_training.machines import (
     Preset,
     Scattered,
 )
+from planner.models.heterogeneous_training.measurement_fields import Measurement
 
 Recompute = Literal["none", "selective", "full"]
 RECOMPUTE: tuple[Recompute, ...] = ("none", "selective", "full")
@@ -225,6 +226,9 @@ class Search(Record):
     Only the launch files of Megatron-LM and TorchTitan can start those."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
+    untried_margin: Share = 0.12
+    """The most that is added to the time of untried plans, so that noise does not displace one of
+    `measurements` at this cluster size. The margin is the spread of their ratios, at least 3 %."""
     simplest_within: Annotated[Share, Field(le=0.25)] | None = None
     """With a `model`, the method `chain` returns the simplest plan that is at most this share
     slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without
@@ -272,6 +276,12 @@ class Fields(Instance):
     """
     limits: Limits = Limits()
     """The memory limit."""
+    measurements: tuple[Measurement, ...] = Field(default=(), max_length=1024)
+    """Trial runs of a `model`. A plan that ran keeps its time and is known to fit; one that ran out
+    of memory is excluded, with similar plans that need about as much. Other predictions are scaled
+    by measured over predicted time: the highest ratio of the runs with the same TP, PP, EP and use
+    of FSDP, or else the median of all.
+    """
     storage_bandwidth: Rate | None = None
     """Aggregate rate at which checkpoints are written; counts where the clusters have an `mtbf`."""
     sailor_network: tuple[BandwidthFit, ...] = ()

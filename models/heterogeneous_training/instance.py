@@ -67,6 +67,10 @@ class HeterogeneousTraining(Fields):
             unset = [name for name in _ON_FOR_FILES if getattr(self.training, name) is None]
             if unset:
                 changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))
+            changes["clusters"] = tuple(
+                pool.model_copy(update={"nics": tuple(nic.under_nccl() for nic in pool.nics)})
+                for pool in self.clusters
+            )
         if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:
             changes["search"] = self.search.model_copy(update={"mixed_stages": True})
         if has_layouts and self.limits.reserved is None:
@@ -89,7 +93,9 @@ class HeterogeneousTraining(Fields):
         return {"clusters": tuple(clusters), "model": model}
 
     def _unused(self) -> Iterator[tuple[str, str]]:
-        yield "job.step_time", "each layout has its own time; measured runs give a `calibration`"
+        yield "job.step_time", "each layout has its own time; give it in `measurements`"
+        for index in self.view.corrections.unused if self.measurements else ():
+            yield f"measurements[{index}]", "the GPU, framework or calibration of the run differs"
         for name in ("prompt", "output"):
             yield f"job.{name}", "a training sample has `job.sequence` tokens"
         if self.model is not None and self.training is not None and not self.model.experts:

@@ -6,8 +6,7 @@ from pydantic import Field
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Name, Record
-from planner.models.costs.layout import Sharding
-from planner.models.heterogeneous_training.fields import Recompute
+from planner.models.costs.layout import Recompute, Sharding
 from planner.models.heterogeneous_training.machines import Amount, Degree
 
 
@@ -59,6 +58,11 @@ class PipelinePlan(Plan):
     """
     loss_chunks: Degree | None = _added(None)
     """TorchTitan: the chunks of the loss, unless `training.loss_chunks` gives them."""
+
+    @property
+    def clusters(self) -> set[str]:
+        """The names of the clusters in use."""
+        return {host.cluster for stage in self.stages for host in stage.hosts}
 
     @property
     def effective_sharding(self) -> Sharding:

@@ -7,6 +7,7 @@ import numpy as np
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import COMPUTE, DURATION, MEMORY, PERCENT
 from planner.models.base.table import Column, Table
+from planner.models.costs.uncertainty import RANGE_METRICS
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.graphs.costs import stage_loads
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -70,6 +71,8 @@ METRICS = {
         label="FLOP/s per GPU",
         is_predicted=True,
     ),
+    "time_source": Measure(meaning="With `measurements`: `measured`, or `scaled` by other runs."),
+    "time_ratio": Measure(meaning="Step time over its prediction without `measurements`."),
     "stage_layers": Measure(meaning="Layers of each stage."),
     "stage_clusters": Measure(meaning="Clusters of each stage."),
     "stage_memory": Measure(meaning="Memory per GPU in each stage.", unit=MEMORY),
@@ -78,6 +81,7 @@ METRICS = {
         meaning="Mean relative error of the predicted time on similar runs held out of the "
         "calibration."
     ),
+    **RANGE_METRICS,
     "reserved_memory": Measure(meaning="Peak memory reserved by PyTorch's allocator.", unit=MEMORY),
     "compute_time": Measure(
         meaning="Compute time of the busiest stage; this and the next four add up to the "

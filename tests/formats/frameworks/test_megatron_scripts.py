@@ -41,6 +41,8 @@ def read(tmp_path):
         "T=8; [ -f x ] || (echo missing; exit 1); T=4",
         'export T="${T:-${1:-4}}"',
         ": ${T:=4}",
+        "T=; T=${T:-4}",
+        "E=; T=4${E-8}${E:+8}",
         "N=9; T=$(( (N - 1) / 2 ))",
         "T=`expr 2 \\* 2`",
         "T=2; ((T *= 2))",
@@ -207,7 +209,7 @@ def test_an_export_imports_to_the_same_plan(tmp_path, model, gpus, job, search):
     result = pl.solve(
         {
             "problem": "heterogeneous_training",
-            "schema_version": 1,
+            "schema_version": 2,
             "name": "job",
             "cluster": cluster_of(read_gpus(gpus)),
             "model": model,
