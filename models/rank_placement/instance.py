@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Annotated, Any, Literal
 
 import numpy as np
@@ -12,9 +13,11 @@ from planner.models.base.instance import Instance
 from planner.models.base.readable import counted
 from planner.models.base.record import Record
 from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.levels import dividing, group_of, level_of
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.cables import Cables
 from planner.models.rank_placement.groups import Grouping, Groups
+from planner.models.rank_placement.tiers import Tiers
 from planner.models.topologies.fabrics.cabling import check_cabling, compile_cabling
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
@@ -33,6 +36,8 @@ INPUT_ERRORS = {
 }
 MOST_PATHS = 10_000_000
 """Sites times candidates times rails; each path takes about 40 bytes."""
+MOST_ARCS = 200_000_000
+"""Links times the job's leaves, up to which adaptive routing is balanced beyond `MOST_PATHS`."""
 
 _HOSTS = ("workload", "training", "hosts")
 
@@ -57,7 +62,7 @@ class RankPlacement(Instance):
 
     The objective is the communication time of a training step: the sum over its phases of the time
     that the busiest link or NIC needs. On `groups`, which have no rates, it is the traffic between
-    the groups.
+    the groups, level by level. So it is with NVLink `domains`, which are then the first level.
     """
 
     problem: Literal["rank_placement"]
@@ -82,13 +87,26 @@ class RankPlacement(Instance):
 
     @functools.cached_property
     def grouping(self) -> Grouping | None:
-        """The job on a topology of `groups`; `None` on one with cables."""
-        if not isinstance(self.topology, Groups):
-            return None
+        """The job on `groups` or `domains`; `None` where the objective is a time."""
         traffic = self.workload.training
-        names = traffic.hosts or list(self.topology.group_of)
-        groups = [self.topology.group_of[name] for name in names]
-        return Grouping(self._allocate(names, groups), traffic)
+        if isinstance(self.topology, Groups):
+            names = traffic.hosts or tuple(self.topology.group_of)
+            levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
+        elif self.topology.domains:
+            names = tuple(self.cables.allocation.names)
+            levels = [dict(zip(names, tier, strict=True)) for tier in self.cables.allocation.tree]
+        else:
+            return None
+        if self.topology.domains:
+            domain = {name: name for name in names} | group_of(self.topology.domains)
+            distinct = dividing(map(level_of, [domain, *levels]), names)
+            is_one_domain = len({domain[name] for name in names}) == 1
+            levels = [domain] if is_one_domain else list(map(group_of, distinct))
+        first, *further = ([level[name] for name in names] for level in levels)
+        tree = sorted([first, *further], key=lambda groups: len(set(groups)))
+        job = self._allocate(names, first, tree)
+        others = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
+        return Grouping(job, traffic, tuple(others))
 
     @functools.cached_property
     def cables(self) -> Cables:
@@ -96,17 +114,20 @@ class RankPlacement(Instance):
         assert not isinstance(self.topology, Groups)
         cabling = compile_cabling(self.topology)
         names, ports = cabling.job_ports(self.workload.training)
-        leaves = [cabling.switches[at] for at in cabling.host_switch[ports[:, 0]].tolist()]
+        tiers = Tiers.of(self.topology, cabling)
+        pods, leaves = tiers.names_above(ports[:, 0])
         tables = None if self.routing == "adaptive" else self.topology.forwarding
-        return Cables(self._allocate(names, leaves), cabling, ports, tables)
+        return Cables(self._allocate(names, leaves, (pods, leaves)), cabling, ports, tables, tiers)
 
-    def _allocate(self, names: Sequence[str], leaves: Sequence[str]) -> Allocation:
+    def _allocate(
+        self, names: Sequence[str], leaves: Sequence[str], tree: Sequence[Sequence[str]]
+    ) -> Allocation:
         traffic = self.workload.training
         nodes = traffic.nodes or len(names)
         pool_of = {name: at for at, pool in enumerate(self.limits.pools) for name in pool}
         pool = np.array([pool_of.get(name, len(self.limits.pools)) for name in names])
         width = nodes // traffic.pipeline
-        return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes))
+        return Allocation(names, leaves, pool, nodes, width, phases(traffic, nodes), tree)
 
     @property
     def has_stages(self) -> bool:
@@ -132,6 +153,9 @@ class RankPlacement(Instance):
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the first check that finds any; each relies on those before it."""
         topology = self.topology
+        if self.topology.domains and self.routing:
+            message = "with `domains` the objective is traffic, which no routing changes"
+            yield Issue(code="one-of", loc=("routing",), message=message, fix="Keep one of them.")
         if isinstance(topology, Groups):
             yield from self._check_groups(topology)
             return
@@ -178,9 +202,14 @@ class RankPlacement(Instance):
             message = f"port {rail} of `{names[node]}` has no working cable"
             yield Issue(code=code, loc=_HOSTS, message=message, fix=remove)
             return
-        if (paths := len(cables.sites[0]) * cables.ports.size) > MOST_PATHS:
+        if cables.forwarding is None and cables.tiers.is_intact:
+            return
+        arcs = len(cables.cabling.rate) * len(np.unique(cables.switch))
+        paths = len(cables.sites[0]) * cables.ports.size
+        if paths > MOST_PATHS and (cables.forwarding is not None or arcs > MOST_ARCS):
             message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
-            yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix="List fewer `hosts`.")
+            fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
+            yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix=fix)
             return
         # All pairs of a rail are connected if every node reaches the first, and the first all.
         column = np.searchsorted(np.unique(cables.switch), cables.switch)

@@ -35,7 +35,7 @@ def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
     """Return an instance with the whole `cluster` inline; raises `CapabilityError`."""
-    from planner.models.heterogeneous_training.traffic import training_traffic
+    from planner.models.heterogeneous_training.traffic import tensor_rings, training_traffic
 
     launch = Launch(result, instance, f"A `{problem}` instance")
     fields = _cluster_fields(result, launch, options)
@@ -46,6 +46,9 @@ def job_fields(
     ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
     is_moved = "cluster" in options and len({nic and nic.fabric for nic in nics}) == 1
     traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
+    if problem == "rank_placement":  # Without them, an order could split tensor groups among racks.
+        other = traffic.other + tensor_rings(launch.costs, ports)
+        traffic = traffic.model_copy(update={"other": other})
 
     unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
     hosts = [next(unused[node[0].cluster]) for node in nodes]
@@ -73,7 +76,9 @@ def job_fields(
     step_time = result.objectives[0].value
     assert step_time is not None
     job["step_time"] = readable(step_time, DURATION)
-    values = {"problem": problem, "cluster": fields, "workload": {"training": job}}
+    values: dict[str, Any] = {"problem": problem, "cluster": fields, "workload": {"training": job}}
+    if problem == "rank_placement" and any(x.nodes_per_domain > 1 for x, _ in pools.values()):
+        values["schema_version"] = 2  # Version 1 ignores NVLink domains.
     stages = "Stages that share a node count as one."
     if traffic.flows:
         stages = "The flows are listed because stages or groups do not line up with the nodes."
@@ -98,7 +103,7 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
     if written := (result.instance.written or {}).get("cluster"):
         return named_cluster(written) if isinstance(written, str) else dict(written)
     data = result.instance.data
-    kept = {"name", "nodes", "hosts", "gpus_per_node", "gpu", "nics"}
+    kept = {"name", "nodes", "hosts", "gpus_per_node", "nodes_per_domain", "gpu", "nics"}
     pools = [
         pool.model_dump(mode="json", include=kept, exclude_none=True)
         for pool in launch.view.clusters
