@@ -44,9 +44,16 @@ def _inside_rate(setting: Setting, members: Values, span: Values) -> Values:
     return rate * link_share(links, members, span)
 
 
-def _outside_rate(setting: Setting) -> Values:
-    """Return the bytes per second that leave a domain; at least 1, to keep costs finite."""
-    return np.maximum(setting.links.outside * setting.fit.network_efficiency, 1.0)
+def _outside_rate(setting: Setting, senders: Values, uplinks: Values) -> Values:
+    """Return the B/s of each of a domain's `senders`, where the `uplinks` take so many s/B."""
+    efficiency = setting.fit.network_efficiency
+    rate = np.maximum(setting.links.outside * efficiency, 1.0) / senders  # Keeps costs finite.
+    return rate / np.maximum(rate * uplinks / efficiency, 1.0)
+
+
+def _exchange_uplinks(links: Links, gpus: Values, places: Values) -> Values:
+    """Return the uplinks' seconds per byte that leaves one of the `places` of an all-to-all."""
+    return links.uplinks("all_to_all", gpus, 1) * places / np.maximum(places - 1, 1)
 
 
 def _ring(setting: Setting, size: Values, members: Values) -> Values:
@@ -56,7 +63,8 @@ def _ring(setting: Setting, size: Values, members: Values) -> Values:
     inside = ring_seconds(size, members, rate, setting.fit.hop_time)
     # Groups that straddle domains share a domain's NICs with a neighbour.
     sharers = 1 + (members % links.domain != 0)
-    outside = ring_seconds(size, members, _outside_rate(setting) / sharers, links.latency)
+    outside_rate = _outside_rate(setting, sharers, links.uplinks("ring", members, 1))
+    outside = ring_seconds(size, members, outside_rate, links.latency)
     return np.maximum(inside * (links.domain > 1), outside * _leaves_domain(links, members))
 
 
@@ -95,7 +103,10 @@ def context_seconds(setting: Setting, widths: Widths) -> Values:
     size = context_bytes(setting, widths)
     steps = layout.context - 1
     inside = size / _inside_rate(setting, 2, layout.tensor * layout.context) * (links.domain > 1)
-    outside = size * links.domain / _outside_rate(setting) + steps * links.latency
+    uplinks = links.uplinks("ring", layout.context, layout.tensor)
+    if exchanges_heads(setting, widths):
+        uplinks = _exchange_uplinks(links, layout.tensor * layout.context, layout.context)
+    outside = size / _outside_rate(setting, links.domain, uplinks) + steps * links.latency
     leaves = _leaves_domain(links, layout.tensor * layout.context)
     # DeltaNet and Mamba hand on a small state, so only the steps count for them.
     return np.maximum(inside, outside * leaves) + steps * setting.fit.context_time
@@ -133,7 +144,8 @@ def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
         inside_bytes / _inside_rate(setting, neighbours, layout.expert_gpus) * (links.domain > 1)
     )
     outside_bytes = expert_bytes(setting, experts, hidden, domains)
-    outside_rate = _outside_rate(setting) * fit.exchange_efficiency / links.domain
+    uplinks = _exchange_uplinks(links, layout.expert_gpus, domains)
+    outside_rate = _outside_rate(setting, links.domain, uplinks) * fit.exchange_efficiency
     messages = (domains - 1) * (1 if one_per_place else neighbours)
     outside = outside_bytes / outside_rate + messages * links.latency
     exchange = np.maximum(inside, outside) + (layout.expert > 1) * fit.collective_time / 2

@@ -4,7 +4,7 @@ A stage costs the sum of its parts, and no cost falls when a link gets slower. T
 `heterogeneous_training` rest on these two properties.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Literal, NamedTuple
 
 from planner.models.costs.layout import Values
@@ -12,6 +12,7 @@ from planner.models.descriptions.hardware import Package
 
 Moment = Literal["loading", "forward", "loss", "backward", "update"]
 """When memory peaks: before the first step, or in a phase of each step."""
+Pattern = Literal["ring", "all_to_all"]
 
 
 class Ring(NamedTuple):
@@ -57,6 +58,8 @@ class Links(NamedTuple):
     """Multiplies the latency of the rings where FSDP runs them for each layer."""
     package: Package | None = None
     """The consecutive GPUs that have a link of their own, if there are such."""
+    uplinks: Callable[[Pattern, Values, Values], Values] = lambda *_: 0.0
+    """Seconds per byte of a GPU on the busiest uplinks, by a group's pattern, size and stride."""
 
 
 class Memory(NamedTuple):

@@ -4,15 +4,17 @@ Only the fields that decide this are read here. The loader validates the fabric 
 """
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
+from statistics import mode
 from typing import Any, NamedTuple
 
 from pydantic import BaseModel, Field
 
 from planner.models.base.quantities import LinkRate
 from planner.models.base.record import Count, Name
+from planner.models.descriptions.hardware import Nic
 
 
 class Cable(NamedTuple):
@@ -21,6 +23,14 @@ class Cable(NamedTuple):
     switch: str
     rate: float
     """Bytes per second; infinite if the fabric does not say."""
+
+
+class Above(NamedTuple):
+    """The leaf or pod of a node: the B/s of its uplinks, and their share of the NICs below it."""
+
+    name: str
+    uplinks: float
+    share: float
 
 
 @dataclass(frozen=True)
@@ -56,6 +66,27 @@ class Cabled:
         if len(offered) <= (1 if self.changes_rail else most_per_server):
             return {}
         return {switch: self.uplinks.get(switch, 0.0) / rate for switch, rate in offered.items()}
+
+    def leaves(self, nics: Mapping[str, Nic]) -> dict[str, Above]:
+        """Return the leaf of each server of a job that needs uplinks.
+
+        The leaves of a server's rails count as one, which is as oversubscribed as the worst. A
+        miscabled server belongs where most of its cables go.
+        """
+        shares = self.shares({server: nic.bandwidth for server, nic in nics.items()})
+        wiring = {x: tuple(sorted({cable.switch for cable in self.cables_of(x)})) for x in nics}
+        group_of: dict[str, tuple[str, ...]] = {}
+        for switches, _ in Counter(wiring.values()).most_common():
+            group_of.update({switch: switches for switch in switches if switch not in group_of})
+        members = defaultdict(list)
+        for server, switches in wiring.items() if shares else ():
+            members[mode([group_of[switch] for switch in switches] or [()])].append(server)
+        leaves: dict[str, Above] = {}
+        for number, servers in enumerate(members.values()):
+            share = min((shares[switch] for x in servers for switch in wiring[x]), default=1.0)
+            rate = min(share, 1.0) * sum(nics[x].count * nics[x].bandwidth for x in servers)
+            leaves |= dict.fromkeys(servers, Above(f"leaf{number}", rate, share))
+        return leaves
 
 
 class SpineGroup(BaseModel, defer_build=True):

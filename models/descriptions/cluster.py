@@ -14,6 +14,7 @@ from planner.models.base.quantities import Duration, Rate
 from planner.models.base.readable import counted
 from planner.models.base.record import Count, Name, Record, Text
 from planner.models.descriptions import names
+from planner.models.descriptions.cabled import Above
 from planner.models.descriptions.curves import Curve
 from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.hardware import (
@@ -234,22 +235,31 @@ class Cluster(Record):
         It is 1 for a non-blocking fabric or a job under one leaf, and `None` if no single number
         describes it.
         """
-        if fabric not in self.fabrics:
-            return 1.0
+        if (tiers := self._switch_tiers(fabric)) is None:
+            return None
+        return min([1.0, *(switch.share for tier in tiers.values() for switch in tier.values())])
+
+    def _switch_tiers(self, fabric: str) -> dict[str, dict[str, Above]] | None:
+        """Return the switch of each node, for the tiers whose uplinks the job uses, if known."""
+        nics = self.nics_on(fabric) if fabric in self.fabrics else {}
+        if not nics:
+            return {}
         if (cabled := self.fabrics[fabric].cabled) is not None:
-            nic_rates = {host: nic.bandwidth for host, nic in self.nics_on(fabric).items()}
-            return min([1.0, *cabled.shares(nic_rates).values()])
+            leaves = cabled.leaves(nics)
+            return {"leaf": leaves} if leaves else {}
         if (switches := self.fabrics[fabric].switches) is None:
             return None
         wired = [(pool, nic) for pool in self.pools for nic in pool.nics if nic.fabric == fabric]
-        working = [nic for pool, nic in wired if pool.nodes and nic.count]
-        if not working:
-            return 1.0
-        fastest = max(working, key=lambda nic: nic.node_bandwidth)
+        fastest = max((nic for pool, nic in wired if pool.nodes), key=lambda x: x.node_bandwidth)
         hosts = [host for pool, _ in wired for host in pool.host_names]
-        own = {host for pool in self.selected for host in pool.host_names}
-        job = [position for position, host in enumerate(hosts) if host in own]
-        return switches.uplink_share(job, len(hosts), fastest.count, fastest.bandwidth)
+        job = {host: position for position, host in enumerate(hosts) if host in nics}
+        return {
+            tier: {
+                host: Above(f"{tier}{at // nodes}", rate, rate / (nodes * fastest.node_bandwidth))
+                for host, at in job.items()
+            }
+            for tier, nodes, rate in switches.tiers([*job.values()], len(hosts), fastest.count)
+        }
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors that concern several fields."""

@@ -7,10 +7,11 @@ not yet validated; the loader merges them over the result.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby
 from typing import Any
 
 from planner.models.base.errors import PicklableError
-from planner.models.base.quantities import Dimension
+from planner.models.base.quantities import RATE, Dimension
 from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.job import Job
@@ -152,8 +153,26 @@ class Network:
         return self.node_bandwidth * self.nic.large_efficiency
 
 
-def network_of(cluster: Cluster, nic: PoolNic) -> Network:
-    """Return the rate of some NICs, for a problem that does not model switches."""
+def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, Any]]:
+    """Return the oversubscribed tiers above a pool of the job, as `Switch` entries."""
+    rails = getattr(cluster.fabrics.get(nic.fabric), "rails", None) or {}
+    unrelayed = {"rails": nic.count} if given_at(rails, "forward") is False else {}
+    return [
+        {
+            "tier": tier,
+            "name": switch.name,
+            "gpus": len(list(hosts)) * pool.gpus_per_node,
+            "uplinks": quantity(switch.uplinks, RATE),
+            **(unrelayed if tier == "leaf" else {}),
+        }
+        for tier, above in (cluster._switch_tiers(nic.fabric) or {}).items()
+        if nic.count and any(switch.share < 1 for switch in above.values())
+        for switch, hosts in groupby(pool.host_names, above.__getitem__)
+    ]
+
+
+def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Network:
+    """Return the rate of some NICs; `by_phase`, the caller prices `switches_of` them itself."""
     share = cluster.uplink_share(nic.fabric)
     notes = _wiring_notes(cluster, nic)
     if share is None:
@@ -161,7 +180,7 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
             f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
             "non-blocking. `flow_splitting` models them."
         )
-    elif share < 1:
+    elif share < 1 and not by_phase:
         notes.append(
             f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
             f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
@@ -173,7 +192,7 @@ def network_of(cluster: Cluster, nic: PoolNic) -> Network:
             f"The fabric `{nic.fabric}` is modelled without its {left_out}. `flow_splitting` "
             "models individual links."
         )
-    return Network(nic, share or 1.0, notes)
+    return Network(nic, 1.0 if by_phase else share or 1.0, notes)
 
 
 def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
@@ -210,9 +229,9 @@ def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
     return notes
 
 
-def fastest_network(cluster: Cluster, pool: Pool) -> Network:
+def fastest_network(cluster: Cluster, pool: Pool, *, by_phase: bool = False) -> Network:
     """Return the fabric over which the nodes of a pool communicate: their fastest."""
-    networks = [network_of(cluster, nic) for nic in pool.nics if nic.count]
+    networks = [network_of(cluster, nic, by_phase=by_phase) for nic in pool.nics if nic.count]
     if not networks:
         message = f"the nodes of `{pool.name}` have no network"
         fix = "Add NICs to the pool, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."

@@ -1,6 +1,7 @@
 """The switches of a fabric, and how much of the NICs' rate their uplinks carry."""
 
 import functools
+from collections.abc import Iterator
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
@@ -120,6 +121,24 @@ def _count(nodes: int | tuple[str, ...]) -> int:
     return nodes if isinstance(nodes, int) else len(nodes)
 
 
+class Switch(Record):
+    """Consecutive GPUs below one leaf or pod. With rails, the leaves of a node count as one.
+
+    The entries of a tier follow the rank order. Further GPUs repeat them, on switches of their own.
+    """
+
+    tier: Literal["leaf", "pod"] = "leaf"
+    """Level of the tree."""
+    name: Name
+    """Entries of a tier with the same name share their uplinks, also between pools."""
+    gpus: Count
+    """Number of GPUs."""
+    uplinks: LinkRate
+    """Line rate of all its uplinks together, per direction."""
+    rails: Count = 1
+    """Rails between which an all-to-all must use the uplinks; 1 if NVLink relays it (PXN)."""
+
+
 class Switches(BaseModel, defer_build=True):
     """The fields of a leaf-spine fabric or fat tree that decide how much it blocks.
 
@@ -135,17 +154,10 @@ class Switches(BaseModel, defer_build=True):
     cores_per_spine: Count | None = None
     core_rate: LinkRate | None = None
 
-    def uplink_share(self, job: list[int], nodes: int, nics: int, nic_rate: float) -> float:
-        """Return the share of the NICs' rate that the uplinks carry when all nodes send.
+    def tiers(self, job: list[int], nodes: int, nics: int) -> Iterator[tuple[str, int, float]]:
+        """Yield each tier whose uplinks a job uses, with the nodes and uplink B/s of one switch.
 
-        Parameters
-        ----------
-        job
-            The positions of the job's nodes among all, which fill the leaves in order.
-        nodes
-            All nodes on the fabric.
-        nics, nic_rate
-            NICs of a node, and the bytes per second of each.
+        `job` has the positions of its nodes among all `nodes`, which fill the leaves in order.
         """
         rails = nics if self.rails else 1
         ports = nics // rails  # Of one node on one leaf.
@@ -156,20 +168,18 @@ class Switches(BaseModel, defer_build=True):
             nodes_per_leaf = min(nodes, max(1, self.hosts_per_leaf // ports))
         changes_rail = self.rails is not None and not self.rails.forward
         if _spanned(job, nodes_per_leaf) <= 1 and not changes_rail:
-            return 1.0
+            return
 
         planes = self.planes.count if self.planes else 1
         uplinks = planes * sum(
             group.count * group.parallel_links * group.link_rate for group in self.spine_groups
         )
-        share = min(1.0, uplinks / (nodes_per_leaf * ports * nic_rate))
+        yield "leaf", nodes_per_leaf, rails * uplinks
         nodes_per_pod = min(nodes, nodes_per_leaf * max(1, groups // self.pods))
         if self.cores_per_spine and self.core_rate and _spanned(job, nodes_per_pod) > 1:
             copies = 1 if self.planes and self.planes.joined else planes
             spines = copies * sum(group.count for group in self.spine_groups)
-            to_core = spines * self.cores_per_spine * self.core_rate
-            share = min(share, to_core / (nodes_per_pod * nics * nic_rate))
-        return share
+            yield "pod", nodes_per_pod, spines * self.cores_per_spine * self.core_rate
 
 
 def _spanned(positions: list[int], size: int) -> int:

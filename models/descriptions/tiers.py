@@ -72,7 +72,7 @@ class Tiers:
         return [*inside, *between]
 
 
-def tiers_of(cluster: Cluster) -> Tiers:
+def tiers_of(cluster: Cluster, *, by_phase: bool = False) -> Tiers:
     """Return the job's part of a cluster; raises `ExpansionError` unless it is regular."""
     pool = single_pool(cluster, "take `heterogeneous_training`")
     if pool.gpus % pool.gpus_per_domain:
@@ -83,4 +83,4 @@ def tiers_of(cluster: Cluster) -> Tiers:
             "`nodes_per_domain` to the nodes that the job has in each domain.",
         )
     has_network = pool.gpus > pool.gpus_per_domain or any(nic.count for nic in pool.nics)
-    return Tiers(pool, fastest_network(cluster, pool) if has_network else None)
+    return Tiers(pool, fastest_network(cluster, pool, by_phase=by_phase) if has_network else None)

@@ -12,6 +12,7 @@ from planner.models.descriptions.expansion import (
     job_value,
     network_of,
     quantity,
+    switches_of,
     uncounted_parameters_notes,
 )
 from planner.models.descriptions.job import Job, Recipe
@@ -123,12 +124,12 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
     gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
     nics = []
     for nic in pool.nics:
-        network = network_of(cluster, nic)
-        efficiency = nic.large_efficiency * network.share
+        if switches := switches_of(cluster, pool, nic):
+            fields.setdefault("switches", {})[nic.fabric] = switches
         # `profile` stays, so that `--set` of another has its effect; results store its values.
-        plain = nic.model_copy(update={"efficiency": efficiency})
+        plain = nic.model_copy(update={"efficiency": nic.large_efficiency})
         nics.append(plain.model_dump(mode="json", exclude_defaults=True))
-        expansion.notes += network.notes
+        expansion.notes += network_of(cluster, nic, by_phase=True).notes
         if not isinstance(nic.efficiency, float):
             expansion.notes.append(
                 f"All transfers of `{pool.name}` on `{nic.fabric}` use the efficiency at the "

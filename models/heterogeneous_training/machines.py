@@ -1,5 +1,6 @@
 """Input schema of the hardware: clusters, GPUs, NICs, links and scattered devices."""
 
+from collections.abc import Mapping
 from typing import Annotated
 
 from pydantic import Field
@@ -7,6 +8,7 @@ from pydantic import Field
 from planner.models.base.quantities import AnySize, Compute, Duration, LinkRate, Rate, Size
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions.cluster import NodeMtbf, Price
+from planner.models.descriptions.fabric import Switch
 from planner.models.descriptions.hardware import (
     Amount,
     Calibration,
@@ -80,6 +82,8 @@ class Cluster(NamedRecord):
     """GPU specifications, or a catalog name such as `H100-80G`."""
     nics: tuple[Nic, ...] = Field(default=(), max_length=32)
     """One entry per fabric."""
+    switches: Mapping[Name, tuple[Switch, ...]] = {}
+    """The oversubscribed leaves and pods by fabric, as derived from `cluster.fabrics`."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
     """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `ideal` for profiled
     layers, and for a `model` those shipped for the GPU and the framework. Cost model 1 takes `h100`

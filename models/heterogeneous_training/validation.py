@@ -212,6 +212,9 @@ def _cluster_issues(given: Fields) -> Iterator[Issue]:
         loc = "clusters", index
         yield from _repeated((*loc, "nics"), (nic.fabric for nic in cluster.nics))
         yield from _repeated((*loc, "hosts"), cluster.hosts)
+        for fabric in sorted(cluster.switches.keys() - {nic.fabric for nic in cluster.nics}):
+            message = f"`{cluster.name}` has no NIC on `{fabric}`"
+            yield issue("missing-key", (*loc, "switches"), message, "Name a fabric of its `nics`.")
         if twice := hosts.intersection(cluster.hosts):
             yield issue(
                 "name-repeated",

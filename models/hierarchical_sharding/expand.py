@@ -18,6 +18,7 @@ from planner.models.descriptions.expansion import (
     given_at,
     job_value,
     quantity,
+    switches_of,
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.shipped import completed
@@ -49,9 +50,13 @@ def expand(
     if recipe.framework == "transformers":
         fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
-    tiers = None if cluster is None else tiers_of(cluster)
-    if tiers is not None:
+    has_rings = given_at(given, "training.collectives") in (None, "flat_ring")
+    tiers = None if cluster is None else tiers_of(cluster, by_phase=has_rings)
+    if cluster is not None and tiers is not None:
         _add_machine(expansion, tiers, recipe, given)
+        network = tiers.network if has_rings else None
+        if network and (switches := switches_of(cluster, tiers.pool, network.nic)):
+            expansion.fields["topology"]["levels"][-1]["switches"] = switches
     if model is not None or job is not None:
         _add_state(expansion, model, recipe)
     if model is not None and job is not None:

@@ -8,6 +8,7 @@ from typing import Literal
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.topologies.hierarchy import Curve, Hierarchy, Machine, NamedCluster, Torus
 
 Algorithm = Literal["sequential", "pipelined", "flat_ring", "torus"]
@@ -74,6 +75,8 @@ class MachineArrays:
     efficiency: tuple[Efficiency, ...]
     in_network: tuple[bool, ...]
     algorithm: Algorithm
+    uplinks: Uplinks | None = None
+    """The switches of the outermost level, if they are oversubscribed."""
 
     @property
     def devices(self) -> int:
@@ -109,6 +112,7 @@ def compile_machine(topology: Machine, algorithm: Algorithm) -> MachineArrays:
 
 def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
     levels = topology.levels
+    pool = WiredPool(levels[-1].switches, topology.devices, topology.devices // levels[-1].fanout)
     unlimited = np.finfo(np.float64).max
     return MachineArrays(
         names=tuple(level.name for level in levels),
@@ -119,6 +123,7 @@ def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
         efficiency=tuple(Efficiency(level.efficiency) for level in levels),
         in_network=tuple(level.in_network_reduction for level in levels),
         algorithm=algorithm,
+        uplinks=Uplinks([pool]) if pool.switches else None,
     )
 
 

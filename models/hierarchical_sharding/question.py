@@ -86,6 +86,8 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
 def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
     overlap = _OVERLAPS[given.training.overlap] if view.is_step else "only communication counts"
     yield given._marked(overlap, "training.overlap", "job.overlap_gradients", "objective")
+    if view.machine.uplinks:
+        yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
     if is_estimated and given_at(written, "job.framework") is None:
         yield "activations of unfused layers (default; see `job.framework`)"

@@ -157,6 +157,11 @@ def _compatibility_issues(instance: Fields) -> Iterator[Issue]:
         fix = "Leave `training.collectives` out."
         where = ("training", "collectives")
         yield Issue(code="collectives-torus", loc=where, message=message, fix=fix)
+    for at, level in enumerate(getattr(instance.topology, "levels", ())):
+        if level.switches and (machine.algorithm != "flat_ring" or machine.names[at + 1 :]):
+            message = "`switches` need the outermost level and `training.collectives: flat_ring`"
+            fix = "Otherwise describe leaves and pods as levels."
+            yield Issue(code="one-of", loc=("topology", "levels", at), message=message, fix=fix)
     rates = [rate for rate in machine.rate.tolist() if rate > 0]
     if any(high > 1e9 * low for low, high in itertools.permutations(rates, 2)):
         message = "the bandwidths of the levels differ by more than a factor of 1e9"

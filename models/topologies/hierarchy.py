@@ -10,6 +10,7 @@ from planner.models.base.errors import Issue
 from planner.models.base.quantities import SIZE, Duration, Rate, parse
 from planner.models.base.record import Count, Name, Record
 from planner.models.descriptions.curves import Curve, CurvePoint, Fraction, Operation
+from planner.models.descriptions.fabric import Switch
 from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.tables import NamedRecord, table
 
@@ -80,6 +81,8 @@ class Level(Record):
     in_network_reduction: bool = False
     """Whether switches reduce in the network, so that each byte of an all-reduce crosses this level
     once."""
+    switches: tuple[Switch, ...] = ()
+    """The oversubscribed leaves and pods of the outermost level, for `collectives: flat_ring`."""
 
 
 class Hierarchy(Record):

@@ -6,20 +6,25 @@ clusters, whose bandwidth all transfers across it share.
 A ring enters and leaves each node once, so the rings of a node's tensor ranks share its NICs, and
 runs at its slowest hop. One pass (reduce-scatter or all-gather) of S bytes round n members takes (n
 - 1) (latency + S / (n rate)) (Thakur et al. 2005).
+
+Oversubscribed uplinks slow only what crosses them. Groups within a stage are priced as if equal
+groups filled the cluster and waited for the slowest. Their cost is then the same wherever the stage
+lies, so the bounds have it exactly. Pipeline sends are counted on the plan's own GPUs.
 """
 
 import functools
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations, pairwise
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.costs.groups import link_share
-from planner.models.costs.parts import Links
+from planner.models.costs.parts import Links, Pattern
+from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
 from planner.models.heterogeneous_training.fields import Fields, Training
 from planner.models.heterogeneous_training.machines import Calibration
@@ -117,6 +122,66 @@ class Network:
             for each, fit in zip(given.clusters, constants, strict=True)
         ]
         self._gpu = [cluster.gpu for cluster in given.clusters]
+        self._uplinks = {
+            fabric: Uplinks(
+                [
+                    WiredPool(each.switches.get(fabric, ()), each.gpus, each.gpus_per_domain)
+                    for each in given.clusters
+                ],
+                min((nics[fabric].efficiency for nics in self.nics if fabric in nics), default=1.0),
+            )
+            for fabric in {fabric for each in given.clusters for fabric in each.switches}
+        }
+        self._cached_uplink_times = functools.lru_cache(maxsize=4_096)(self._uplink_times)
+
+    def group_uplinks(self, cluster: int, pattern: Pattern, members: Any, stride: Any) -> Any:
+        """Return the s/B that the uplinks take for groups that fill a cluster; arrays broadcast."""
+        if (hop := self.hop((cluster,))) is None or hop.fabric not in self._uplinks:
+            return 0.0
+        return self._uplinks[hop.fabric].filled(cluster, pattern, members, stride)
+
+    def _ring_uplinks(self, tensor: int, parts: tuple[Part, ...], hop: Hop, stages: int) -> float:
+        """Return the s/B that the uplinks take for the rings of a stage."""
+        if hop.fabric not in self._uplinks:
+            return 0.0
+        if len(parts) == 1:
+            return float(self.group_uplinks(parts[0].cluster, "ring", parts[0].replicas, tensor))
+        # Several stages with the same clusters are taken to fill them side by side.
+        runs = [Part(x.cluster, 0, x.replicas * stages) if stages > 1 else x for x in parts]
+        groups = [self._numbers(run, tensor).reshape(stages, -1, tensor) for run in runs]
+        return self._uplinks[hop.fabric].rings(np.concatenate(groups, axis=1))
+
+    def _numbers(self, part: Part, tensor: int) -> IntArray:
+        """Return the GPUs of a part as `Uplinks` numbers them, wrapping round its cluster."""
+        gpus = part.first + np.arange(part.replicas * tensor)
+        return sum(self._gpus[: part.cluster]) + gpus % self._gpus[part.cluster]
+
+    def _uplink_times(self, *pairs: tuple[Place, Place]) -> FloatArray:
+        """Return the s/B that the uplinks take for each of some concurrent stage boundaries."""
+        slices = math.lcm(*(place.tensor for pair in pairs for place in pair))
+        flows = defaultdict(list)
+        for boundary, (sender, receiver) in enumerate(pairs):
+            for a, b in facing(sender, receiver):
+                if (hop := self.hop((a.cluster, b.cluster))) and hop.fabric in self._uplinks:
+                    source = self._numbers(a, sender.tensor).repeat(slices // sender.tensor)
+                    target = self._numbers(b, receiver.tensor).repeat(slices // receiver.tensor)
+                    flows[hop.fabric].append([np.full_like(source, boundary), source, target])
+        seconds = np.zeros(len(pairs))
+        for fabric, columns in flows.items():
+            boundaries, *ends = np.hstack(columns)
+            np.maximum.at(seconds, boundaries, self._uplinks[fabric].sends(*ends) / slices)
+        return seconds
+
+    def with_uplinks(
+        self, sends: list[Send | None], pairs: Sequence[tuple[Place, Place]]
+    ) -> list[Send | None]:
+        """Return the concurrent sends between pairs of stages, slowed by the uplinks."""
+        if not self._uplinks:
+            return sends
+        return [
+            send and send._replace(busy=max(send.busy, float(seconds)))
+            for send, seconds in zip(sends, self._cached_uplink_times(*pairs), strict=True)
+        ]
 
     def hop(self, members: tuple[int, ...]) -> Hop | None:
         """Return the fastest fabric that all these clusters have, or `None`."""
@@ -195,6 +260,8 @@ class Network:
             on_node = min(stages, math.ceil(self.width[cluster] / (replicas * tensor)))
             nodes = math.ceil(min(replicas * tensor, self.width[cluster]) / self._per_node[cluster])
             rates.append(nic_rate * nodes / min(tensor, self.width[cluster]) / on_node)
+        if uplinks := self._ring_uplinks(tensor, parts, hop, stages):
+            rates.append(1 / uplinks)
         return min(rates)
 
     def _flat_ring(self, tensor: int, parts: tuple[Part, ...], stages: int = 1) -> Ring | None:
@@ -248,7 +315,7 @@ class Network:
         """Return the boundary between two stages, by its slowest replicas; `None` without a fabric.
 
         Each tensor rank sends its slice. The GPUs of a stage share the NICs of their node, and
-        `crossings` transfers share a trunk.
+        `crossings` transfers share a trunk. Uplinks are left out, so bounds may use any GPUs.
         """
         ranks = min(sender.tensor, receiver.tensor)
         data = sum(part.replicas for part in sender.parts)
@@ -277,10 +344,11 @@ class Network:
             load.update(crossed)
         # An interleaved pipeline is a ring: what leaves a cluster comes back.
         least = sum(part.replicas for part in places[0].parts) * (2 if is_interleaved else 1)
-        return [
+        sends = [
             self._cached_send(*pair, max([least, *(load[trunk] for trunk in crossed)]))
             for pair, crossed in zip(pairs, trunks, strict=True)
         ]
+        return self.with_uplinks(sends, pairs)
 
 
 @functools.lru_cache(maxsize=4_096)

@@ -73,6 +73,7 @@ class PartCostModel:
             latency=hop.latency if hop else 0.0,
             fsdp_latency_factor=nics[hop.fabric].fsdp_latency_factor if hop else 1.0,
             package=cluster.gpu.package,
+            uplinks=functools.partial(self.view.network.group_uplinks, cluster_index),
             **rings._asdict(),
         )
 
@@ -137,6 +138,7 @@ class PartCostModel:
         # Every replica exchanges its whole gradient, half in each of two steps, without overlap.
         size = model.vocabulary * model.hidden * view.training.gradient_bytes
         send = view.network.send(*ends, sum(part.replicas for part in places[0].parts))
+        [send] = view.network.with_uplinks([send], [ends])
         return size * send.busy + 2 * send.latency if send else 0.0
 
     def _slowest_group(self, layout: Layout, part: Part) -> Part:

@@ -22,17 +22,18 @@ def collective_times(
     volumes: FloatArray,
     buckets: int,
     operation: str,
+    strides: IntArray | int = 1,
 ) -> FloatArray:
     """Return the seconds of a collective, shape (volumes, vectors).
 
     `operation` is `all_gather`, `reduce_scatter` or `all_reduce`. Each buffer of `volumes` bytes
     is sent in `buckets` calls, and every call pays the latency; zero buckets mean no latency.
+    `strides` has for each volume the distance between a group's units of the outermost level.
     """
     latency = buckets * _latency(machine, vectors, operation)
-    if machine.has_curves:
-        return latency + _transfer_time(machine, vectors, volumes, max(buckets, 1), operation)
-    seconds_per_byte = _transfer_time(machine, vectors, np.ones(1), 1, operation)
-    return latency + volumes[:, None] * seconds_per_byte
+    sizes, calls = (volumes, max(buckets, 1)) if machine.has_curves else (np.ones(1), 1)
+    seconds = _transfer_time(machine, vectors, sizes, calls, operation, strides)
+    return latency + (seconds if machine.has_curves else volumes[:, None] * seconds)
 
 
 def _latency(machine: MachineArrays, vectors: DegreeVectors, operation: str) -> FloatArray:
@@ -52,7 +53,12 @@ def _latency(machine: MachineArrays, vectors: DegreeVectors, operation: str) -> 
 
 
 def _transfer_time(
-    machine: MachineArrays, vectors: DegreeVectors, volumes: FloatArray, calls: int, operation: str
+    machine: MachineArrays,
+    vectors: DegreeVectors,
+    volumes: FloatArray,
+    calls: int,
+    operation: str,
+    strides: IntArray | int,
 ) -> FloatArray:
     """Return the time without latency, shape (volumes, vectors)."""
     passes = 2.0 if operation == "all_reduce" else 1.0
@@ -61,7 +67,7 @@ def _transfer_time(
         return moved / _torus_rate(machine, vectors)
     if machine.algorithm == "flat_ring":
         moved = passes * volumes[:, None] * (1 - 1 / vectors.product)
-        return moved / _ring_rate(machine, vectors, volumes / calls, operation)
+        return moved / _ring_rate(machine, vectors, volumes / calls, operation, strides)
     total = np.zeros((len(volumes), len(vectors)))
     for level in range(len(machine.fanout)):
         degree, inner = vectors.table[:, level], vectors.inner[:, level]
@@ -96,7 +102,11 @@ def _torus_rate(machine: MachineArrays, vectors: DegreeVectors) -> FloatArray:
 
 
 def _ring_rate(
-    machine: MachineArrays, vectors: DegreeVectors, sizes: FloatArray, operation: str
+    machine: MachineArrays,
+    vectors: DegreeVectors,
+    sizes: FloatArray,
+    operation: str,
+    strides: IntArray | int,
 ) -> FloatArray:
     """Return the bottleneck rate of a flat ring in rank order, shape (sizes, vectors).
 
@@ -106,6 +116,11 @@ def _ring_rate(
     for level in range(len(machine.fanout)):
         rings = machine.unit_devices[level] / vectors.inner[:, level]
         rate = np.minimum(machine.unit_bandwidth[level] / rings, machine.device_bandwidth[level])
+        if machine.uplinks and level == len(machine.fanout) - 1:
+            devices = machine.unit_devices[level]
+            stride = np.reshape(strides, (-1, 1)) * devices
+            if_all_send = machine.uplinks.filled(0, "ring", vectors.table[:, level], stride)
+            rate = rate / np.maximum(rate * if_all_send * rings / devices, 1.0)
         group = vectors.product.astype(np.int64)
         size = np.broadcast_to(sizes[:, None], slowest.shape)
         rate = rate * _efficiency(machine, level, operation, size, group)

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.bounds.collectives import collective_times
 from planner.models.hierarchical_sharding.divisors import PlanBatch, vectors_of
 from planner.models.hierarchical_sharding.plan import Precisions
@@ -46,15 +46,18 @@ class CostTables:
     def __init__(self, view: View) -> None:
         self.view = view
         self.vectors = vectors = vectors_of(view.layers[0].fanout)
-        unsharded = np.ones(1)
+        unsharded = vectors.table[:1]
+        # Below oversubscribed switches it also matters where the shards lie.
+        self._row = np.arange(len(vectors)) if view.machine.uplinks else vectors.size_index
+        sharded = vectors.table[np.unique(self._row, return_index=True)[1]]
         self.forward = self._tabulate("forward", "all_gather", unsharded)[:, 0]
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
-        self.sync = self._tabulate("sync", "reduce_scatter", vectors.sizes)
-        self.update = self._tabulate("update", "all_gather", vectors.sizes)
+        self.sync = self._tabulate("sync", "reduce_scatter", sharded)
+        self.update = self._tabulate("update", "all_gather", sharded)
         replicas = vectors.indices(np.array(vectors.fanout) // vectors.table)
-        all_reduce = self._tabulate("sync", "all_reduce", vectors.sizes)
-        self.all_reduce = all_reduce[:, vectors.size_index, replicas]
+        all_reduce = self._tabulate("sync", "all_reduce", sharded)
+        self.all_reduce = all_reduce[:, self._row, replicas]
 
     def durations(self, plans: PlanBatch, keep: bool, bits: Precisions | None = None) -> Durations:
         """Return the time of each collective at `bits`, or else at its fastest allowed width."""
@@ -70,7 +73,7 @@ class CostTables:
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
-        (p, q, g, o), shard_count = plans.states, self.vectors.size_index
+        (p, q, g, o), shard_count = plans.states, self._row
         return {
             "forward": [table[p] for table in self.forward],
             "backward": [table[q] for table in self.backward],
@@ -82,8 +85,9 @@ class CostTables:
             "update": [table[shard_count[p], plans.optimizer_parameters] for table in self.update],
         }
 
-    def _tabulate(self, collective: str, operation: str, shard_counts: FloatArray) -> FloatArray:
-        """Return seconds including quantisation, shape (bit widths, shard counts, vectors)."""
+    def _tabulate(self, collective: str, operation: str, shards: IntArray) -> FloatArray:
+        """Return seconds including quantisation, shape (bit widths, rows of `shards`, vectors)."""
+        shard_counts = shards.prod(axis=1)
         view, vectors = self.view, self.vectors
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
         passes = 2 if operation == "all_reduce" else 1
@@ -93,7 +97,10 @@ class CostTables:
             for layer in view.layers:
                 payload = width * layer.parameters / shard_counts
                 volumes = view.wire_share(bits) * payload
-                seconds = collective_times(view.machine, vectors, volumes, layer.buckets, operation)
+                strides = shards[:, -1] * layer.experts[-1]
+                seconds = collective_times(
+                    view.machine, vectors, volumes, layer.buckets, operation, strides
+                )
                 if bits < 16:
                     seconds[:, vectors.product > 1] += kernel * payload[:, None]
                 table += layer.count * seconds

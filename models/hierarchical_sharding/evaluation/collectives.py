@@ -170,6 +170,8 @@ def _flat_ring(
             egress[level] / machine.unit_bandwidth[level],
             sent / machine.device_bandwidth[level],
         )
+        if machine.uplinks and level == levels - 1:
+            link = max(link, sent * machine.uplinks.rings(order))
         transfer_time = max(transfer_time, float(link) / efficiency)
         latency = max(latency, float(machine.latency[level]))
     seconds = passes * buckets * (group_size - 1) * latency + transfer_time

@@ -97,9 +97,8 @@ class PlacementGraph:
         """Return `busy`, `latency` and `handling` of a send; infinite latency without a fabric."""
         if self.view.sailor_fits:
             return 0.0, 0.0, 0.0
-        send = self.view.network.send(
-            self.states[source].place, self.states[target].place, self.crossings
-        )
+        network, ends = self.view.network, (self.states[source].place, self.states[target].place)
+        [send] = network.with_uplinks([network.send(*ends, self.crossings)], [ends])
         return (send.busy, send.latency, send.handling) if send else (0.0, math.inf, 0.0)
 
     def shape(self, state: int) -> object:
