@@ -71,9 +71,21 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
     shares = sorted(
         {round(100 * nic.efficiency) for at in view.alive for nic in view.network.nics[at].values()}
     )
+    tiers = sorted(
+        {x.tier for pool in view.clusters for each in pool.switches.values() for x in each}
+    )
     if shares:
         share = f"{shares[0]} to {shares[-1]}" if len(shares) > 1 else shares[0]
-        yield f"The fabric carries {share} % of every NIC's rate at once; no other job uses it."
+        limit = "every link's rate" if tiers else "every NIC's rate at once"
+        yield f"The fabric carries {share} % of {limit}; no other job uses it."
+    if tiers:
+        yield f"Oversubscribed {' and '.join(tiers)} uplinks slow only the traffic that crosses them."
+    if tiers or instance._is_written("cluster.fabrics"):
+        yield (
+            "Ranks follow the cluster's order of hosts, stage by stage, and routing balances the "
+            "uplinks. ECMP hashing is slower: `planner compare` prices it on the export "
+            "`flow-splitting`."
+        )
     if any(nic.protocol == "slingshot" for at in view.alive for nic in view.clusters[at].nics):
         yield "Collectives use Slingshot through the libfabric plugin; without it they use TCP."
     ways: dict[str, list[str]] = {}
@@ -95,7 +107,10 @@ def _way(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:
         return "cannot reach each other"
     names = {instance.clusters[at].name for at in pair}
     if not any({link.a, link.b} == names for link in instance.links):
-        return f"share the fabric `{hop.fabric}`, with no bottleneck between them"
+        is_blocking = any(hop.fabric in instance.clusters[at].switches for at in pair)
+        return f"share the fabric `{hop.fabric}`" + ", with no bottleneck between them" * (
+            not is_blocking
+        )
     trunk = f"a trunk of {readable(hop.trunk, LINK_RATE)}, " if hop.trunk < float("inf") else ""
     return f"are linked on `{hop.fabric}`: {trunk}{readable(hop.latency, DURATION)} one way"
 
