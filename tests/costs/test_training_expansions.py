@@ -119,8 +119,9 @@ def test_nvlink_domains_and_blocking_fabrics():
     levels = load(HIERARCHICAL, cluster=cluster).topology.levels
     assert [(x.name, x.fanout, x.unit_bandwidth) for x in levels] == [
         ("gpu", 4, 400),
-        ("domain", 2, 100),
+        ("domain", 2, 200),
     ]
+    assert [(x.gpus, x.uplinks) for x in levels[1].switches] == [(4, 100)] * 2
     mesh = load(OPERATOR, cluster=cluster)
     assert [(x.size, x.bandwidth) for x in mesh.topology.dimensions] == [(2, 20), (4, 200)]
     assert "oversubscribed 2:1" in notes(mesh)

@@ -95,9 +95,9 @@ def sharding(cluster, **options):
 @pytest.mark.parametrize(
     ("fabric", "words"),
     [
-        (FABRIC, ["oversubscribed 2:1"]),
-        (FABRIC | {"host_rates": {"n1/1": "10 GB/s"}}, ["slow ports of `n1`", "2:1"]),
-        (GRAPH, ["bottlenecks beyond them", "4:1"]),
+        (FABRIC, []),
+        (FABRIC | {"host_rates": {"n1/1": "10 GB/s"}}, ["slow ports of `n1`"]),
+        (GRAPH, ["bottlenecks beyond them"]),
     ],
 )
 def test_other_problems_note_only_what_they_leave_out(fabric, words):

@@ -4,6 +4,7 @@ from itertools import combinations, islice, pairwise, product
 
 import numpy as np
 import pytest
+from random_switches import random_switches
 from repeats import repeated
 
 import planner as pl
@@ -69,6 +70,10 @@ def job(seed, layers=None, **search):
     if seed % 2:  # Dies on a mesh, whose rings are not slower the larger they are.
         package = {"dies": 2, "bandwidth": f"{3 ** (seed % 5)} GB/s"}
         clusters[0]["gpu"] |= {"link": "mesh", "link_bandwidth": "9 GB/s", "package": package}
+    for cluster in clusters if seed % 3 == 2 else ():
+        cluster["switches"] = {
+            x: random_switches(seed, cluster["gpus_per_node"]) for x in (cluster["name"], "eth")
+        }
     link = {"a": "a", "b": "b", "trunk": some(1, 80, "GB/s"), "latency": some(0.01, 5, "ms")}
     offered = {
         "tensor": pick([1], [1, 2]),
@@ -168,7 +173,7 @@ def test_no_free_placement_beats_the_period_bound(seed):
             assert is_open(table.relaxation(one), np.array([seconds]), lambda: None)[0], plan
 
 
-@repeated("seed", range(100), quick=(0, 1))
+@repeated("seed", range(100), quick=(0, 1, 2))
 def test_the_exhaustion_finds_the_best_plan_of_a_setting(seed):
     instance = job(seed, layers=6)
     factory = PipelineFactory(instance.view)

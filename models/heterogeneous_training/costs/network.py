@@ -173,14 +173,18 @@ class Network:
         return seconds
 
     def with_uplinks(
-        self, sends: list[Send | None], pairs: Sequence[tuple[Place, Place]]
+        self, sends: list[Send | None], pairs: Sequence[tuple[Place, Place]], chunks: int = 1
     ) -> list[Send | None]:
         """Return the concurrent sends between pairs of stages, slowed by the uplinks."""
         if not self._uplinks:
             return sends
+        times = self._cached_uplink_times(*pairs)
+        if chunks > 1:  # In one of the turns, the last stage sends nothing to the first.
+            last_turn = np.append(self._cached_uplink_times(*pairs[:-1]), times[-1])
+            times = ((chunks - 1) * times + last_turn) / chunks
         return [
             send and send._replace(busy=max(send.busy, float(seconds)))
-            for send, seconds in zip(sends, self._cached_uplink_times(*pairs), strict=True)
+            for send, seconds in zip(sends, times, strict=True)
         ]
 
     def hop(self, members: tuple[int, ...]) -> Hop | None:
@@ -335,20 +339,20 @@ class Network:
         rate, fabric = min(rates)
         return Send(1 / rate, latency, handling / ranks, fabric)
 
-    def sends(self, places: Sequence[Place], is_interleaved: bool) -> list[Send | None]:
+    def sends(self, places: Sequence[Place], chunks: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
-        pairs = list(pairwise([*places, places[0]] if is_interleaved else places))
+        pairs = list(pairwise([*places, places[0]] if chunks > 1 else places))
         trunks = [_trunks(*pair) for pair in pairs]
         load = Counter[frozenset[int]]()
         for crossed in filter(None, trunks):
             load.update(crossed)
         # An interleaved pipeline is a ring: what leaves a cluster comes back.
-        least = sum(part.replicas for part in places[0].parts) * (2 if is_interleaved else 1)
+        least = sum(part.replicas for part in places[0].parts) * (2 if chunks > 1 else 1)
         sends = [
             self._cached_send(*pair, max([least, *(load[trunk] for trunk in crossed)]))
             for pair, crossed in zip(pairs, trunks, strict=True)
         ]
-        return self.with_uplinks(sends, pairs)
+        return self.with_uplinks(sends, pairs, chunks)
 
 
 @functools.lru_cache(maxsize=4_096)

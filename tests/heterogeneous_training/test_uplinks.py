@@ -1,0 +1,257 @@
+"""What oversubscribed leaves and pods cost each phase, against `flow_splitting` and by hand."""
+
+import random
+
+import numpy as np
+import pytest
+from launch_plans import pipeline
+from random_switches import random_switches
+from repeats import repeated
+
+import planner as pl
+from planner.api.training.summary.assumptions import assumptions
+from planner.models.costs import groups
+from planner.models.costs.compute import Device
+from planner.models.costs.setting import Setting
+from planner.models.costs.widths import widths_of
+from planner.models.heterogeneous_training.costs.network import Part, Place
+from planner.models.heterogeneous_training.enumeration import optimum
+from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.layouts.part_costs import NO_RINGS
+from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.samples import draw
+from planner.models.heterogeneous_training.traffic import training_traffic
+from planner.models.topologies.training_traffic import phases
+
+GPUS = 2
+NIC = {
+    "fabric": "eth",
+    "protocol": "roce",
+    "bandwidth": "1 GB/s",
+    "latency": "0 s",
+    "count": GPUS,
+    "efficiency": 0.5,
+}
+POOL = {"name": "a", "gpu": "H100", "gpus_per_node": GPUS, "calibration": "ideal", "nics": [NIC]}
+MODEL = {"layers": 60, "hidden": 768, "heads": 12, "vocabulary": 128}
+EXPERTS = {"experts": 120, "experts_per_token": 2, "expert_feed_forward": 768}
+
+
+def training(cluster):
+    job = {"sequence": 960, "global_batch": 7200}
+    return pl.load(
+        {
+            "problem": "heterogeneous_training",
+            "cluster": cluster,
+            "model": MODEL | EXPERTS,
+            "job": job,
+        }
+    )
+
+
+def fabric_and_layout(seed):
+    """Return a cluster of up to 120 nodes, and a plan that uses all of the job's."""
+    rng = random.Random(seed)
+    stages, width = rng.choice([1, 2, 3, 4, 5]), rng.choice([3, 4, 6, 8, 10, 12, 15, 24])
+
+    def divisor(number):
+        return rng.choice([x for x in range(1, number + 1) if number % x == 0])
+
+    shard_nodes = rng.choice([width, divisor(width)])
+    context = divisor(shard_nodes)
+    tensor = GPUS if context > 1 else rng.choice([1, GPUS])
+    degrees = {"context": context, "data": width * GPUS // tensor // context}
+    degrees |= {"expert": divisor(shard_nodes) * GPUS // tensor, "expert_tensor": tensor}
+    degrees |= {"interleave": rng.choice([1, 3]) if stages > 1 else 1, "sharding": "optimizer"}
+    if shard_nodes < width:
+        degrees |= {"sharding": "parameters", "shard_group": shard_nodes * GPUS // tensor}
+
+    nodes, below, pods, rails = (
+        stages * width,
+        rng.randint(2, 9),
+        rng.randint(1, 3),
+        rng.choice([1, GPUS]),
+    )
+    offset = rng.choice([0, rng.randrange(below)])
+    leaves = -(-(nodes + offset) // (below * pods)) * pods
+    fabric = {
+        "leaves": leaves * rails,
+        "spines": rng.randint(1, 3),
+        "link_rate": rng.choice(["0.4 GB/s", "1 GB/s"]),
+    }
+    if rails > 1:
+        fabric["rails"] = {"count": rails}
+    if pods > 1:
+        fabric |= {"pods": pods, "cores_per_spine": rng.randint(1, 2), "core_rate": "0.7 GB/s"}
+    hosts = [f"a-{offset + at}" for at in range(nodes)]
+    if seed % 5 == 0:
+        rng.shuffle(hosts)
+    cluster = {
+        "pools": [POOL | {"nodes": leaves * below}],
+        "fabrics": {"eth": fabric},
+        "hosts": hosts,
+    }
+    return cluster, PipelinePlan(**pipeline([60 // stages] * stages, tensor, **degrees))
+
+
+def setting_of(iteration):
+    view = iteration.view
+    device = Device.of(view.clusters[0].gpu, view.constants[0])
+    return Setting.of(960, iteration.layouts[0], device, view.prices.links(0, NO_RINGS))
+
+
+def transfer_times(iteration):
+    """Yield the seconds per step of each phase on each stage, at the evaluator's rates."""
+    view, layout, setting = iteration.view, iteration.layouts[0], setting_of(iteration)
+    [widths] = widths_of(view.transformer).kinds
+    for index, place in enumerate(iteration.places):
+        busy = sum(x.busy for x in iteration.boundaries[index :: layout.pipeline])
+        yield from dict.fromkeys(("forward", "backward"), busy * iteration.batches).items()
+        dense, routed, copies, _ = view.prices.rings(layout, place)
+        rings = {"data": dense, "shards": dense, "expert_gradients": routed, "replicas": copies}
+        for name, (members, _, size) in view.costs.traffic(iteration, index, GPUS).groups.items():
+            if size and name == "context":
+                sent = groups.context_bytes(setting, widths)
+                yield name, size / sent * groups.context_seconds(setting, widths)
+            elif size and name == "experts":
+                sent = 2 * groups.expert_bytes(
+                    setting, widths.experts, 768, layout.expert_gpus // GPUS
+                )
+                yield name, size / sent * groups.expert_seconds(setting, widths.experts, 768)
+            elif size:
+                yield name, size / (1 - 1 / members) * rings[name].per_byte
+
+
+def routed_time(cluster, phase):
+    columns = zip(phase.source.tolist(), phase.target.tolist(), phase.size.tolist(), strict=True)
+    flows = [{"source": a, "target": b, "size": f"{size} B"} for a, b, size in columns]
+    workload = {"training": {"flows": {"phase": flows}}}
+    return pl.solve({"problem": "flow_splitting", "cluster": cluster, "workload": workload}).value
+
+
+@repeated("seed", range(100), quick=(1, 2, 90))
+def test_each_phase_takes_the_time_of_its_routed_flows(seed):
+    cluster, plan = fabric_and_layout(seed)
+    iteration = Iteration(training(cluster).view, plan, simulate=False)
+    slowest = dict(sorted(transfer_times(iteration)))
+    for phase in phases(training_traffic(iteration, GPUS), len(cluster["hosts"])):
+        assert slowest[phase.name] == pytest.approx(routed_time(cluster, phase), rel=0.05), (
+            phase.name
+        )
+
+
+THIN = {"leaves": 2, "spines": 1, "link_rate": "0.5 GB/s"}
+UPLINK = 0.25e9
+"""What payload reaches on the one uplink of a leaf of `THIN`; a node's NICs reach 1 GB/s."""
+
+
+def thin(*pools, **fabric):
+    pools = [POOL | pool for pool in pools or [{"nodes": 8}]]
+    return training({"pools": pools, "fabrics": {"eth": THIN | fabric}})
+
+
+def stage(first, replicas, cluster=0):
+    return Place(1, (Part(cluster, first, replicas),))
+
+
+def test_only_the_boundary_between_two_leaves_is_slowed():
+    sends = thin().view.network.sends([stage(first, 4) for first in (0, 4, 8, 12)], 1)
+    assert [send.busy for send in sends] == pytest.approx([2e-9, 4 / UPLINK, 2e-9])
+
+
+def test_two_leaves_that_send_to_one_share_its_downlinks():
+    network = thin({"nodes": 12}, leaves=3).view.network
+    [send] = network.sends([stage(6, 4), stage(16, 4)], 1)
+    assert send.busy == pytest.approx(4 / UPLINK)
+
+
+@pytest.mark.parametrize(("tensor", "rate"), [(4, 1e9), (12, UPLINK)])
+def test_a_tensor_group_is_slowed_once_it_leaves_its_leaf(tensor, rate):
+    iteration = Iteration(thin().view, PipelinePlan(**pipeline([60], tensor)), simulate=False)
+    sent = 2 * (1 - 1 / tensor) * 2 * 960 * 768
+    assert groups.tensor_seconds(setting_of(iteration), 768) == pytest.approx(sent / rate)
+
+
+def test_pools_share_the_leaves_of_their_fabric():
+    network = thin({"nodes": 2}, {"name": "b", "nodes": 6}).view.network
+    for first, ring_rate, busy in ((0, 1e9, 2e-9), (4, UPLINK, 4 / UPLINK)):
+        [ring] = network.rings(Place(1, (Part(0, 0, 4), Part(1, first, 4))))
+        assert ring.per_byte == pytest.approx(7 / 8 / ring_rate)
+        [send] = network.sends([stage(0, 4), stage(first, 4, cluster=1)], 1)
+        assert send.busy == pytest.approx(busy)
+
+
+def test_an_nvlink_domain_uses_all_its_leaves_and_none_inside():
+    network = thin({"nodes": 8, "nodes_per_domain": 4}, leaves=4).view.network
+    assert network.group_uplinks(0, "ring", 16, 1) == pytest.approx(1 / (2 * UPLINK))
+    assert network.group_uplinks(0, "all_to_all", 16, 1) == pytest.approx(4 / 2 / UPLINK)
+    assert network.group_uplinks(0, "all_to_all", 8, 1) == 0
+
+
+@pytest.mark.parametrize(("forward", "share"), [(True, 0), (False, 3 / 8)])
+def test_an_all_to_all_changes_rails_at_the_spines_without_pxn(forward, share):
+    network = thin(leaves=4, rails={"count": 2, "forward": forward}).view.network
+    assert network.group_uplinks(0, "all_to_all", 8, 1) == pytest.approx(8 * share / (2 * UPLINK))
+
+
+def test_a_miscabled_server_stays_with_its_rails():
+    servers = {f"a-{at}": [f"a-{at}/{rail}" for rail in range(4)] for at in range(6)}
+    hosts = {f"l{x}": [f"a-{x // 4 * 3 + at}/{x % 4}" for at in range(3)] for x in range(8)}
+    hosts["l0"].append(hosts["l4"].pop())
+    instance = thin(
+        {"nodes": 6, "nics": [NIC | {"count": 4}]}, leaves=list(hosts), hosts=hosts, servers=servers
+    )
+    found = [(switch.gpus, switch.uplinks) for switch in instance.clusters[0].switches["eth"]]
+    assert found == [(6, 12e9 / 8)] * 2  # Both use `l0`, which is oversubscribed 8:1.
+
+
+def test_the_assumptions_name_order_and_routing_also_on_a_full_fabric():
+    for spines in (1, 16):
+        instance = thin(spines=spines)
+        text = " ".join(assumptions(instance))
+        assert "order of hosts" in text
+        assert "ECMP" in text
+        assert (
+            ("Oversubscribed leaf" in text)
+            == ("switches" in instance.data()["clusters"][0])
+            == (spines == 1)
+        )
+
+
+def test_two_spines_instead_of_sixteen_cost_llama_70b_four_percent():
+    nics = [{"fabric": "eth", "profile": "RoCE-400", "count": 8}]
+    plan = pipeline([41, 39], 4, data=64, interleave=10, sharding="optimizer")
+
+    def seconds(spines):
+        fabric = {"leaves": 32, "spines": spines, "link_rate": "400 Gbit/s", "rails": {"count": 8}}
+        cluster = {
+            "pools": [{"name": "a", "nodes": 64, "gpu": "H100", "nics": nics}],
+            "fabrics": {"eth": fabric},
+        }
+        job = {"sequence": 4096, "global_batch": 256}
+        instance = pl.load(
+            {
+                "problem": "heterogeneous_training",
+                "cluster": cluster,
+                "model": "llama-3-70b",
+                "job": job,
+            }
+        )
+        return Iteration(instance.view, PipelinePlan(**plan)).time
+
+    assert seconds(2) / seconds(16) == pytest.approx(1.04, abs=0.02)
+
+
+@repeated("seed", sorted(set(range(20)) - {3, 11}), quick=1)  # These two draw no clusters.
+def test_profiled_layers_against_brute_force(seed):
+    data = {"problem": "heterogeneous_training", "schema_version": 1, "name": "x"} | draw(
+        np.random.default_rng(seed)
+    )
+    for cluster in data["clusters"]:
+        switches = random_switches(seed, cluster["gpus_per_node"])
+        cluster["switches"] = {nic["fabric"]: switches for nic in cluster["nics"]}
+    instance = pl.load(data)
+    best, result = optimum(instance), pl.solve(instance)
+    assert result.verified
+    if best is not None:
+        assert max(result.bound, result.value) <= best * (1 + 1e-9)
