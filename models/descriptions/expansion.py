@@ -172,9 +172,13 @@ def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, An
 
 
 def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Network:
-    """Return the rate of some NICs; `by_phase`, the caller prices `switches_of` them itself."""
+    """Return the rate of some NICs; `by_phase` leaves the uplinks to the caller's `switches_of`."""
     share = cluster.uplink_share(nic.fabric)
     notes = _wiring_notes(cluster, nic)
+    if share == 0:
+        message = "the job needs the uplinks of its leaves, but the fabric has no spines"
+        fix = "Add `spines`, or select nodes below one leaf per rail."
+        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
     if share is None:
         notes.append(
             f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "

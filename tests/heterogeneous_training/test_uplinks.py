@@ -255,3 +255,9 @@ def test_profiled_layers_against_brute_force(seed):
     assert result.verified
     if best is not None:
         assert max(result.bound, result.value) <= best * (1 + 1e-9)
+
+
+def test_without_spines_a_job_must_fit_below_one_leaf_per_rail():
+    assert not thin(spines=0, rails={"count": 2}).clusters[0].switches
+    with pytest.raises(pl.InputError, match="no spines"):
+        thin(spines=0)

@@ -73,16 +73,16 @@ class CostTables:
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array for each of `view.bits(name)`."""
-        (p, q, g, o), shard_count = plans.states, self._row
+        (p, q, g, o), row = plans.states, self._row
         return {
             "forward": [table[p] for table in self.forward],
             "backward": [table[q] for table in self.backward],
             "gradients": [table[g] for table in self.gradients],
             "sync": [
-                reduce_scatter[shard_count[g], plans.optimizer_gradients] + all_reduce[o]
+                reduce_scatter[row[g], plans.optimizer_gradients] + all_reduce[o]
                 for reduce_scatter, all_reduce in zip(self.sync, self.all_reduce, strict=True)
             ],
-            "update": [table[shard_count[p], plans.optimizer_parameters] for table in self.update],
+            "update": [table[row[p], plans.optimizer_parameters] for table in self.update],
         }
 
     def _tabulate(self, collective: str, operation: str, shards: IntArray) -> FloatArray:

@@ -108,9 +108,8 @@ def _way(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:
     names = {instance.clusters[at].name for at in pair}
     if not any({link.a, link.b} == names for link in instance.links):
         is_blocking = any(hop.fabric in instance.clusters[at].switches for at in pair)
-        return f"share the fabric `{hop.fabric}`" + ", with no bottleneck between them" * (
-            not is_blocking
-        )
+        limit = "through its uplinks" if is_blocking else "with no bottleneck between them"
+        return f"share the fabric `{hop.fabric}`, {limit}"
     trunk = f"a trunk of {readable(hop.trunk, LINK_RATE)}, " if hop.trunk < float("inf") else ""
     return f"are linked on `{hop.fabric}`: {trunk}{readable(hop.latency, DURATION)} one way"
 
