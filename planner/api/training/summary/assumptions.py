@@ -79,7 +79,7 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         limit = "every link's rate" if tiers else "every NIC's rate at once"
         yield f"The fabric carries {share} % of {limit}; no other job uses it."
     if tiers:
-        yield f"Oversubscribed {' and '.join(tiers)} uplinks slow only the traffic that crosses them."
+        yield f"Oversubscribed {' and '.join(tiers)} uplinks slow only what crosses them."
     if tiers or instance._is_written("cluster.fabrics"):
         yield (
             "Ranks follow the cluster's order of hosts, stage by stage, and routing balances the "
