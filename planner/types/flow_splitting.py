@@ -115,6 +115,7 @@ else:
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
             interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
@@ -244,6 +245,7 @@ else:
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
             interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
@@ -271,6 +273,7 @@ else:
         links: tuple[Link, ...]
         arcs: tuple[Arc, ...]
         failed_links: tuple[FailedEdge, ...]
+        rails: Rails | None
         forwarding: Forwarding | None
 
         def __init__(
@@ -285,6 +288,8 @@ else:
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            rails: _Rails | _input.Fields | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
         ) -> None: ...

@@ -19,6 +19,7 @@ else:
     import planner.api.classes as _input
     import planner.api.descriptions as _shared
     import planner.results.result as _results
+    from planner.models.descriptions.fabric import Switch as _Switch
     from planner.models.descriptions.hardware import Calibration as _Calibration
     from planner.models.descriptions.hardware import Link as _Link
     from planner.models.descriptions.hardware import Nic as _Nic
@@ -42,6 +43,8 @@ else:
     from planner.models.heterogeneous_training.machines import Gpu as _Gpu
     from planner.models.heterogeneous_training.machines import Region as _Region
     from planner.models.heterogeneous_training.machines import Scattered as _Scattered
+    from planner.models.heterogeneous_training.measurement_fields import MeasuredOn as _MeasuredOn
+    from planner.models.heterogeneous_training.measurement_fields import Measurement as _Measurement
     from planner.models.heterogeneous_training.plan import GraphPlan as _GraphPlan
     from planner.models.heterogeneous_training.plan import GraphStage as _GraphStage
     from planner.models.heterogeneous_training.plan import GridPlan as _GridPlan
@@ -62,6 +65,7 @@ else:
         training: Training | None
         search: Search
         limits: Limits
+        measurements: tuple[Measurement, ...]
         sailor_network: tuple[BandwidthFit, ...]
         scattered: Scattered | None
         graph: LayerGraph | None
@@ -85,6 +89,7 @@ else:
             search: _Search | _input.Fields = ...,
             cost_model: _typing.Literal[1, 2] | None = ...,
             limits: _Limits | _input.Fields = ...,
+            measurements: _abc.Sequence[_Measurement | _input.Fields] | _input.Array = ...,
             storage_bandwidth: _input.Quantity | None = ...,
             sailor_network: _abc.Sequence[_BandwidthFit | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
             scattered: _Scattered | _input.Fields | None = ...,
@@ -109,6 +114,7 @@ else:
             nodes_per_domain: int = ...,
             gpu: _Gpu | _input.Fields | str,
             nics: _abc.Sequence[_Nic | _input.Fields] | _input.Array = ...,
+            switches: _abc.Mapping[_typing.Any, _abc.Sequence[_Switch | _input.Fields] | _input.Array] | _input.Array = ...,
             calibration: _Calibration | _input.Fields | str | None = ...,
             speed: float = ...,
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
@@ -159,6 +165,19 @@ else:
             efficiency: float | str = ...,
             latency: _input.Quantity | None = ...,
             devices: _abc.Sequence[str | int] | _input.Array = ...,
+        ) -> None: ...
+
+    class Switch(_Switch):
+        """Consecutive GPUs below one leaf or pod. With rails, the leaves of a node count as one."""
+
+        def __init__(
+            self,
+            *,
+            tier: _typing.Literal["leaf", "pod"] = ...,
+            name: str | int,
+            gpus: int,
+            uplinks: _input.Quantity,
+            rails: int = ...,
         ) -> None: ...
 
     class Calibration(_Calibration):
@@ -428,6 +447,7 @@ else:
             recompute_modules: _abc.Sequence[_typing.Literal["core_attn", "layernorm", "mla_up_proj", "mlp", "moe", "moe_act"]] | _input.Array = ...,
             loss_chunks: int | None = ...,
             outer_sharding: bool | None = ...,
+            megatron_fsdp_margin: float | str | None = ...,
             as_exported: bool | None = ...,
             native_loss: bool | None = ...,
             adapter: _Adapter | _input.Fields | None = ...,
@@ -479,6 +499,8 @@ else:
             mixed_stages: bool | None = ...,
             consecutive_ranks: bool = ...,
             every_cluster: bool = ...,
+            untried_margin: float | str = ...,
+            simplest_within: float | str | None = ...,
         ) -> None: ...
 
     class Limits(_Limits):
@@ -489,6 +511,83 @@ else:
             *,
             memory_share: float | str = ...,
             reserved: bool | None = ...,
+        ) -> None: ...
+
+    class Measurement(_Measurement):
+        """A run of one plan, with either `step_time` or `out_of_memory: true`."""
+
+        plan: PipelinePlan
+        measured_on: MeasuredOn | None
+
+        def __init__(
+            self,
+            *,
+            plan: _PipelinePlan | _input.Fields,
+            step_time: _input.Quantity | None = ...,
+            out_of_memory: bool = ...,
+            measured_on: _MeasuredOn | _input.Fields | None = ...,
+        ) -> None: ...
+
+    class PipelinePlan(_PipelinePlan):
+        """Stages in the order of the forward pass."""
+
+        stages: tuple[Stage, ...]
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["pipeline"] = ...,
+            data: int = ...,
+            micro_batch: int = ...,
+            interleave: int = ...,
+            sharded_optimizer: bool = ...,
+            stages: _abc.Sequence[_Stage | _input.Fields] | _input.Array,
+            context: int = ...,
+            expert: int = ...,
+            expert_tensor: int = ...,
+            sharding: _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
+            shard_group: int | None = ...,
+            loss_chunks: int | None = ...,
+        ) -> None: ...
+
+    class Stage(_Stage):
+        """One stage of the pipeline with all its replicas."""
+
+        hosts: tuple[Host, ...]
+
+        def __init__(
+            self,
+            *,
+            hosts: _abc.Sequence[_Host | _input.Fields] | _input.Array,
+            layers: int,
+            tensor: int = ...,
+            recompute: _typing.Literal["none", "selective", "full"] = ...,
+            extra_warmup: int = ...,
+        ) -> None: ...
+
+    class Host(_Host):
+        """Replicas of a stage on consecutive GPUs of a cluster."""
+
+        def __init__(
+            self,
+            *,
+            cluster: str | int,
+            replicas: int | None = ...,
+            first_gpu: int | None = ...,
+        ) -> None: ...
+
+    class MeasuredOn(_MeasuredOn):
+        """The system and the job of a run, and what was predicted for it there."""
+
+        def __init__(
+            self,
+            *,
+            systems: _abc.Sequence[str] | _input.Array,
+            gpus: int,
+            parameters: int,
+            conditions: str,
+            predicted_time: _input.Quantity,
+            predicted_memory: float,
         ) -> None: ...
 
     class BandwidthFit(_BandwidthFit):
@@ -572,54 +671,6 @@ else:
             activations: _input.Quantity = ...,
             memory: _input.Quantity = ...,
             sync: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
-        ) -> None: ...
-
-    class PipelinePlan(_PipelinePlan):
-        """Stages in the order of the forward pass."""
-
-        stages: tuple[Stage, ...]
-
-        def __init__(
-            self,
-            *,
-            kind: _typing.Literal["pipeline"] = ...,
-            data: int = ...,
-            micro_batch: int = ...,
-            interleave: int = ...,
-            sharded_optimizer: bool = ...,
-            stages: _abc.Sequence[_Stage | _input.Fields] | _input.Array,
-            context: int = ...,
-            expert: int = ...,
-            expert_tensor: int = ...,
-            sharding: _typing.Literal["none", "optimizer", "gradients", "parameters"] | None = ...,
-            shard_group: int | None = ...,
-            loss_chunks: int | None = ...,
-        ) -> None: ...
-
-    class Stage(_Stage):
-        """One stage of the pipeline with all its replicas."""
-
-        hosts: tuple[Host, ...]
-
-        def __init__(
-            self,
-            *,
-            hosts: _abc.Sequence[_Host | _input.Fields] | _input.Array,
-            layers: int,
-            tensor: int = ...,
-            recompute: _typing.Literal["none", "selective", "full"] = ...,
-            extra_warmup: int = ...,
-        ) -> None: ...
-
-    class Host(_Host):
-        """Replicas of a stage on consecutive GPUs of a cluster."""
-
-        def __init__(
-            self,
-            *,
-            cluster: str | int,
-            replicas: int | None = ...,
-            first_gpu: int | None = ...,
         ) -> None: ...
 
     class GridPlan(_GridPlan):

@@ -21,6 +21,7 @@ else:
     import planner.results.result as _results
     from planner.models.descriptions.curves import Curve as _Curve
     from planner.models.descriptions.curves import CurvePoint as _CurvePoint
+    from planner.models.descriptions.fabric import Switch as _Switch
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding as _HierarchicalSharding
     from planner.models.hierarchical_sharding.model import LayerClass as _LayerClass
     from planner.models.hierarchical_sharding.model import Model as _Model
@@ -93,6 +94,8 @@ else:
     class Level(_Level):
         """One level of the hierarchy: `fanout` child units and the links between them."""
 
+        switches: tuple[Switch, ...]
+
         def __init__(
             self,
             *,
@@ -103,6 +106,7 @@ else:
             latency: _input.Quantity = ...,
             efficiency: float | str | _abc.Sequence[_Curve | _input.Fields] | _input.Array = ...,
             in_network_reduction: bool = ...,
+            switches: _abc.Sequence[_Switch | _input.Fields] | _input.Array = ...,
         ) -> None: ...
 
     class Curve(_Curve):
@@ -126,6 +130,19 @@ else:
             *,
             size: _input.Quantity,
             efficiency: float | str,
+        ) -> None: ...
+
+    class Switch(_Switch):
+        """Consecutive GPUs below one leaf or pod. With rails, the leaves of a node count as one."""
+
+        def __init__(
+            self,
+            *,
+            tier: _typing.Literal["leaf", "pod"] = ...,
+            name: str | int,
+            gpus: int,
+            uplinks: _input.Quantity,
+            rails: int = ...,
         ) -> None: ...
 
     class NamedCluster(_NamedCluster):
@@ -232,6 +249,8 @@ else:
             recomputation: _abc.Sequence[_Recomputation | _input.Fields] | _input.Array = ...,
             speedups: _abc.Sequence[_Speedup | _input.Fields] | _input.Array = ...,
             caveats: _abc.Sequence[str] | _input.Array = ...,
+            expected_error: float | None = ...,
+            unvalidated: str | None = ...,
         ) -> None: ...
 
     class Recomputation(_Recomputation):
@@ -297,6 +316,8 @@ else:
             keep: _abc.Sequence[bool] | _input.Array = ...,
             frameworks: _abc.Sequence[_typing.Literal["any", "deepspeed", "deepspeed_mics", "fsdp2", "internevo", "megatron_fsdp"]] | _input.Array = ...,
             as_exported: bool = ...,
+            by_framework: bool = ...,
+            megatron_fsdp_margin: float | str = ...,
         ) -> None: ...
 
     class Limits(_Limits):

@@ -103,6 +103,7 @@ else:
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
             interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
@@ -232,6 +233,7 @@ else:
             host_rates: _abc.Mapping[_typing.Any, _input.Quantity] | _input.Array | _input.Fields = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
             interfaces: _abc.Mapping[_typing.Any, _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array] | _input.Array = ...,
@@ -259,6 +261,7 @@ else:
         links: tuple[Link, ...]
         arcs: tuple[Arc, ...]
         failed_links: tuple[FailedEdge, ...]
+        rails: Rails | None
         forwarding: Forwarding | None
 
         def __init__(
@@ -273,6 +276,8 @@ else:
             hosts: _abc.Sequence[str | int] | _input.Array = ...,
             servers: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array] | _input.Array = ...,
             scale_up_rate: _input.Quantity | None = ...,
+            rails: _Rails | _input.Fields | None = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
             forwarding: _Forwarding | _input.Fields | None = ...,
             protocol: _typing.Literal["ib", "roce"] | None = ...,
         ) -> None: ...
@@ -313,13 +318,15 @@ else:
         ) -> None: ...
 
     class Groups(_Groups):
-        """Groups of nodes without cables or rates, such as one level of Slurm's `topology.conf`."""
+        """Groups of nodes without cables or rates, such as the switches of Slurm's `topology.conf`."""
 
         def __init__(
             self,
             *,
             kind: _typing.Literal["groups"] = ...,
             groups: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array,
+            further_groups: _abc.Sequence[_abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array] | _input.Array = ...,
+            domains: _abc.Mapping[_typing.Any, _abc.Sequence[str | int] | _input.Array | str | int] | _input.Array = ...,
         ) -> None: ...
 
     class Workload(_Workload):
