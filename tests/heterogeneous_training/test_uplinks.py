@@ -186,6 +186,8 @@ def test_an_nvlink_domain_uses_all_its_leaves_and_none_inside():
     assert network.group_uplinks(0, "ring", 16, 1) == pytest.approx(1 / (2 * UPLINK))
     assert network.group_uplinks(0, "all_to_all", 16, 1) == pytest.approx(4 / 2 / UPLINK)
     assert network.group_uplinks(0, "all_to_all", 8, 1) == 0
+    [send] = network.sends([stage(0, 4), stage(4, 4)], 1)
+    assert send.busy == pytest.approx(1 / 450e9)
 
 
 @pytest.mark.parametrize(("forward", "share"), [(True, 0), (False, 3 / 8)])
