@@ -1,19 +1,22 @@
-"""Expected error of a predicted iteration time, and warnings about extrapolation.
+"""Expected error and likely range of a predicted iteration time.
 
 The constants of cost model 2 are fitted to measured runs. A plan gets the held-out error of its
-kind of run (dense, FSDP or MoE), and a warning if its GPU, framework, features or sizes lie outside
-those runs.
+kind of run (dense, FSDP or MoE), and a wider range if its GPU, framework, features or sizes lie
+outside those runs.
 """
 
 import re
 from collections.abc import Iterable, Iterator
 
 from planner.models.base.evaluation import PlanWarning
+from planner.models.base.instance import digest
 from planner.models.costs.layout import FSDP
+from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange
 from planner.models.descriptions.cluster import Pool
 from planner.models.descriptions.names import normalised
 from planner.models.descriptions.shipped import SHIPPED, family_of, shipped_table, validation_notes
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.imbalance import imbalance_words
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -23,7 +26,7 @@ from planner.models.heterogeneous_training.view import View
 
 WARNINGS = {
     "outside-validated-range": (
-        "The plan differs from all calibration runs, so the error may exceed `expected_error`.",
+        "The plan differs from all calibration runs, so its likely range is wider.",
         "a GPU without published runs, Mamba-2 layers, or several kinds of GPU",
         "Measure a few runs, and fit them with `planner import training-runs`.",
     ),
@@ -59,7 +62,7 @@ UNFITTED_ERROR = 0.25
 """Expected error with a fine-tuning option to which no shipped constant is fitted: about that of a
 GPU without runs. Stored results depend on it."""
 HOST_ERROR = 0.6
-"""The same for the part of a step that waits for PCIe or the host's CPUs, which vary widely."""
+"""Expected error of the part of a step that waits for PCIe or the host's CPUs."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -151,11 +154,35 @@ def _host_share(iteration: Iteration) -> float:
     return seconds / (iteration.batches * stage.work + stage.sync + stage.update)
 
 
+def conditions_of(iteration: Iteration) -> str:
+    """Return `MeasuredOn.conditions` for a plan."""
+    view, used = iteration.view, _used_clusters(iteration)
+    parts = {system_of(view, index) for index in used}
+    for index in used:
+        if len(used) > 1 or sizes_of(iteration)["gpus"] > view.network.width[index]:
+            parts |= {
+                f"{x.protocol} {x.count * x.bandwidth:.3g}" for x in view.clusters[index].nics
+            }
+    return f"{view.training.precision}-{digest(sorted(parts))[:8]}"
+
+
+def _has_similar_trial(iteration: Iteration) -> bool:
+    known = iteration.view.corrections.conditions
+    return iteration.is_measured or (bool(known) and conditions_of(iteration) in known)
+
+
 def expected_error(iteration: Iteration) -> float | None:
     """Return the mean relative error of the time of such plans, of the least certain cluster.
 
     It is `None` if the constants of a cluster come without one.
     """
+    if _has_similar_trial(iteration):
+        scaled = max(SCALED_ERROR, iteration.view.corrections.scatter)
+        return MEASURED_ERROR if iteration.is_measured else scaled
+    return _error_of_constants(iteration)
+
+
+def _error_of_constants(iteration: Iteration) -> float | None:
     kind = kind_of(iteration.view.transformer, iteration.plan)
     field = KINDS["fsdp" if kind == "dense" and iteration.layouts[0].follows_torchtitan else kind]
     constants = [iteration.view.constants[cluster] for cluster in _used_clusters(iteration)]
@@ -166,25 +193,60 @@ def expected_error(iteration: Iteration) -> float | None:
     return None if None in errors else float(max(errors))
 
 
+def time_range(iteration: Iteration) -> TimeRange | None:
+    """Return the likely range of the real time; `None` if the expected error is unknown."""
+    if (error := expected_error(iteration)) is None:
+        return None
+    if iteration.is_measured or not unvalidated(iteration):
+        # The margin on untried plans is a preference, not an expected delay.
+        low, high = (end / (1 + iteration.margin) for end in TimeRange.of(error))
+        return TimeRange(low, max(high, 1.0))
+    is_one_cluster = len(_used_clusters(iteration)) == 1
+    if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
+        # Unlike in pre-training, many such runs were faster than predicted.
+        return TimeRange.of(max(error, UNFITTED_ERROR))
+    return TimeRange.of(error, is_validated=False)
+
+
+def unvalidated(iteration: Iteration) -> list[str]:
+    """Return what sets a plan apart from all runs behind its constants."""
+    if _has_similar_trial(iteration):
+        return list(_poor_fit(iteration))
+    return list(dict.fromkeys([*_unmeasured_constants(iteration), *_unmeasured_layout(iteration)]))
+
+
+def _poor_fit(iteration: Iteration) -> Iterator[str]:
+    view, error = iteration.view, _error_of_constants(iteration) or 0.0
+    if error > POOR_FIT and any(
+        view.constants[x].name != SHIPPED for x in _used_clusters(iteration)
+    ):
+        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
+
+
+def _with_shipped_constants(iteration: Iteration) -> list[int]:
+    return [x for x in _used_clusters(iteration) if iteration.view.constants[x].name == SHIPPED]
+
+
+def _uses_tcp(iteration: Iteration) -> bool:
+    """Return whether a plan in one cluster sends between its nodes over sockets."""
+    network, (cluster, *others) = iteration.view.network, _used_clusters(iteration)
+    hop = network.hop((cluster,))
+    if others or hop is None or sizes_of(iteration)["gpus"] <= network.width[cluster]:
+        return False
+    return network.nics[cluster][hop.fabric].protocol == "tcp"
+
+
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """Yield what makes the time of a plan under cost model 2 less certain."""
     view = iteration.view
-    with_shipped_constants = [
-        cluster for cluster in _used_clusters(iteration) if view.constants[cluster].name == SHIPPED
-    ]
-    gaps = [
-        *_unmeasured_constants(iteration, with_shipped_constants),
-        *_unmeasured_layout(iteration),
-    ]
-    if gaps:
-        cases = ", or for ".join(dict.fromkeys(gaps))
+    with_shipped_constants = _with_shipped_constants(iteration)
+    if cases := ", or for ".join(unvalidated(iteration)):
         yield PlanWarning(
             code="outside-validated-range",
             field=f"clusters[{with_shipped_constants[0]}].calibration"
             if with_shipped_constants
             else "model",
-            message=f"The predicted time is not validated for {cases}. "
-            "Calibrate on a few of your own runs with `planner import training-runs`.",
+            message=f"The time is not validated for {cases}.",
         )
     notes = {
         note: cluster
@@ -240,14 +302,16 @@ def _shares_nics(iteration: Iteration, cluster: int) -> bool:
     )
 
 
-def _unmeasured_constants(iteration: Iteration, clusters: list[int]) -> Iterator[str]:
-    """Yield what the runs behind the shipped constants of some clusters did not have."""
+def _unmeasured_constants(iteration: Iteration) -> Iterator[str]:
+    """Yield what the runs behind the shipped constants in use did not have."""
     view = iteration.view
     table = shipped_table()
     framework = view.training.effective_framework
-    if not clusters:
+    if not (clusters := _with_shipped_constants(iteration)):
         return
     yield from _unfitted_options(view)
+    if _uses_tcp(iteration):
+        yield "TCP between nodes"
     entries = {f"`framework: {framework}`": table["frameworks"].get(framework)}
     for cluster in clusters:
         gpu = view.clusters[cluster].gpu
@@ -273,12 +337,9 @@ def _unmeasured_layout(iteration: Iteration) -> Iterator[str]:
     plan = iteration.plan
     features = view.transformer.features
     yield from (feature.phrase for name, feature in features.items() if name in _NEVER_MEASURED)
-    if (error := expected_error(iteration)) is None:
+    if _error_of_constants(iteration) is None:
         return  # The constants were not fitted here, so their range is not known.
-    if error > POOR_FIT and any(
-        view.constants[x].name != SHIPPED for x in _used_clusters(iteration)
-    ):
-        yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
+    yield from _poor_fit(iteration)
     if len(_used_clusters(iteration)) > 1:
         yield "a job across clusters"
     if plan.shard_group not in (None, iteration.layouts[0].replicas):

@@ -7,7 +7,6 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.evaluate import evaluate, has_short_stage
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import places_of
 from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import AnyPlan, PipelinePlan
@@ -31,7 +30,7 @@ class LayerPartitions(ArrayForm):
                 cause = f"{violation.where} ({violation.code}, `{violation.constraint}`)"
                 raise CapabilityError(f"`around` may violate only the memory limit: {cause}")
         view, extras = instance.view, [stage.extra_warmup for stage in around.stages]
-        pipeline = PipelineFactory(view).build(Degrees.of(around), places_of(view, around), extras)
+        pipeline = PipelineFactory(view).build(Degrees.of(around), view.places(around), extras)
         assert pipeline is not None
         self._view, self._around, self._pipeline = view, around, pipeline
         recomputes = pipeline.degrees.recomputes
@@ -39,6 +38,11 @@ class LayerPartitions(ArrayForm):
         self.axes = {"stage": range(pipeline.stages)}
         self.limits = (1, view.layers)
         self.work_size = pipeline.chunks * pipeline.fixed.size
+        self._measured = [
+            (self.array(trial.plan), evaluate(instance, trial.plan))
+            for trial, *_ in view.corrections.ran.values()
+            if self._layout(trial.plan) == self._layout(around)
+        ]
 
     def score(self, plans: IntArray) -> Scores:
         """Simulate the partitions that hold every layer; the others have no time."""
@@ -49,6 +53,9 @@ class LayerPartitions(ArrayForm):
             costs = pipeline.stage_costs(plans[valid], self._recompute)
             value[valid] = pipeline.simulate(costs)
             feasible[valid] = (costs.overflow <= 0).all(axis=0)
+        for layers, evaluation in self._measured:
+            rows = (plans == layers).all(axis=1)
+            value[rows], feasible[rows] = evaluation.objective.value, not evaluation.violations
         return Scores(value, feasible)
 
     def plan(self, array: IntArray) -> PipelinePlan:
@@ -68,4 +75,4 @@ class LayerPartitions(ArrayForm):
         if any(x.cluster not in self._view.index for stage in plan.stages for x in stage.hosts):
             return None
         settings = [(stage.recompute, stage.extra_warmup) for stage in plan.stages]
-        return Degrees.of(plan), places_of(self._view, plan), settings
+        return Degrees.of(plan), self._view.places(plan), settings

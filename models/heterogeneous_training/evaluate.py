@@ -17,7 +17,7 @@ from planner.models.heterogeneous_training.costs.network import Place
 from planner.models.heterogeneous_training.graphs.costs import evaluate_graph
 from planner.models.heterogeneous_training.grids.costs import evaluate_grid
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.iteration import Iteration, places_of
+from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.placements import SCOPE, is_contiguous_placement
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridPlan, PipelinePlan
@@ -99,7 +99,7 @@ def _violation(code: str, constraint: str, where: str) -> Violation:
 
 def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]:
     """Yield the inconsistencies that prevent a plan from being simulated."""
-    unknown = {host.cluster for stage in plan.stages for host in stage.hosts} - view.index.keys()
+    unknown = plan.clusters - view.index.keys()
     if unknown:
         yield _violation("gpus-unavailable", "clusters", f"there is no cluster {min(unknown)}")
         return
@@ -111,7 +111,7 @@ def _structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]
         yield from violations
         return
     errors = list(_schedule_errors(view, plan))
-    for index, place in enumerate(places_of(view, plan)):
+    for index, place in enumerate(view.places(plan)):
         errors += view.costs.stage_errors(plan, index, layouts[index], place)
     for where in dict.fromkeys(filter(None, errors)):
         yield _violation("stages-malformed", "training", where)
@@ -207,7 +207,9 @@ def _memory_violations(iteration: Iteration) -> Iterator[Violation]:
         if stage.memory > stage.memory_limit:
             yield Violation(
                 code="memory-over-limit",
-                constraint=iteration.view.binding_memory_limit(iteration.places[index]),
+                constraint=iteration.view.binding_memory_limit(
+                    iteration.places[index], stage.memory_limit
+                ),
                 where=f"stage {index}",
                 amount=stage.memory - stage.memory_limit,
                 unit="B",
@@ -246,6 +248,9 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "sync_time": max(stage.sync for stage in stages),
         "update_time": max(stage.update for stage in stages),
     }
+    if view.corrections.timed_runs:
+        metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
+        metrics["time_ratio"] = iteration.ratio
     if passes := busiest.passes:
         end = stages[0].passes[-1].end
         metrics["stall_time"] = math.fsum(b.start - a.end for a, b in pairwise(passes))

@@ -123,7 +123,7 @@ def _cluster(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[str, An
         fields["price"] = pool.gpu_price
     gpu = pool.gpu.model_dump(mode="json", include=set(Gpu.model_fields), exclude_defaults=True)
     nics = []
-    for nic in pool.nics:
+    for nic in (each.under_nccl() for each in pool.nics):
         if switches := switches_of(cluster, pool, nic):
             fields.setdefault("switches", {})[nic.fabric] = switches
         # `profile` stays, so that `--set` of another has its effect; results store its values.

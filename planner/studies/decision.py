@@ -26,6 +26,8 @@ NOTABLE_GAIN = 0.05
 """Share of the goal from which a case that narrowly misses a limit is worth naming."""
 _CHOSEN_SCENARIOS = ("node_counts", "mesh_shapes", "demand_removed")
 """These list alternatives; all other scenarios list what can go wrong."""
+ONE_SIDED = 10
+"""Ratio of the two sides of a range from which its prediction counts as a best case."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,10 +47,16 @@ class Limit:
         violation = self.series.sign * (value - self.value) / (abs(self.value) or 1)
         return round(violation + with_error * self.margin(case), 9)
 
-    def margin(self, case: int) -> float:
-        """Return the expected error of `excess`."""
-        error: float = abs(self.series.values[case]) * self.series.error(case)
+    def margin(self, case: int, *, is_adverse: bool = True) -> float:
+        """Return by how much `excess` may rise within the likely range, or else fall."""
+        below, above = self.series.deviations(case)
+        error = above if is_adverse == (self.series.sense == "min") else below
         return 0.0 if self.is_relative else error / (abs(self.value) or 1)
+
+    def is_doubtful(self, case: int) -> bool:
+        """Return whether the limit cuts a range that lies almost wholly on the adverse side."""
+        is_one_sided = self.margin(case) > ONE_SIDED * self.margin(case, is_adverse=False)
+        return is_one_sided and self.excess(case, with_error=True) > 0
 
 
 def _adverse_axes(run: "StudyRun") -> list[str]:
@@ -106,11 +114,14 @@ class Decision:
         self._passed_over = list(takewhile(self._shortfalls.__contains__, within))
         self.closest = min(ranked, key=self._excess, default=None)
         self._ranked = ranked = [case for case in ranked if case not in self._shortfalls]
-        self.eligible = [case for case in ranked if self._excess(case) <= 0]
-        """The cases that meet the limits and their own requirements, the best first."""
+        predicted = [case for case in ranked if self._excess(case) <= 0]
+        self.eligible = sorted(predicted, key=lambda x: any(y.is_doubtful(x) for y in self.limits))
+        """The cases that meet the limits and their own requirements: the best first, and those that
+        rely on an optimistic prediction last."""
         self.safe = [case for case in ranked if self._excess(case, with_error=True) <= 0]
-        """Those that still do if the predictions are off by their expected error."""
+        """Those that still do at the adverse end of their likely range."""
         self.chosen = next(iter(self.eligible), None)
+        self._doubtful = [case for case in predicted[:1] if case != self.chosen]
 
     def _pooled(self, name: str) -> "Series":
         series = self.run.series(name)
@@ -176,13 +187,14 @@ class Decision:
         if self.chosen is None:
             closest = self._described(self.closest)
             return f"No {self.noun} tried can {self._requirement}. The closest is {closest}."
-        risk = f" It may narrowly fail to {self._requirement}." * (self.chosen not in self.safe)
+        risk = f" It may fail to {self._requirement}." * (self.chosen not in self.safe)
         return f"Use {self._described(self.chosen)}.{risk}"
 
     def remarks(self) -> Iterator[str]:
         """Yield sentences on why a case was chosen, on close ones, and on its own plan."""
         if self.chosen is not None:
-            which = f" that {self._requirement}" if self.limits else ""
+            safely = "safely " * bool(self._doubtful)
+            which = f" that {safely}{self._requirement}" if self.limits else ""
             tried = f"{'valid ' * bool(self._passed_over)}{self.noun}s tried"
             yield f"It has the {views.better(self.goal)} of the {tried}{which}."
             close = [case for case in self.eligible[1:] if self.goal.is_close(case, self.chosen)]
@@ -197,7 +209,9 @@ class Decision:
                 yield f"It is tied with {others}, such as {self.name(close[0])}."
             if self.safe and self.chosen not in self.safe:
                 yield f"To be safe, use {self._described(self.safe[0])}."
-            yield from self._near_miss(self.chosen)
+            for case in self._doubtful:
+                yield f"If a trial run confirms the prediction, use {self._described(case)}."
+            yield from () if self._doubtful else self._near_miss(self.chosen)
             # Where the goal is nearly flat, a much better limited value comes almost free.
             for limit in self.limits:
                 values = limit.series
@@ -214,11 +228,11 @@ class Decision:
             yield f"Not compared, for lack of a usable value: {counted(unknown, 'case')}."
 
     def _near_miss(self, chosen: int) -> Iterator[str]:
-        """Yield a notably better case that misses the limits by less than the expected error."""
+        """Yield a notably better case that may meet the limits within its likely range."""
         value = self.goal.values[chosen]
         for case in self._ranked:
             gain = self.goal.sign * (value - self.goal.values[case])
-            is_near = all(each.excess(case) <= each.margin(case) for each in self.limits)
+            is_near = all(x.excess(case) <= x.margin(case, is_adverse=False) for x in self.limits)
             if is_near and gain > NOTABLE_GAIN * abs(value):
                 yield f"A near miss that is worth measuring is {self._described(case)}."
                 return
@@ -268,7 +282,7 @@ class Decision:
         title = views.better(self.goal) + (f" to {self._requirement}" if self.limits else "")
         title += views.error_remark(*self.compared)
         if "marginal" in verdicts.values():
-            title += "; marginal: meets a limit by less than that"
+            title += "; marginal: may miss a limit within that"
         if "seed" in run.axes:
             title += "; mean over seeds"
         return Sheet("; ".join([title, *training.remarks(run)]), columns, rows)

@@ -50,12 +50,20 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         decision += f", layers {_by_stage([stage.layers for stage in plan.stages])}"
     return Headline(
         decision=decision,
-        outcome="predicted {} per step",
+        outcome=_time_words(outcome),
         baselines=_baselines(instance, plan),
         failures={"memory-over-limit": "does not fit in memory"},
         remark=_sockets(Iteration(instance.view, plan, simulate=False)),
         exports=[instance.launch_format],
     )
+
+
+def _time_words(outcome: Outcome) -> str:
+    source, ratio = outcome.metrics.get("time_source"), outcome.metrics.get("time_ratio")
+    if source == "measured":
+        return f"measured {{}} per step, {ratio:.2f} times the prediction"
+    scaled = f", scaled by {ratio:.2f} from the measurements" if source else ""
+    return "predicted {} per step" + scaled
 
 
 def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:

@@ -22,7 +22,8 @@ from planner.solvers.contract import Answer, Run
 
 LAYOUTS_IMPROVED = 12
 LATER_LAYOUTS_IMPROVED = 3
-"""In the stages after the first."""
+LATER_WORK = 10_000_000
+"""The limits of the stages after the first."""
 REARRANGEMENTS = 1500
 """Trials per layout. Larger jobs get fewer, so that the trials handle at most `WORK` entries."""
 SWEEPS = 12
@@ -67,8 +68,11 @@ def _incumbents(grouping: Grouping, run: Run) -> Iterator[IntArray]:
     for moved, kept, improved in (*nested, *free, *nested[1:]):
         if _at_bounds(improved, best, run):
             continue
-        for order in GroupSearch(moved, kept, improved, best, rng).orders():
-            best = grouping.best_of([best, order[: job.nodes]])
+        search = GroupSearch(moved, kept, improved, best, rng)
+        for order in search.orders():
+            # The sorted one spares the lower levels, in case the run ends before their stages.
+            tried = [order, search.sorted_within_groups(order)] if grouping.further else [order]
+            best = grouping.best_of([best, *(each[: job.nodes] for each in tried)])
             yield best
             if _at_bounds(improved, best, run):
                 break
@@ -135,13 +139,20 @@ class GroupSearch:
             yield order
         scored.sort(key=lambda each: each[0])
         size = (self.pairs.nnz + len(self.group)) * len(self.improved)
-        swaps = min(SWEEPS * self.allocation.nodes, WORK // size)
+        work = WORK if self.is_first else LATER_WORK
+        swaps = min(SWEEPS * self.allocation.nodes, work // size)
         for _, layout in scored[: LAYOUTS_IMPROVED if self.is_first else LATER_LAYOUTS_IMPROVED]:
-            trials = WORK // (size + PIECE_WORK * len(layout.pieces))
+            trials = work // (size + PIECE_WORK * len(layout.pieces))
             order = self._rearranged(layout, min(REARRANGEMENTS, trials))
             yield order
             yield self._swapped(order, swaps)
         yield self._swapped(self.start, swaps)
+
+    def sorted_within_groups(self, order: IntArray) -> IntArray:
+        """Return the order in which each group fills the same positions by path."""
+        by_path = self.allocation.by_path
+        positions, ranks = (np.lexsort((self.pool[x], self.group[x])) for x in (order, by_path))
+        return np.asarray(by_path[ranks][np.argsort(positions)])
 
     def _layouts(self) -> Iterator[Layout]:
         stages = self.traffic.pipeline

@@ -1,6 +1,7 @@
 """The exports `frr` and `frr-policy`. tests/peers/test_frr*.py load them into FRR."""
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -113,7 +114,10 @@ def test_each_plane_has_its_own_leaves(joined, export, caplog):
         expected.add((leaf.replace("/", "%2F"), f"swp{spine[-1]}", prefix(row.target)))
         if joined:
             expected.add((spine, f"p{row.lanes[1]}l{target_leaf[-1]}", prefix(row.target)))
-    assert preferences(export(result, neighbours=HEAD + "\n".join(rows))) == expected
+    files = export(result, neighbours=HEAD + "\n".join(rows))
+    assert preferences(files) == expected
+    # BGP does not compare the MEDs of leaves in different autonomous systems.
+    assert not any("set metric" in text for text in files.values())
     assert "Hosts need routes" in caplog.text
 
 
@@ -266,3 +270,9 @@ def test_a_subnet_is_matched_unless_it_is_shared(format, address, matched, is_sh
     files = export(ring[1], format, addresses=ADDRESSES.replace("10.0.0.16", address))
     assert f" permit {matched}\n" in files["out.leaf2.load.conf"]
     assert ("(/32 or /128): `host15`." in files["out.txt"]) == is_shared
+
+
+def test_the_manual_has_the_printed_set_ups(ring, export):
+    manual = (Path(__file__).parents[3] / "docs" / "path_pinning.md").read_text()
+    blocks = re.findall(r"(?m)(?:^!     .*\n)+", export(ring[1], "frr-policy")["out.txt"])
+    assert [block.replace("!     ", "") in manual for block in blocks] == [True, True]
