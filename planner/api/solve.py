@@ -13,8 +13,8 @@ from planner.api.running import run_method
 from planner.api.sources import (
     InstanceSource,
     PlanSource,
-    instance_of,
     problem_of,
+    question_in,
 )
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.evaluation import Metric
@@ -42,7 +42,7 @@ def solve(
 ) -> Result_co: ...
 @overload
 def solve(
-    instance: InstanceSource,
+    instance: InstanceSource | Result,
     method: str = AUTO,
     *,
     time_limit: float | str | None = None,
@@ -74,7 +74,7 @@ def solve(  # type: ignore[misc]  # At run time, a typed instance is an `Instanc
     Parameters
     ----------
     instance
-        An instance, the path of its file, or its data.
+        An instance, the path of its file, or its data. A result stands for what it was asked.
     method
         Name of a method of the problem, or `auto`, which picks one by size and structure and
         continues with others while a gap and time remain.
@@ -130,7 +130,7 @@ def solve(  # type: ignore[misc]  # At run time, a typed instance is an `Instanc
         progress=progress,
     )
     start = time.perf_counter()
-    loaded = instance_of(instance, overrides)
+    loaded = question_in(instance, overrides)
     elapsed = time.perf_counter() - start
     load = None if isinstance(instance, Instance) else elapsed
     return solve_loaded(loaded, method, asked, previous=previous, load=load)

@@ -11,18 +11,21 @@ from planner.catalog import Problem, get
 from planner.catalog.problem import resolve
 from planner.loading import load_document, load_instance
 from planner.loading.changes.overrides import Overrides
+from planner.loading.changes.written import unabridged
 from planner.loading.data_files.decimal_signs import TableError, write_points
 from planner.loading.data_files.tables import read_table
 from planner.loading.documents.files import read_text
 from planner.loading.documents.objects import as_data
 from planner.loading.documents.text import tidy
 from planner.loading.limits import DOCUMENT_BYTES
+from planner.loading.load import override
 from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
 from planner.models.base.edited_table import EditedTable
-from planner.models.base.errors import CapabilityError, refuse
+from planner.models.base.errors import CapabilityError, InputError, refuse
 from planner.models.base.instance import Instance
 from planner.results.document import Stored, artefact, read
+from planner.results.instance import instance_of as stored_instance
 from planner.results.plan_table import read_plan_table
 from planner.results.records import InstanceRecord
 from planner.results.result import Result
@@ -57,6 +60,38 @@ def instance_of(
     Raises `InputError` with every error at once.
     """
     return load_instance(source, overrides=overrides, folder=folder)
+
+
+def asked_in(result: Result) -> dict[str, Any]:
+    """Return what the user wrote for a result, without the layout that `train` may have pinned."""
+    if result.problem == "heterogeneous_training":
+        from planner.api.training.narrowed import is_narrowed
+        from planner.api.training.stored import question_of
+
+        instance: Any = stored_instance(result)
+        if is_narrowed(result) and (question := question_of(result, instance)):
+            return override(question.data, question.overrides)
+    return unabridged(result.instance.written, result.instance.data)
+
+
+def question_in(source: InstanceSource | Result, overrides: Overrides) -> Instance:
+    """Return `instance_of` a source, which may also be a result or its file."""
+    if isinstance(source, Result):
+        return instance_of(asked_in(source), overrides, Path())
+    try:
+        return instance_of(source, overrides)
+    except InputError:
+        path = Path(source) if isinstance(source, str | os.PathLike) else None
+        if path is None or not _holds_result(path):
+            raise
+    return instance_of(asked_in(result_of(path)), overrides, path.parent)
+
+
+def _holds_result(path: Path) -> bool:
+    try:
+        return stored_result(path) is not None
+    except InputError:
+        return False
 
 
 def result_of(source: ResultSource) -> Result:

@@ -1,6 +1,7 @@
 """Files the command writes: refused before the work, not after it."""
 
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -119,8 +120,9 @@ def result_name(instance: Path, previous: Path | None = None) -> Path:
 
     Where that is the previous result, which is read, a number is put into it.
     """
-    name, number = Path(f"{instance.stem}.result.json"), 1
+    stem = re.sub(r"\.result$", ".changed", instance.stem)
+    name, number = Path(f"{stem}.result.json"), 1
     while previous is not None and name.is_file() and name.resolve() == previous.resolve():
         number += 1
-        name = Path(f"{instance.stem}.{number}.result.json")
+        name = Path(f"{stem}.{number}.result.json")
     return name

@@ -28,6 +28,7 @@ _STUDY = re.compile(rb'(^|[{,]\s*)"?study"?\s*[:=]\s*\d', re.MULTILINE)
 def noticed(
     *,
     instances: Sequence[Path] = (),
+    questions: Sequence[Path] = (),
     results: Sequence[Path | None] = (),
     with_data: bool = False,
 ) -> Iterator[None]:
@@ -35,17 +36,17 @@ def noticed(
 
     Files are looked at once the block has refused them. `with_data` says that the command has the
     option `--data`, which is the fix for side-cars that are not found. Raises `InputError`
-    (`file-kind`, or what the block raises).
+    (`file-kind`, or what the block raises). `questions` may be instances or results.
     """
     try:
         yield
     except InputError as error:
-        for path in instances:
+        for path in (*instances, *questions):
             head = _head(path)
             if _STUDY.search(head):
                 fix = f"Pass an instance; `{show.command('study', 'run', path)}` takes a study."
                 raise refuse("file-kind", f"`{path}` is a study", fix) from None
-            if _RESULT.search(head):
+            if _RESULT.search(head) and path in instances:
                 verify = show.command("verify", path)
                 fix = f"Pass the instance that was solved; `{verify}` takes a result."
                 raise refuse("file-kind", f"`{path}` is a result", fix) from None

@@ -2,15 +2,11 @@
 
 import hashlib
 from pathlib import Path
-from typing import Any
 
-from planner.api.sources import stored_result
-from planner.loading.changes.written import unabridged
+from planner.api.sources import asked_in, stored_result
 from planner.loading.data_files.sidecars import FolderReader
 from planner.loading.documents.document import Document, load_document
-from planner.loading.load import override
 from planner.models.base.sidecar import SidecarContent, SidecarReader
-from planner.results.instance import instance_of
 from planner.results.result import Result
 
 
@@ -53,18 +49,6 @@ class Inputs:
     def have_changed(self) -> bool:
         """Return whether a file has other content now; one that is gone still counts as read."""
         return any(_digest(file) not in (known, None) for file, known in self._digests.items())
-
-
-def asked_in(result: Result) -> dict[str, Any]:
-    """Return what the user wrote for a result, without the layout that `train` may have pinned."""
-    if result.problem == "heterogeneous_training":
-        from planner.api.training.narrowed import is_narrowed
-        from planner.api.training.stored import question_of
-
-        instance: Any = instance_of(result)
-        if is_narrowed(result) and (question := question_of(result, instance)):
-            return override(question.data, question.overrides)
-    return unabridged(result.instance.written, result.instance.data)
 
 
 def _digest(file: Path) -> str | None:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from planner.api.sources import asked_in
 from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
 from planner.loading.documents.document import from_data, from_text, load_document
@@ -13,7 +14,6 @@ from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.studies.inputs import asked_in
 from planner.studies.study import Study, Where
 
 

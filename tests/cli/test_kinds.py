@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+import planner as pl
+
 
 @pytest.mark.parametrize(
     "words",
@@ -27,7 +29,7 @@ def test_instance_in_place_of_a_result(planner, instance: Path, words: list[str]
     )
 
 
-@pytest.mark.parametrize("verb", ["check", "solve", "compare"])
+@pytest.mark.parametrize("verb", ["check", "compare"])
 def test_result_in_place_of_an_instance(planner, result: Path, verb: str) -> None:
     """One line says that it is a result, and what takes one."""
     done = planner(verb, "numbers.result.json")
@@ -35,6 +37,14 @@ def test_result_in_place_of_an_instance(planner, result: Path, verb: str) -> Non
     assert len(done.stderr.splitlines()) == 1
     assert "`numbers.result.json` is a result" in done.stderr
     assert "planner verify numbers.result.json" in done.stderr
+
+
+def test_solve_changes_the_question_of_a_result(planner, instance: Path) -> None:
+    planner("solve", instance)
+    assert planner("solve", "numbers.result.json", "--set", "choose=1").exit_code == 0
+    changed = pl.Result.load("numbers.changed.result.json")
+    assert changed.plan == pl.solve(instance, overrides={"choose": 1}).plan
+    assert "choose" in planner("solve", "numbers.result.json", "--set", "choose=0").stderr
 
 
 def test_faults_of_the_right_kind_are_told_as_ever(planner, instance: Path) -> None:

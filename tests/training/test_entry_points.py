@@ -112,8 +112,8 @@ def test_the_search_takes_a_faster_plan_of_another_kind(monkeypatch):
 
 
 def test_a_changed_result_gets_the_answer_of_a_fresh_question():
-    written = pl.train(**SMALL, gpus="H100:8", simplest=True).result.instance.written
-    doubled = pl.solve(written, overrides={"cluster.pools[0].nodes": 2})
+    result = pl.train(**SMALL, gpus="H100:8", simplest=True).result
+    doubled = pl.solve(result, overrides={"cluster.pools[0].nodes": 2})
     assert doubled.metrics["gpus"] == 16
     assert doubled.plan == pl.train(**SMALL, cluster="H100:16", simplest=True).result.plan
 

@@ -25,7 +25,8 @@ def command(*, file: Path, **options: Any) -> int:
     """Find a plan, with a bound on its optimality gap.
 
     The plan and its certificate are verified, printed, and saved as a result file that
-    `planner verify` can check on any machine. Ctrl-C saves the best plan found so far.
+    `planner verify` can check on any machine. Ctrl-C saves the best plan found so far. FILE is an
+    instance, or a result whose question --set changes.
     """
     import planner as pl
 
@@ -33,7 +34,7 @@ def command(*, file: Path, **options: Any) -> int:
         from planner.cli import result_view
 
         try:
-            with noticed(instances=[file], results=[options["previous"]]):
+            with noticed(questions=[file], results=[options["previous"]]):
                 found = pl.solve(file, **arguments)
         except InputError as error:
             hinted = (_with_study(each, file, options["overrides"]) for each in error.findings)
