@@ -51,6 +51,8 @@ def yaml_records(source: Source, name: str) -> Iterator[tuple[None, dict[str, st
         note(
             f"Read {quote(chosen.topology)}, not {choices(others)}; the option `topology` chooses."
         )
+    if empty := [each.switch for each in chosen.switches if not (each.nodes or each.children)]:
+        note(f"Switches without `nodes` or `children`: {choices(empty)}.")
     for switch in chosen.switches:
         below = {"switches": _text(switch.children), "nodes": _text(switch.nodes)}
         yield None, {"switchname": switch.switch, **below}
