@@ -16,8 +16,9 @@ _OVERLAPS = {
     "all": "collectives overlap with compute",
 }
 _UNLIKE_TRAIN = (
-    "from `planner train`: no time for the optimizer; one collective per layer, hidden behind the "
-    "whole pass (not with `job.framework: deepspeed`); the loss and buffers of its own exports"
+    "from `heterogeneous_training`: no time for the optimizer; one collective per layer, hidden "
+    "behind the whole pass (not with `job.framework: deepspeed`); embeddings gathered like a "
+    "layer; the loss and buffers of its own exports"
 )
 _UNUSED = {
     "compute is priced in bf16 with default kernels; give a measured `job.step_time`": (
@@ -96,6 +97,8 @@ def _assumptions(given: Fields, view: View, written: Mapping[str, Any]) -> Itera
     yield given._marked(overlap, "training.overlap", "job.overlap_gradients", "objective")
     if view.margin and "megatron_fsdp" in view.priced_frameworks:
         yield f"{100 * view.margin:g} % more time if only Megatron-FSDP runs a ZeRO-2 or 3 plan"
+    if view.machine.uplinks:
+        yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
     is_estimated = given.training.batch and not given._is_written("training.batch.activations")
     if is_estimated and given_at(written, "job.framework") is None:
         yield "activations of unfused layers (default; see `job.framework`)"

@@ -89,8 +89,8 @@ def read(source: Path, options: Options) -> InstanceData:
     job, plan, remarks = reading.place(configuration, model, pools)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
-    if job["framework"] == "megatron" and configuration.layout.uses_fsdp:
-        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # Version 1 lacks this default.
+    if job.get("framework", "megatron") == "megatron" and configuration.layout.uses_fsdp:
+        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # As `planner train --from` prices it.
     values = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
