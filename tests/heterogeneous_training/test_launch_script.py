@@ -266,3 +266,25 @@ def test_a_batch_job_starts_torchtitans_recipe(export, tmp_path):
     assert subprocess.check_output(["sh", tmp_path / "start.sh"], env=given, text=True) == (
         "expandable_segments:True -m torchtitan.train --module recipe --config plan\n"
     )
+
+
+@pytest.mark.parametrize("format", ["hostfile", "slurm-hostfile"])
+def test_a_batch_job_keeps_the_order_of_a_host_file(format, tmp_path, caplog):
+    def shell(command):
+        given = {"PATH": search_path(tmp_path), "SLURMD_NODENAME": "a", "SKIP_NODE_CHECK": "1"}
+        words = ["sh", "-c", f"{command} 2>&1"]
+        return subprocess.check_output(words, cwd=tmp_path, env=given, text=True)
+
+    result = pl.evaluate(job("llama-3-8b", nodes=2), pipeline([32], data=8, tensor=2))
+    pl.export(result, format, tmp_path / "my hosts", options={"hosts": "b,a"})
+    (submit,) = (line for line in caplog.text.splitlines() if line.endswith("job.sbatch"))
+    (option,) = (line for line in caplog.text.splitlines() if line.startswith("--option"))
+    assert shell(f"echo {option}") == "--option hosts=b,a\n"
+    program(tmp_path / "sbatch", 'sh "$1"')
+    program(tmp_path / "scontrol", 'echo "$3" | tr , "\\n"')
+    program(tmp_path / "srun", 'while [ "$1" != sh ]; do shift; done; exec "$@"')
+    program(tmp_path / "torchrun", 'echo "rank $4 at $8"')
+    for hosts, started in {"a,b": "rank 1 at b", "a,c": "rank 0 at a"}.items():
+        pl.export(result, "sbatch", tmp_path / "job.sbatch", options={"hosts": hosts})
+        assert started in (output := shell(submit))
+        assert ("ignored" in output) == (hosts == "a,c")

@@ -132,7 +132,7 @@ def test_srun(slurm, export, tmp_path):
     program(tmp_path / "torchrun", 'echo "$SLURMD_NODENAME $*"')
     variables = {"PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}"}
     # The script is made for another order, as before `rank_placement` is solved.
-    export("megatron", "start.sh", sorted(HOSTS))
+    export("megatron", "launch.sh", sorted(HOSTS))
 
     def allocated(*lines):
         script = "\n".join([f"cd {tmp_path}", *lines])
@@ -150,8 +150,8 @@ def test_srun(slurm, export, tmp_path):
 
     # Without a host file: the hosts of the plan, or else Slurm's order.
     for hosts, order in ((HOSTS, HOSTS), ([], sorted(HOSTS))):
-        export("megatron", "start.sh", hosts)
-        assert node_order(allocated("srun sh start.sh")) == order
+        export("megatron", "launch.sh", hosts)
+        assert node_order(allocated("srun sh launch.sh")) == order
 
 
 def node_order(lines):
@@ -173,12 +173,13 @@ def submit(slurm, tmp_path):
     )
     program(tmp_path / "torchrun", 'echo "$SLURMD_NODENAME $* GPUs $CUDA_VISIBLE_DEVICES"')
 
-    def run(result, *, succeeds=True, **options):
+    def run(result, *, succeeds=True, before="", **options):
         (script,) = pl.export(result, "sbatch", tmp_path / "job.sbatch", options=options)
         # What an earlier job left in the environment must not count.
         variables = {"PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}", "MASTER_ADDR": "old"}
         output = tmp_path / "output"
         command = f"sbatch --wait --account=lab --time=5 --output={output} {script} --data 'a b'"
+        command = f"{before} {command}"
         answer = slurm.run("sh", "-c", f"{command} 2>&1; echo $?", env=variables).splitlines()
         lines = output.read_text().splitlines() if output.exists() else answer
         assert (answer[-1] == "0") == succeeds, lines
@@ -221,6 +222,16 @@ def test_sbatch_with_nodes_of_two_sizes(submit, stages):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("variable", ["HOSTFILE", "SLURM_HOSTFILE"])
+def test_sbatch_with_a_host_file(submit, tmp_path, variable):
+    (file := tmp_path / "hosts").write_text("n4\nn3\n")
+    instance = job("llama-3.2-1b", nodes=2, global_batch=4)
+    instance["clusters"][0] |= {"gpus_per_node": 2, "gpu": "A100-80G", "hosts": ["n3", "n4"]}
+    lines = submit(pl.evaluate(instance, pipeline([16], data=4)), before=f"{variable}={file}")
+    assert node_order(lines) == ["n4", "n3"]
+
+
+@pytest.mark.slow
 def test_sbatch_with_one_pool(submit):
     """The second node is partly used."""
     instance = job("llama-3.2-1b", nodes=2, global_batch=3)
@@ -248,12 +259,14 @@ def test_slurm_refuses_a_pool_that_nothing_selects(submit):
 @needs("torch")
 def test_torchrun_through_the_megatron_script(export, tmp_path):
     hosts = ["127.0.0.2", "127.0.0.1"]
-    export("megatron", "start.sh", sorted(hosts))
+    export("megatron", "launch.sh", sorted(hosts))
     export("hostfile", "hosts", hosts)
     (tmp_path / "pretrain_gpt.py").write_text(
         "import os\nos.write(1, f\"{os.environ['RANK']} {os.uname().nodename}\\n\".encode())"
     )
-    starts = (shlex.quote(f"hostname {host}; HOSTFILE=hosts sh start.sh") for host in sorted(hosts))
+    starts = (
+        shlex.quote(f"hostname {host}; HOSTFILE=hosts sh launch.sh") for host in sorted(hosts)
+    )
     script = "".join(f"unshare --uts sh -c {start} & " for start in starts) + "wait"
     assert isolated(script, tmp_path) == [f"{rank} {hosts[rank // 2]}" for rank in range(4)]
 
@@ -268,7 +281,7 @@ def test_renumbered_ranks_form_a_process_group(tmp_path):
     plan = pipeline([8, 8], data=2)
     for stage in plan["stages"]:
         stage["hosts"] = [{"cluster": name, "replicas": 1} for name in hosts]
-    pl.export(pl.evaluate(instance, plan), "megatron", tmp_path / "start.sh")
+    pl.export(pl.evaluate(instance, plan), "megatron", tmp_path / "launch.sh")
     (tmp_path / "pretrain_gpt.py").write_text(
         "import os, torch.distributed as dist\n"
         "dist.init_process_group('gloo', rank=int(os.environ['RANK']), world_size=4)\n"
@@ -277,7 +290,7 @@ def test_renumbered_ranks_form_a_process_group(tmp_path):
         "open('places' + os.environ['RANK'], 'w').write(' '.join(places))\n"
         "dist.destroy_process_group()"
     )
-    starts = (shlex.quote(f"hostname {host}; sh start.sh") for host in hosts.values())
+    starts = (shlex.quote(f"hostname {host}; sh launch.sh") for host in hosts.values())
     isolated("".join(f"unshare --uts sh -c {start} & " for start in starts) + "wait", tmp_path)
     assert (tmp_path / "places3").read_text() == "127.0.0.1/0 127.0.0.2/0 127.0.0.1/1 127.0.0.2/1"
 

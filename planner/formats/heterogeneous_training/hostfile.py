@@ -9,6 +9,7 @@ from planner.formats.frameworks.launch.host_order import (
     OPTIONS,
     PROBLEMS,
     gpus_by_host,
+    sbatch_usage,
     shown_path,
     torchrun,
 )
@@ -44,7 +45,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     file = shown_path(path)
     log.warning(
         "These commands keep the order. %s",
-        f"On each node, with the layout's export `megatron`:\nHOSTFILE={file} sh start.sh\n"
+        f"On each node, with the layout's export `megatron`:\nHOSTFILE={file} sh launch.sh\n"
+        f"{sbatch_usage(path)}\n"
         f"On host I of the file, counted from 0:\n{torchrun(gpus, 'I')}\n"
         "Only on its first host and outside Slurm; otherwise export `slurm-hostfile`:\n"
         f"mpirun --hostfile {file} --map-by slot -np {sum(gpus.values())} PROGRAM",

@@ -43,8 +43,15 @@ _START = """
 {components}
 set -e
 if [ "$1" != --on-node ]; then
+  hosts=$(scontrol show hostnames "{hosts}") host_file=${{HOSTFILE:-$SLURM_HOSTFILE}}
+  listed=$([ ! -f "$host_file" ] ||
+    awk '{{ sub(/[#\\r].*/, "") }} NF && !seen[$1]++ {{ print $1 }}' "$host_file")
+  if [ "$(echo "$listed" | sort)" = "$(echo "$hosts" | sort)" ]; then
+    hosts=$listed
+  elif [ -n "$host_file" ]; then
+    echo "$0: warning: ignored $host_file, which must list exactly the job's nodes:" $hosts >&2
+  fi
   unset NODE_RANK MASTER_ADDR HOSTFILE SLURM_HOSTFILE
-  hosts=$(scontrol show hostnames "{hosts}")
   # Only this node has the file. Unbound, torchrun's workers get all cores instead of one.
   exec srun{groups} --kill-on-bad-exit=1 --cpu-bind=none \\
     sh -c "$(cat "$0")" launch --on-node "$hosts" "$@"

@@ -9,6 +9,7 @@ from planner.formats.frameworks.launch.host_order import (
     OPTIONS,
     PROBLEMS,
     gpus_by_host,
+    sbatch_usage,
     shown_path,
     torchrun,
 )
@@ -53,8 +54,9 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if max(tasks.values()) == 1:
         commands = (
             f"{srun} sh -c '\n{torchrun(gpus, '$SLURM_PROCID')}'\n"
-            f"Or with the layout's export `megatron`:\n{srun} sh start.sh"
+            f"Or with the layout's export `megatron`:\n{srun} sh launch.sh"
         )
+    log.warning("%s", sbatch_usage(path))
     log.warning(
         "In an allocation of these nodes, this keeps the order:\nexport SLURM_HOSTFILE=%s\n%s",
         shown_path(path),

@@ -89,3 +89,13 @@ def torchrun(gpus: dict[str, int], node_rank: str) -> str:
         f"torchrun --nnodes {len(gpus)} --nproc-per-node {per_node} \\\n"
         f"  --node-rank {node_rank} --master-addr {next(iter(gpus))} PROGRAM"
     )
+
+
+def sbatch_usage(path: Path) -> str:
+    """Return how a batch job gets the order in a host file. The shell reads it for `hosts`."""
+    file = shown_path(path)
+    return (
+        f"With the layout's export `sbatch` for these nodes:\nHOSTFILE={file} sbatch job.sbatch\n"
+        "To move a layout of one pool to them, export it with:\n"
+        f"--option hosts=$(cut -d' ' -f1 {file} | uniq | paste -sd, -)"
+    )

@@ -41,6 +41,7 @@ def with_hosts(pools: "dict[str, Cluster]", options: Options) -> "Iterator[tuple
         if len(hosts) != pools[name].nodes or not all(map(is_host_name, hosts)):
             sizes = ", ".join(f"{pool.nodes} of {quote(pool.name)}" for pool in pools.values())
             fix = f"List the nodes of each pool ({sizes}), as in `a=gpu[01-04] b=gpu[11-18]`."
+            fix += " A host file is given at launch instead, as `HOSTFILE=FILE`."
             raise options.refuse("hosts", f"{quote(text)} does not fit {quote(name)}", fix)
         yield name, pools[name].model_copy(update={"hosts": hosts})
 
