@@ -247,6 +247,7 @@ def test_only_the_planned_neighbour_wins_and_other_routes_pass_unchanged(format,
 def test_a_policy_deletes_the_one_before_and_touches_no_session(ring, export):
     files = export(ring[1], "frr-policy")
     load, remove = files["out.leaf0.load.conf"], files["out.leaf0.remove.conf"]
+    remove = remove.partition("\n")[2]  # The first line names the switch.
     assert remove.startswith("no route-map TOPOPLAN\n")
     assert re.sub(r"!.*\n", "", load).startswith(remove)
     assert all(f"no {each}\n" in remove for each in re.findall(r"ip prefix-list \S+", load))
@@ -276,3 +277,22 @@ def test_the_manual_has_the_printed_set_ups(ring, export):
     manual = (Path(__file__).parents[3] / "docs" / "path_pinning.md").read_text()
     blocks = re.findall(r"(?m)(?:^!     .*\n)+", export(ring[1], "frr-policy")["out.txt"])
     assert [block.replace("!     ", "") in manual for block in blocks] == [True, True]
+
+
+def test_prefix_lengths_are_asked_for(ring, export):
+    with pytest.raises(pl.InputError, match=r",10\.0\.0\.1/31`"):
+        export(ring[1], "frr-policy", addresses="host0,10.0.0.1")
+    assert "IP/LENGTH" in export(ring[1], "frr-policy")["out.txt"]
+    files = export(ring[1], "frr-policy", addresses=ADDRESSES.replace("\n", "/32\n"))
+    assert "IP/LENGTH" not in files["out.txt"]
+    assert f"'leaf1' and the job {ring[0].name!r}" in files["out.leaf1.load.conf"]
+
+
+@pytest.mark.parametrize("known", [1, 4])
+@pytest.mark.usefixtures("export")
+def test_an_example_keeps_the_known_ports(known, tmp_path):
+    interfaces = {f"leaf{n}": {"spine0": ["swp1"], "spine1": ["swp2"]} for n in range(known)}
+    _, result = per_target(spines=2, interfaces=interfaces)
+    pl.export(result, "frr-policy", tmp_path / "r.txt", options={"example": True})
+    assert "match peer swp" in (tmp_path / "r.leaf0.load.conf").read_text()
+    assert (tmp_path / "r.example-neighbours.csv").exists() == (known < 4)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_interface, ip_network
 from pathlib import Path
+from typing import NamedTuple
 
 from planner.formats.accounting import note
 from planner.formats.options import Options
@@ -16,6 +17,11 @@ from planner.models.topologies.naming import Naming
 
 Address = IPv4Address | IPv6Address
 Prefix = IPv4Network | IPv6Network
+
+
+class _Entry(NamedTuple):
+    ip: Address
+    subnet: Prefix | None
 
 
 @functools.lru_cache
@@ -31,30 +37,32 @@ def parse_address(text: str) -> Address | None:
 
 def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
     """Return address[host]; raises `InputError` unless each needed host has one of its own."""
-    return _read(options, hosts, needed)[0]
+    return {host: entry.ip for host, entry in _read(options, hosts, needed, "10.0.0.1").items()}
 
 
 def read_prefixes(
     options: Options, hosts: Naming, needed: list[int]
 ) -> tuple[dict[int, Prefix], list[str]]:
-    """Return prefix[host], and the hosts that get a host route because their subnet is shared."""
-    addresses, written = _read(options, hosts, needed)
-    widest_last = sorted(map(ip_interface, written), key=lambda each: each.network.num_addresses)
-    subnets = {x.ip: ip_network((x.ip, x.network.prefixlen), strict=False) for x in widest_last}
+    """Return prefix[host], and warnings of host routes that the leaves may not advertise."""
+    entries = _read(options, hosts, needed, "10.0.0.1/31")
+    subnets = {x.ip: x.subnet or ip_network(x.ip) for x in entries.values()}
     # If a subnet holds another address, it holds an adjacent one in sorted order.
-    pairs = list(itertools.pairwise(sorted(addresses.values(), key=lambda ip: (ip.version, ip))))
+    pairs = list(itertools.pairwise(sorted(subnets, key=lambda ip: (ip.version, ip))))
     shared = {low for low, high in pairs if high in subnets[low]}
     shared |= {high for low, high in pairs if low in subnets[high]}
     subnets |= {ip: ip_network(ip) for ip in shared}
-    prefixes = {host: subnets[addresses[host]] for host in needed}
-    return prefixes, [hosts[host] for host in prefixes if addresses[host] in shared]
+    prefixes = {host: subnets[entries[host].ip] for host in needed}
+    doubtful = {
+        "share a subnet": [hosts[at] for at in prefixes if entries[at].ip in shared],
+        "are not given as IP/LENGTH": [hosts[at] for at in prefixes if not entries[at].subnet],
+    }
+    risk = "stay on ECMP unless their leaves advertise host routes (/32 or /128)"
+    return prefixes, [f"NICs that {why} {risk}: {choices(x)}." for why, x in doubtful.items() if x]
 
 
-def _read(
-    options: Options, hosts: Naming, needed: Iterable[int]
-) -> tuple[dict[int, Address], list[str]]:
-    """Return address[host], and the addresses as written, with any prefix lengths."""
-    written: list[str] = []
+def _read(options: Options, hosts: Naming, needed: Iterable[int], sample: str) -> dict[int, _Entry]:
+    """Return the entry of each host; an error suggests an address in the form of `sample`."""
+    with_length: list[str] = []
     source = Source(Path(options.text("addresses", "")))
     found, owner, unused = dict[int, Address](), dict[Address, int](), list[int]()
     for line, words in source.lines():
@@ -65,7 +73,7 @@ def _read(
             cells = [name, *filter(parse_address, cells)]
         named = [host for host in map(hosts.find, cells) if host is not None]
         pairs = [(host, ip) for ip in map(parse_address, cells) if ip for host in named]
-        written += filter(parse_address, cells)
+        with_length += (cell for cell in cells if "/" in cell and parse_address(cell))
         unused += [] if len(cells) == 2 and pairs else [line]
         for server, _, port in (cell.rpartition("/") for cell in cells if not named):
             if port.isdigit() and hosts.find(f"{server}/0") is not None:
@@ -79,9 +87,11 @@ def _read(
                 fix = "Give each host one address of its own: that of its NIC on this fabric."
                 source.add_error("import-syntax", message, fix, line=line)
     if missing := [hosts[host] for host in sorted(set(needed) - found.keys())]:
-        fix = f"Write a line such as `{missing[0]},10.0.0.1` for each."
+        fix = f"Write a line such as `{missing[0]},{sample}` for each."
         raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
     source.stop_if_faulty()
     if unused:
         note(f"{source.name}: all but hosts and their addresses is skipped in {in_lines(unused)}.")
-    return found, written
+    widest_last = sorted(map(ip_interface, with_length), key=lambda x: x.network.num_addresses)
+    subnets = {x.ip: ip_network((x.ip, x.network.prefixlen), strict=False) for x in widest_last}
+    return {host: _Entry(ip, subnets.get(ip)) for host, ip in found.items()}

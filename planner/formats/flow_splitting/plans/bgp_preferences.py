@@ -22,6 +22,7 @@ from planner.results.result import Result
 
 AS_AND_VRF = re.compile(r"[1-9]\d{0,9}( vrf [\w.-]+)?", re.ASCII)
 IP_KEYWORD = {4: "ip", 6: "ipv6"}
+TITLE = "For the switch {switch!r} and the job {job!r}."
 USAGE = "Load with `vtysh -f FILE`. Each NIC must be advertised as its own prefix, as listed here."
 # A new entry for the call would accept every route until its `on-match next` has been typed.
 SET_UP = """
@@ -65,8 +66,9 @@ def write_policy(
     files = {path: _comments([*notes, SET_UP])}
     for switch, pins in switches.items():
         remove, load = _called_map(pins)
-        files[_fragment(path, switch, "load")] = _comments([*notes, USAGE]) + remove + load
-        files[_fragment(path, switch, "remove")] = remove
+        title = TITLE.format(switch=switch, job=instance.name)
+        files[_fragment(path, switch, "load")] = _comments([title, *notes, USAGE]) + remove + load
+        files[_fragment(path, switch, "remove")] = _comments([title]) + remove
     return [*write_files(files), *tables]
 
 
@@ -80,8 +82,9 @@ def write(result: Result, instance: FlowSplitting, path: Path, options: Options)
     files = {path: _comments([*OUTAGE_WARNING, *notes])}
     for switch, pins in switches.items():
         remove, load = _attached_maps(pins, routers[switch], versions)
-        files[_fragment(path, switch, "load")] = files[path] + _comments([USAGE]) + remove + load
-        files[_fragment(path, switch, "remove")] = _comments(OUTAGE_WARNING) + remove
+        head = _comments([*OUTAGE_WARNING, TITLE.format(switch=switch, job=instance.name)])
+        files[_fragment(path, switch, "load")] = head + _comments([*notes, USAGE]) + remove + load
+        files[_fragment(path, switch, "remove")] = head + remove
     return [*write_files(files), *tables]
 
 

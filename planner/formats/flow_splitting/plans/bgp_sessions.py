@@ -22,8 +22,13 @@ from planner.results.result import Result
 from planner.solvers.flow_splitting.link_failure import failure_report
 
 NEIGHBOUR = re.compile(r"[A-Za-z][\w.-]{0,14}|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
+OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}
 EXAMPLE_ADDRESS = IPv4Address("198.18.0.1")
 """The start of the range that is reserved for benchmarks, and so is no site's."""
+Links = dict[tuple[str, str], int]
+"""Link[switch, neighbour]."""
+Rows = dict[tuple[str, str], str]
+"""Row[switch, peer] of the table `neighbours`."""
 
 
 class Pins(NamedTuple):
@@ -59,12 +64,14 @@ def pins_by_switch(
     plan, fabric, labels = cast("FabricPlan", result.plan), instance.view.fabric, Labels(instance)
     assert fabric is not None
     routes, tables = Routes(fabric), {}
+    sessions, missing = _links(instance, routes, options)
     if options.flag("example"):
-        tables = _example_tables(instance, routes, path, options)
+        tables = _example_tables(instance, routes, path, options, missing)
         options = options.extended(tables)
-    sessions = _links(instance, routes, options)
-    prefixes, sharing = read_prefixes(options, labels.hosts, hops.target.tolist())
-    notes = failure_report(instance, plan, cast("float", result.value))
+        sessions, missing = _links(instance, routes, options)
+    _require_tables(options, missing)
+    prefixes, warnings = read_prefixes(options, labels.hosts, hops.target.tolist())
+    notes = failure_report(instance, plan, cast("float", result.value)) + warnings
     notes += [
         f"EXAMPLE, not for a real switch: the {name} are made up. Put yours in a copy of "
         f"{file.name!r}, and give it as the option `{name}`."
@@ -74,11 +81,6 @@ def pins_by_switch(
     down = [" ".join(session) for session, link in sessions.items() if not routes.rate[link]]
     if down:
         notes += [f"Taken as down: {choices(down)}. Of parallel links, list the failed ones last."]
-    if sharing:
-        notes += [
-            f"NICs that share a subnet stay on ECMP unless their leaves advertise host routes "
-            f"(/32 or /128): {choices(sharing)}."
-        ]
     pins: dict[str, Pins] = {}
     for (switch, neighbour), link in sessions.items():
         is_downlink = link >= routes.first[1]
@@ -89,26 +91,26 @@ def pins_by_switch(
 
 
 def _example_tables(
-    instance: FlowSplitting, routes: Routes, path: Path, options: Options
+    instance: FlowSplitting, routes: Routes, path: Path, options: Options, missing: Rows
 ) -> dict[str, Path]:
-    """Write a table for each missing option. Its names match no BGP session of a real switch."""
+    """Write tables of the unknown addresses and neighbours, with values that no site has."""
     labels, files = Labels(instance), {}
     neighbours: dict[tuple[str, str], list[str]] = {}
     for link in range(routes.first[0], routes.first[2]):
         neighbours.setdefault(labels.link(routes, link)[:2], []).append(f"example{link}")
     if "addresses" not in options:
         files["addresses"] = path.with_suffix(".example-addresses.csv")
-        lines = (f"{host},{EXAMPLE_ADDRESS + at}\n" for at, host in enumerate(labels.hosts))
+        lines = (f"{host},{EXAMPLE_ADDRESS + 2 * at}/31\n" for at, host in enumerate(labels.hosts))
         write_file(files["addresses"], "".join(lines))
-    if "neighbours" not in options:
+    if missing and "neighbours" not in options:
         files["neighbours"] = path.with_suffix(".example-neighbours.csv")
-        rows = ((*ends, " ".join(names)) for ends, names in neighbours.items())
+        rows = ((*ends, " ".join(neighbours[ends])) for ends in missing)
         write_csv(files["neighbours"], ("switch", "peer", "neighbour"), rows)
     return files
 
 
-def _links(instance: FlowSplitting, routes: Routes, options: Options) -> dict[tuple[str, str], int]:
-    """Return link[switch, neighbour]; also of failed links, whose old preferences must go."""
+def _links(instance: FlowSplitting, routes: Routes, options: Options) -> tuple[Links, Rows]:
+    """Return the named links, even failed ones with old preferences, and the missing rows."""
     labels, interfaces = Labels(instance), getattr(instance.topology, "interfaces", {})
     ends = {link: labels.link(routes, link) for link in range(routes.first[0], routes.first[2])}
     names: dict[str, dict[str, list[str]]] = {}
@@ -124,7 +126,7 @@ def _links(instance: FlowSplitting, routes: Routes, options: Options) -> dict[tu
             names[switch][peer] = row["neighbour"].split()
     # Leaves always get fragments, and spines if they have further links to one leaf.
     choosing = {switch for link, (switch, _, lane) in ends.items() if lane and routes.rate[link]}
-    links, missing = dict[tuple[str, str], int](), {}
+    links, missing = Links(), Rows()
     for link, (switch, peer, lane) in ends.items():
         if link < routes.first[1] or (switch in choosing and not routes.fabric.keeps_lane):
             place = 0 if routes.fabric.is_tiered else lane
@@ -132,7 +134,11 @@ def _links(instance: FlowSplitting, routes: Routes, options: Options) -> dict[tu
             is_named = NEIGHBOUR.fullmatch(name) and links.setdefault((switch, name), link) == link
             if routes.rate[link] and not is_named:
                 missing[switch, peer] = f"{switch},{peer},{' '.join(['NAME'] * (place + 1))}"
-    needs = [] if "addresses" in options else ["`--option addresses=FILE` with lines `HOST,IP`"]
+    return links, missing
+
+
+def _require_tables(options: Options, missing: Rows) -> None:
+    needs = [] if "addresses" in options else ["`--option addresses=FILE` with `HOST,IP/LENGTH`"]
     if missing:
         needs.append(
             "`--option neighbours=FILE` with the header `switch,peer,neighbour` and the rows "
@@ -142,13 +148,12 @@ def _links(instance: FlowSplitting, routes: Routes, options: Options) -> dict[tu
     if needs:
         hint = "`--option example=true` writes tables to fill in"
         raise MissingOptionError(f"the routes need {', and '.join(needs)}. {hint}")
-    return links
 
 
 def read_rows(options: Options, option: str, *columns: str) -> list[dict[str, str]]:
     """Return the rows of the CSV file that an option names, if it is given."""
     if option not in options:
         return []
-    spellings = dict.fromkeys(columns, ()) | {columns[-1]: ("neighbor", "interface", "asn")}
+    spellings = {column: OTHER_HEADINGS.get(column, ()) for column in columns}
     table = Source(Path(options.text(option, ""))).table(spellings, needed=columns)
     return [row for _, row in table.records()]
