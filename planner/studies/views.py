@@ -262,7 +262,8 @@ def _columns(
     if len(run.objectives) > 1:
         named.pop("objective", None)
         named |= {each.name: run.series(each.name) for each in run.objectives}
-    named |= {name: run.series(name) for name in run_totals(run) if name not in named}
+    always = [name for name in ("tokens_per_second", *run_totals(run)) if name in run.metrics]
+    named |= {name: run.series(name) for name in always if name not in named}
     main = (name for name in run.metrics if name in measures and measures[name].is_main)
     others = (run.series(name) for name in main if name not in named)
     varying = [each for each in others if len(set(map(_rounded, each.values)) - {None}) > 1]

@@ -111,6 +111,12 @@ def test_a_result_of_train_is_planned_again_and_ranked_by_throughput():
     assert "do different work" in run.headline
 
 
+def test_a_training_study_always_shows_throughput():
+    pl.train("llama-3.2-1b", gpus="H100:1", batch=2, sequence=512).result.save("one.json")
+    done = planner("study run -j1 one.json --vary limits.memory_share=0.8,0.9")
+    assert "tokens per second" in done.stdout
+
+
 def test_an_axis_that_leaves_the_instance_equal_is_never_best(write):
     path = write([10, 20], axes={"description": ["plain", "fancy"]})
     for choose in (None, {}):
