@@ -177,7 +177,7 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
     notes = _wiring_notes(cluster, nic)
     if share == 0:
         message = "the job needs the uplinks of its leaves, but the fabric has no spines"
-        fix = "Add `spines`, or select nodes below one leaf per rail."
+        fix = "Set `spines` to at least 1, or select nodes below one leaf per rail."
         raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
     if share is None:
         notes.append(

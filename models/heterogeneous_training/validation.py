@@ -252,7 +252,8 @@ def _cluster_issues(given: Fields) -> Iterator[Issue]:
                 "missing-key",
                 loc,
                 "the nodes have no network",
-                "Add `nics: [{fabric: ib, profile: HDR}]`, for example.",
+                "Add their NICs, such as "
+                f"`nics: [{{fabric: ib, profile: NDR, count: {cluster.gpus_per_node}}}]`.",
             )
         if given.model is not None and not (cluster.gpu.peak and cluster.gpu.memory_bandwidth):
             yield issue(

@@ -30,6 +30,7 @@ def expand(
     else:
         topology_of(expansion, cluster, given)
     domains = job_domains(cluster)
+    # Domains change the objective from time to traffic, and version 1 must keep its meaning.
     if domains and (given.get("schema_version") == 1 or "routing" in given):
         expansion.notes.append(
             "NVLink between nodes is not modelled; it needs `schema_version: 2` and no `routing`."

@@ -3,6 +3,8 @@
 Each contender is a method together with overrides of the instance.
 """
 
+import numpy as np
+
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.contract import Contender
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
@@ -59,6 +61,8 @@ def _tuned_ecmp(instance: FlowSplitting) -> list[Contender]:
     default = format_time(instance, tuning.times[1].mean)
     options = {"queue_pairs": tuning.count, "draws": tuning.times[tuning.count].draws}
     meaning = f"ECMP with NCCL_IB_QPS_PER_CONNECTION={tuning.count}; the default takes {default}"
+    if any(np.max(step.connections) > 1 for step in instance.view.steps):
+        meaning += ", as NCCL hashes several connections per flow where `ecmp` hashes one"
     row = Contender(
         name="ecmp_tuned",
         method="ecmp",

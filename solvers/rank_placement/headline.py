@@ -20,20 +20,21 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     """Return what to do with the nodes, and the communication time or the traffic."""
     job = instance.allocation
     groups = instance.grouping
-    key = "path" if groups and groups.further else "group"
-    by_leaf = (
-        {f"sorted by {key}": groups.best_fit()} if groups else {"sorted by leaf": job.by_leaf()}
-    )
+    key = "leaf" if not groups else "path" if groups.further else "group"
     usual = {
         "in the given order": job.as_given(),
         "sorted by name": job.by_name(),
-        **by_leaf,
+        f"sorted by {key}": groups.best_fit() if groups else job.by_leaf(),
     }
     how = next((how for how, order in usual.items() if OrderPlan.of(job, order) == plan), None)
     nodes = counted(len(job.names), "node")
     nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
     decision = f"Use {nodes} {how or 'in this order'}"
-    by_name = Baseline(name="the order by name", method="by_name")
+    baselines = [
+        Baseline(name=f"the order by {name}", method=method)
+        for name, method in {key: "by_leaf", "name": "by_name"}.items()
+        if how != f"sorted by {name}"
+    ]
     if groups:
         between = "NVLink domains" if instance.topology.domains else "groups"
         needs = "" if instance.topology.domains else "; a time needs the fabric's cables and rates"
@@ -41,14 +42,14 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
         return Headline(
             decision=decision,
             outcome=f"{{}} of traffic between {between} per port and step",
-            baselines=[Baseline(name=f"the order by {key}", method="by_leaf"), by_name],
+            baselines=baselines,
             comparative=LESS,
             remark=" ".join(remarks),
         )
     return Headline(
         decision=decision,
         outcome="{} of modelled communication per step",
-        baselines=[Baseline(name="the order by leaf", method="by_leaf"), by_name],
+        baselines=baselines,
         remark=f"{_step_remark(instance, outcome)} {_adaptive_remark(instance, outcome)}".strip(),
     )
 
@@ -59,10 +60,9 @@ def _level_remarks(grouping: Grouping, order: IntArray) -> Iterator[str]:
     for number, level in enumerate(grouping.further, start=2):
         own, usual = (float(level.leaving(each).sum()) for each in (order, by_path))
         proof = "optimal" if own <= level.bound[0] * (1 + 1e-9) else "not proved optimal"
-        yield (
-            f"Level {number} ({counted(len(level.members), 'group')}): {readable(own, SIZE)}, "
-            f"{proof}; by path {readable(usual, SIZE)}."
-        )
+        other = "" if (order == by_path).all() else f"; by path {readable(usual, SIZE)}"
+        groups = counted(len(level.members), "group")
+        yield f"Level {number} ({groups}): {readable(own, SIZE)}, {proof}{other}."
 
 
 def _step_remark(instance: RankPlacement, outcome: Outcome) -> str:

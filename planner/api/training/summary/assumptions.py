@@ -101,6 +101,8 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
             "uplinks. ECMP hashing is slower: `planner compare` prices it on the export "
             "`flow-splitting`."
         )
+    if tiers or instance._is_written("cluster.groups"):
+        yield "The order of hosts is fixed; to improve it, use `planner export rank-placement`."
     if any(nic.protocol == "slingshot" for at in view.alive for nic in view.clusters[at].nics):
         yield "Collectives use Slingshot through the libfabric plugin; without it they use TCP."
     ways: dict[str, list[str]] = {}
