@@ -102,3 +102,17 @@ def test_instances_give_a_host_file_and_a_cluster(imported, tmp_path):
 def test_refused_files(imported, data, words):
     with pytest.raises(pl.InputError, match=words):
         imported(data)
+
+
+def test_only_allocatable_gpus_on_nodes_that_keep_their_pods_count(imported):
+    items = nodes()
+    for item, gpus in zip(items, "0788", strict=True):
+        item["status"] = {"capacity": {"amd.com/gpu": "8"}, "allocatable": {"amd.com/gpu": gpus}}
+        item["spec"] = {"taints": [{"key": "amd.com/gpu", "effect": "NoSchedule"}]}
+    items[2]["spec"]["taints"].append({"key": "unhealthy", "effect": "NoExecute"})
+    data = imported({"items": items})
+    assert data["pools"][0]["hosts"] == "d"
+    assert all(f"`{name}`" in " ".join(data.header) for name in "abc")
+    assert imported({"items": items}, hosts="c,d")["pools"][0]["hosts"] == "c,d"
+    with pytest.raises(pl.InputError, match="no node that is ready"):
+        imported({"items": items[:1]})

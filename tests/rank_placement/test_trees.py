@@ -1,6 +1,7 @@
 """Rank order on several levels, on NVLink domains, and on intact trees without paths."""
 
 import itertools
+import json
 import pickle
 from dataclasses import replace
 
@@ -137,3 +138,20 @@ def test_a_layout_on_racks_keeps_its_tensor_groups_in_them(tmp_path):
     assert racks[::2] == racks[1::2]
     assert len(result.objectives) == 2
     assert pl.solve(order, "by_leaf", overrides=["schema_version=1"]).objective.unit == "s"
+
+
+def test_slurms_tree_gives_a_cluster_to_train_on(tmp_path):
+    lines = [f"SwitchName=l{at} Nodes=n{at},n{at + 4}" for at in range(4)]
+    lines += ["SwitchName=a Switches=l0,l2", "SwitchName=b Switches=l1,l3"]
+    (file := tmp_path / "t.conf").write_text("\n".join([*lines, "SwitchName=top Switches=a,b"]))
+    (pool,) = pl.import_(file)["pools"]
+    assert (pool["hosts"], pool["nics"][0]["count"]) == ("n[0,4,2,6,1,5,3,7]", 8)
+    small = pl.import_(file, options={"hosts": "n1,n0", "gpus_per_node": 1})
+    assert small["pools"][0]["hosts"] == "n[1,0]"
+    assert "usual NICs, 1 x NDR" in " ".join(small.header)
+    (site := tmp_path / "site.json").write_text(json.dumps(small))
+    answer = pl.train("llama-3.2-1b", cluster=site, batch=2, sequence=512)
+    assert "rank-placement" in str(answer)
+    headline = pl.solve(pl.import_(file, options={"workload": "training"})).headline
+    assert headline.count("by path") == 1
+    assert "less than the order by name" in headline

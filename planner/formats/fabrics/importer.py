@@ -2,10 +2,12 @@
 
 import logging
 import re
+import shlex
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from fractions import Fraction
 from pathlib import Path
+from statistics import median_low
 
 from planner.formats.accounting import note
 from planner.formats.fabrics import outputs
@@ -116,7 +118,7 @@ def fabric_data(
     if side := side_switches(fabric):
         note(
             "A management or front-end network seems to be included, and would carry GPU traffic. "
-            f"Leave it out with `--option exclude={','.join(side)}`."
+            f"Leave it out with `--option exclude={shlex.quote(','.join(side))}`."
         )
 
     if workload is None:
@@ -224,9 +226,19 @@ def _pools(
             "bandwidth": rate_text(rate),
         }
         name = f"ports{count}-{float(rate) / 1e9:.4g}G" if pools else "main"
-        pools.append({"name": name, "hosts": hostlist(names), "nics": [nic]})
+        hosts = names if fabric.selected else _by_path(fabric, names)
+        pools.append({"name": name, "hosts": hostlist(hosts), "nics": [nic]})
     members = [name for _, names in groups for name in names]
     return pools, "" if fabric.selected else _assumed(fabric, members)
+
+
+def _by_path(fabric: Inventory, names: Sequence[str]) -> list[str]:
+    """Sort servers by pod and leaf. On rails the median leaf counts, in case of a wrong cable."""
+    wiring, cables = fabric.wiring, fabric.host_cables()
+    leaves = {name: [cables[port][0].b for port in wiring.servers[name]] for name in names}
+    switches = Switches(wiring).by_pod(set().union(*leaves.values()))
+    place = {switch: at for at, switch in enumerate(switches)}
+    return sorted(names, key=lambda name: median_low(place[leaf] for leaf in leaves[name]))
 
 
 def _compute_nodes(fabric: Inventory, options: Options) -> dict[tuple[int, Fraction], list[str]]:

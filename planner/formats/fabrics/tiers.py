@@ -49,6 +49,11 @@ class Switches:
         """Return the switches of each connected part, in order."""
         return list(_components(self.neighbours, self.neighbours))
 
+    def by_pod(self, leaves: set[int]) -> list[int]:
+        """Return some leaves and their spines, pod by pod."""
+        spines = {spine for leaf in leaves for spine in self.neighbours[leaf]}
+        return [switch for pod in _components(leaves | spines, self.neighbours) for switch in pod]
+
     def pattern(self, part: Sequence[int]) -> tuple[list[Block], list[tuple[int, int]]]:
         """Return the blocks of a part, and its cables within a tier; neither if it is no Clos."""
         starts = part[:: -(-len(part) // STARTS)]

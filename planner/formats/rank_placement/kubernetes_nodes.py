@@ -50,6 +50,8 @@ class _Node(BaseModel, defer_build=True):
     labels: dict[str, object] = Field({}, validation_alias=AliasPath("metadata", "labels"))
     is_cordoned: bool = Field(False, validation_alias=AliasPath("spec", "unschedulable"))
     capacity: dict[str, object] = Field({}, validation_alias=AliasPath("status", "capacity"))
+    allocatable: dict[str, object] = Field({}, validation_alias=AliasPath("status", "allocatable"))
+    taints: list[dict[str, object]] | None = Field([], validation_alias=AliasPath("spec", "taints"))
     states: list[dict[str, object]] = Field([], validation_alias=AliasPath("status", "conditions"))
 
     def label(self, key: str) -> str:
@@ -59,8 +61,12 @@ class _Node(BaseModel, defer_build=True):
         ready = [str(each.get("status")) for each in self.states if each.get("type") == "Ready"]
         return not self.is_cordoned and ready in ([], ["True"])
 
+    def keeps_pods(self) -> bool:
+        return all(each.get("effect") != "NoExecute" for each in self.taints or ())
+
     def gpus(self) -> int:
-        return sum(whole(str(n)) or 0 for key, n in self.capacity.items() if key.endswith("/gpu"))
+        usable = self.allocatable or self.capacity
+        return sum(whole(str(n)) or 0 for key, n in usable.items() if key.endswith("/gpu"))
 
 
 class _List(BaseModel, defer_build=True):
@@ -81,10 +87,15 @@ def read(source: Path, options: Options) -> InstanceData:
         message = "this is only one page of the nodes"
         file.stop("import-count", message, _FIX, path="metadata.continue")
     items = only(listed.items, _Node.is_usable, "are cordoned or not ready")
+    if "hosts" not in options:  # The job may tolerate the taint of a dedicated pool.
+        items = only(items, _Node.keeps_pods, "have a NoExecute taint and are not in `hosts`")
+    elif tainted := [item.name for item in items if not item.keeps_pods()]:
+        note(f"warning: `hosts` may select nodes with a NoExecute taint: {choices(tainted)}")
+    if any(key.endswith("/gpu") for x in listed.items for key in x.capacity | x.allocatable):
+        items = only(items, _Node.gpus, "have no allocatable GPUs")
     if not items:
-        file.stop("import-count", "the file has no node that is ready", _FIX)
-    if any(map(_Node.gpus, items)):
-        items = only(items, _Node.gpus, "have no GPUs")
+        fix = f"{_FIX} The option `hosts` admits tainted nodes."
+        file.stop("import-count", "the file has no node that is ready for a GPU job", fix)
     present = Counter(key for item in items for key in item.labels if item.label(key))
     domain = max(_DOMAINS, key=present.__getitem__)
     scheme = max(_SCHEMES, key=lambda keys: max(present[key] for key in keys))

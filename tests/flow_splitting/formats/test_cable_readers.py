@@ -156,3 +156,12 @@ def test_a_management_network_is_named_with_the_option_that_removes_it(read, fur
         == read(text, exclude=switches, switches=f"leaf*,spine,{switches}")["topology"]
     )
     assert pl.solve(data).value == pytest.approx(0.0775)
+
+
+def test_a_cluster_lists_its_hosts_by_pod_and_leaf(tmp_path):
+    cables = [(f"gpu{n}", "eth1", f"leaf{n % 4}", f"swp{n}") for n in range(8)]
+    cables += [(f"leaf{n}", "swp9", f"spine{n % 2}", f"swp{n}") for n in range(4)]
+    cables += [(f"spine{n}", "swp9", "core", f"swp{n}") for n in range(2)]
+    (file := tmp_path / "cables.csv").write_text(sheet(cables))
+    assert pl.import_(file)["pools"][0]["hosts"] == "gpu[0,4,2,6,1,5,3,7]"
+    assert pl.import_(file, options={"hosts": "gpu[0-7]"})["pools"][0]["hosts"] == "gpu[0-7]"

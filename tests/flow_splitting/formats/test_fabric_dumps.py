@@ -240,7 +240,7 @@ def test_ports_that_belong_to_no_server(read):
     fabric.cable(spine, spine)
     fabric.adapter("c mlx5_0", fabric.switch("left"))
     data = read(fabric.blocks())
-    assert data["pools"][0]["hosts"] == "a,b,c"
+    assert data["pools"][0]["hosts"] == "c,a,b"
     assert "login1" in data.comments["pools"]
     assert {"left-000010", "left-0000e0", "right"} < set(data["fabrics"]["ib"]["nodes"])
     assert len(data["fabrics"]["ib"]["hosts"]) == 10

@@ -65,10 +65,8 @@ def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> Insta
         stated = [name for name in CLUSTER_OPTIONS if name in pool and name not in options]
         options = options.extended({name: pool[name] for name in stated})
     about = {"name": source.path.stem, "source": source.name}
-    data = tree_data(levels, domains if len(domains) < len(nodes) else {}, names, about, options)
-    if "nics" in pool and "pools" in data:
-        data["pools"][0]["nics"] = pool["nics"]
-    return data
+    blocks = domains if len(domains) < len(nodes) else {}
+    return tree_data(levels, blocks, names, about, options, pool.get("nics", ()))
 
 
 def only(nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str) -> list[Named]:

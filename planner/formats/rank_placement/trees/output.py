@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.hosts import hostlist
+from planner.formats.fabrics.hosts import HOST_OPTIONS, hostlist
 from planner.formats.fabrics.outputs import (
     CLUSTER_OPTIONS,
     TRAINING_OPTIONS,
@@ -14,7 +14,7 @@ from planner.formats.fabrics.outputs import (
 )
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.shared.gpus import RACK_GPUS, read_gpus
+from planner.loading.shared.gpus import RACK_GPUS, cluster_of, read_gpus
 from planner.models.base.readable import counted
 from planner.models.descriptions.levels import Level, dividing
 
@@ -33,6 +33,7 @@ def tree_data(
     names: Mapping[str, str],
     about: Mapping[str, str],
     options: Options,
+    nics: Sequence[Mapping[str, object]] = (),
 ) -> InstanceData:
     """Return a cluster description with `groups`, or an instance; raises `InputError`.
 
@@ -59,8 +60,13 @@ def tree_data(
     hosts = list(names.values())
     if "workload" not in options:
         refuse_unused(options, ["problem"], "with `workload=training`")
+        if not any(name in options for name in HOST_OPTIONS):
+            for level in levels:  # Stable sorts from the leaves up give the order by path.
+                place = {host: at for at, group in enumerate(level.values()) for host in group}
+                hosts.sort(key=place.__getitem__)
         pool = {"name": "nodes", "hosts": hostlist(hosts)}
         data = cluster_data(options, [pool], {**about, **groups}, header=header)
+        data["pools"][0]["nics"] = nics or _usual_nics(data["pools"][0])
         if blocks:
             _set_domains(data["pools"][0], [[names[x] for x in block] for block in blocks.values()])
         return data
@@ -73,6 +79,14 @@ def tree_data(
         "workload": training_workload(options, hosts),
     }
     return InstanceData(values, header=header)
+
+
+def _usual_nics(pool: Mapping[str, Any]) -> list[dict[str, object]]:
+    """Return the NICs that `train --gpus` assumes for such nodes, and state the assumption."""
+    (node,) = cluster_of(read_gpus(f"{pool['gpu']}:1x{pool['gpus_per_node']}"))["pools"]
+    (nic,) = node["nics"]
+    note(f"Assumed the GPU's usual NICs, {nic['count']} x {nic['profile']} per node; check `nics`.")
+    return [nic]
 
 
 def _set_domains(pool: dict[str, Any], blocks: list[list[str]]) -> None:
