@@ -3,6 +3,8 @@
 Each function prices the forward pass of one layer on one GPU.
 """
 
+import functools
+
 import numpy as np
 
 from planner.models.costs.collectives import ring_seconds
@@ -24,6 +26,14 @@ def exposed(seconds: Values, cover: Values, share: Values) -> Values:
 def _leaves_domain(links: Links, span: Values) -> Values:
     """Return whether some group of `span` consecutive GPUs lies in several NVLink domains."""
     return (links.domain % span != 0) & (not links.is_one_domain)
+
+
+@functools.lru_cache(maxsize=4_096)
+def smallest_piece(span: int, domain: int, gpus: int) -> int:
+    """Return the fewest GPUs that a group has in one domain, if groups of `span` fill `gpus`."""
+    end = gpus - gpus % span
+    cuts = np.union1d(np.arange(0, end + 1, span), np.arange(0, end, domain))
+    return int(np.diff(cuts).min(initial=span))
 
 
 def link_share(links: Links, members: Values, span: Values) -> Values:
@@ -143,8 +153,11 @@ def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
     inside = (
         inside_bytes / _inside_rate(setting, neighbours, layout.expert_gpus) * (links.domain > 1)
     )
-    outside_bytes = expert_bytes(setting, experts, hidden, domains)
-    uplinks = _exchange_uplinks(links, layout.expert_gpus, domains)
+    # The smallest piece has the busiest NICs: it receives as if all pieces were that small.
+    piece = np.vectorize(smallest_piece, otypes=[int])(layout.expert_gpus, links.domain, links.gpus)
+    places = np.clip(layout.expert_gpus / piece, domains, layout.expert)
+    outside_bytes = expert_bytes(setting, experts, hidden, places)
+    uplinks = _exchange_uplinks(links, layout.expert_gpus, places)
     outside_rate = _outside_rate(setting, links.domain, uplinks) * fit.exchange_efficiency
     messages = (domains - 1) * (1 if one_per_place else neighbours)
     outside = outside_bytes / outside_rate + messages * links.latency

@@ -60,6 +60,8 @@ class Links(NamedTuple):
     """The consecutive GPUs that have a link of their own, if there are such."""
     uplinks: Callable[[Pattern, Values, Values], Values] = lambda *_: 0.0
     """Seconds per byte of a GPU on the busiest uplinks, by a group's pattern, size and stride."""
+    gpus: int = 0
+    """GPUs of the cluster, which say where domains cut an expert group; if 0, they cut evenly."""
 
 
 class Memory(NamedTuple):

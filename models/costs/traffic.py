@@ -85,7 +85,7 @@ def stage_traffic(
     if model.layers in layers:
         kinds += [widths.prediction_kind] * (model.prediction_layers or 0)
         dense[last] += output_parameters(model, layout)
-    expert_nodes = max(layout.expert_gpus // node_gpus, 1)
+    expert_nodes = max(layout.expert_gpus / node_gpus, 1)
     routed = context = experts = 0.0
     for kind in (widths.kinds[each] for each in kinds):
         dense["layer"] += setting.dense_parameters(kind)

@@ -174,7 +174,7 @@ def cabled_leaf_spine(fields: Mapping[str, Any]) -> Cabled:
 
 
 def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
-    """Return the rate between each leaf and all spines, in the slower direction."""
+    """Return the rate between each leaf that is named and all spines, in the slower direction."""
     groups = [group for group in fabric.spine_groups for _ in range(group.count)]
     numbered = (f"spine{number}" for number in range(len(groups)))
     spines = list(fabric.spines if isinstance(fabric.spines, tuple) else numbered)
@@ -184,7 +184,7 @@ def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
     for link in fabric.failed_links:
         failed[link.leaf, link.spine] += 1 if link.plane is not None else link.links or math.inf
     uplinks = {}
-    for leaf in fabric.hosts:
+    for leaf in {*fabric.hosts, *(leaf for leaf, _ in (*overrides, *failed))}:
         up = down = 0.0
         for spine, group in zip(spines, groups, strict=False):
             own = overrides.get((leaf, spine))

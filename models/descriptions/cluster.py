@@ -258,9 +258,9 @@ class Cluster(Record):
         return {
             tier: {
                 host: Above(f"{tier}{at // nodes}", rate, rate / (nodes * fastest.node_bandwidth))
-                for host, at in job.items()
+                for (host, at), rate in zip(job.items(), rates, strict=True)
             }
-            for tier, nodes, rate in switches.tiers([*job.values()], len(hosts), fastest.count)
+            for tier, nodes, rates in switches.tiers([*job.values()], len(hosts), fastest.count)
         }
 
     def cross_check(self) -> Iterator[Issue]:

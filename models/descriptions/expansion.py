@@ -174,11 +174,10 @@ def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, An
 def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Network:
     """Return the rate of some NICs; `by_phase` leaves the uplinks to the caller's `switches_of`."""
     share = cluster.uplink_share(nic.fabric)
+    fabric = cluster.fabrics.get(nic.fabric)
     notes = _wiring_notes(cluster, nic)
     if share == 0:
-        message = "the job needs the uplinks of its leaves, but the fabric has no spines"
-        fix = "Add `spines`, or select nodes below one leaf per rail."
-        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
+        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', *_cut_off(cluster, nic.fabric))
     if share is None:
         notes.append(
             f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
@@ -189,7 +188,6 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
             f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
             f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
         )
-    fabric = cluster.fabrics.get(nic.fabric)
     if share is not None and fabric is not None and fabric.irregular:
         left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
         notes.append(
@@ -197,6 +195,21 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
             "models individual links."
         )
     return Network(nic, 1.0 if by_phase else share or 1.0, notes)
+
+
+def _cut_off(cluster: Cluster, name: str) -> tuple[str, str]:
+    """Return why a leaf of the job has no uplink on a fabric, and the suggested fix."""
+    fabric = cluster.fabrics[name]
+    if fabric.spines != 0:
+        leaves = (cluster._switch_tiers(name) or {})["leaf"]
+        host = min(leaves, key=lambda host: leaves[host].share)
+        message = f"a leaf of the node `{host}` has no working uplink"
+        return message, "Select other nodes with `hosts`, or restore a link."
+    if given_at(fabric.model_extra or {}, "rails.forward") is False:
+        message = "with `rails.forward: false` the rails need spines, but the fabric has none"
+        return message, "Add `spines`, or set `rails.forward: true` if NVLink can relay it (PXN)."
+    message = "the job needs the uplinks of its leaves, but the fabric has no spines"
+    return message, "Add `spines`, or select nodes below one leaf per rail."
 
 
 def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
@@ -209,7 +222,8 @@ def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
         return []
     nics = cluster.nics_on(nic.fabric)
     shares = cabled.shares({host: each.bandwidth for host, each in nics.items()})
-    if cut_off := [switch for switch, share in shares.items() if not share]:
+    cut_off = [switch for switch, share in shares.items() if not share]
+    if cut_off and fabric.spines != 0:
         message = f"the job has nodes on `{cut_off[0]}`, which has no working uplink"
         fix = "Select other nodes with `hosts`, or restore a link."
         raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)

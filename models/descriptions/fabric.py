@@ -20,13 +20,7 @@ from planner.models.descriptions.cabled import (
 PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
 """Further fields of a fabric that are accepted without importing `flow_splitting`."""
 
-_IRREGULAR = (
-    "failed_links",
-    "failed_core_links",
-    "link_overrides",
-    "planes.failed_ports",
-    "host_rates",
-)
+_IRREGULAR = ("failed_core_links", "planes.failed_ports", "host_rates")
 """Fields that make single links differ from the rest."""
 
 
@@ -84,13 +78,16 @@ class Fabric(Record):
             given["planes.failed_ports"] = planes.get("failed_ports")
         return [name for name in _IRREGULAR if given.get(name)]
 
-    @property
+    @functools.cached_property
     def switches(self) -> "Switches | None":
-        """The fabric with all links intact; `None` for a graph, or where a field is invalid."""
+        """The tiers of the fabric; `None` for a graph, or where a field is invalid."""
         if self.kind == "graph" or self.missing:
             return None
         try:
-            return Switches.model_validate(self._grouped() | {"leaves": _count(self.leaves or 0)})
+            uplinks = cabled_leaf_spine(self._grouped() | {"hosts": {}}).uplinks
+            return Switches.model_validate(
+                self._grouped() | {"leaves": self.leaves, "own_uplinks": uplinks}
+            )
         except ValidationError:
             return None
 
@@ -102,7 +99,7 @@ class Fabric(Record):
         try:
             if self.kind == "graph":
                 return cabled_graph(self.model_extra or {}, self.link_rate)
-            return cabled_leaf_spine(self._grouped() | {"spines": self.spines or None})
+            return cabled_leaf_spine(self._grouped())
         except ValidationError:
             return None
 
@@ -115,7 +112,8 @@ class Fabric(Record):
             "parallel_links": self.parallel_links,
         }
         return extra | {
-            "spine_groups": extra.get("spine_groups") or ([spines] if self.spines else [])
+            "spines": self.spines or None,
+            "spine_groups": extra.get("spine_groups") or ([spines] if self.spines else []),
         }
 
 
@@ -147,7 +145,9 @@ class Switches(BaseModel, defer_build=True):
     With rails, the leaves that the NICs of one node are cabled to count as one.
     """
 
-    leaves: int
+    leaves: int | tuple[str, ...]
+    own_uplinks: dict[str, float]
+    """Bytes per second of the leaves with failed or overridden links."""
     spine_groups: tuple[SpineGroup, ...]
     hosts_per_leaf: Count | None = None
     planes: Planes | None = None
@@ -156,14 +156,16 @@ class Switches(BaseModel, defer_build=True):
     cores_per_spine: Count | None = None
     core_rate: LinkRate | None = None
 
-    def tiers(self, job: list[int], nodes: int, nics: int) -> Iterator[tuple[str, int, float]]:
-        """Yield each tier whose uplinks a job uses, with the nodes and uplink B/s of one switch.
+    def tiers(
+        self, job: list[int], nodes: int, nics: int
+    ) -> Iterator[tuple[str, int, list[float]]]:
+        """Yield each tier that a job crosses, its nodes per switch, and each node's uplink B/s.
 
         `job` has the positions of its nodes among all `nodes`, which fill the leaves in order.
         """
         rails = nics if self.rails else 1
         ports = nics // rails  # Of one node on one leaf.
-        groups = max(1, self.leaves // rails)
+        groups = max(1, _count(self.leaves) // rails)
         if self.hosts_per_leaf is None:
             nodes_per_leaf = -(-nodes // groups)
         else:
@@ -176,12 +178,19 @@ class Switches(BaseModel, defer_build=True):
         uplinks = planes * sum(
             group.count * group.parallel_links * group.link_rate for group in self.spine_groups
         )
-        yield "leaf", nodes_per_leaf, rails * uplinks
+        names = dict(enumerate(self.leaves)) if isinstance(self.leaves, tuple) else {}
+
+        @functools.cache
+        def slowest_rail(group: int) -> float:
+            leaves = range(group * rails, (group + 1) * rails)
+            return min(self.own_uplinks.get(names.get(at, f"leaf{at}"), uplinks) for at in leaves)
+
+        yield "leaf", nodes_per_leaf, [rails * slowest_rail(at // nodes_per_leaf) for at in job]
         nodes_per_pod = min(nodes, nodes_per_leaf * max(1, groups // self.pods))
         if self.cores_per_spine and self.core_rate and _spanned(job, nodes_per_pod) > 1:
             copies = 1 if self.planes and self.planes.joined else planes
             spines = copies * sum(group.count for group in self.spine_groups)
-            yield "pod", nodes_per_pod, spines * self.cores_per_spine * self.core_rate
+            yield "pod", nodes_per_pod, [spines * self.cores_per_spine * self.core_rate] * len(job)
 
 
 def _spanned(positions: list[int], size: int) -> int:

@@ -3,6 +3,7 @@
 import itertools
 import math
 import re
+from collections.abc import Iterable
 from typing import Annotated
 
 from pydantic import BeforeValidator
@@ -23,6 +24,7 @@ MAX_HOSTS = 1_000_000
 _ITEM = re.compile(r"(?:[^\s,\[\]]|\[[^\[\]]*\])+")
 _BRACKET = re.compile(r"\[([^\[\]]*)\]")
 _RANGE = re.compile(r"\s*([0-9]{1,18})(?:\s*-\s*([0-9]{1,18}))?\s*")
+_NUMBERED = re.compile(r"(.*?)([0-9]{1,18})([^0-9]*)")
 _FIX = 'Write it as Slurm does, in quotes: `"gpu[01-08,11]"`.'
 
 
@@ -76,6 +78,31 @@ Hosts = Annotated[
     tuple[Name, ...], BeforeValidator(_listed, json_schema_input_type=str | list[str | int])
 ]
 """Host names, as a list or in range notation."""
+
+
+def hostlist(names: Iterable[str]) -> str:
+    """Return names in Slurm's range notation, in their order: `gpu[01-03,07],login`."""
+
+    def around_number(name: str) -> tuple[str, str | None]:
+        match = _NUMBERED.fullmatch(name)
+        return (match[1], match[3]) if match else (name, None)
+
+    items: list[str] = []
+    for (prefix, suffix), group in itertools.groupby(names, around_number):
+        alike = list(group)
+        if suffix is None or len(alike) == 1:
+            items += alike
+            continue
+        runs: list[list[str]] = []
+        for name in alike:
+            number = name.removeprefix(prefix).removesuffix(suffix)
+            if runs and number == str(int(runs[-1][-1]) + 1).zfill(len(runs[-1][0])):
+                runs[-1].append(number)
+            else:
+                runs.append([number])
+        spans = (run[0] if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
+        items.append(f"{prefix}[{','.join(spans)}]{suffix}")
+    return ",".join(items)
 
 
 def natural(name: str) -> list[str | int]:

@@ -84,6 +84,10 @@ class FlowSplitting(Instance):
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
+        job, rails = workload.training, topology.rails
+        if job and job.across_rails is None and rails and not rails.forward:
+            changes = {"training": job.model_copy(update={"across_rails": True})}
+            return self.model_copy(update={"workload": workload.model_copy(update=changes)})
         has_servers = topology.servers or topology.rails or topology.domains
         if not (has_servers and any(each.per_nic is None for each in workload.collectives)):
             return self

@@ -307,17 +307,20 @@ def _collective_steps(
 
 
 def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> tuple[Step, ...]:
-    """Return a step per phase, in which port k of each node sends to port k of its partners."""
+    """Return a step per phase, in which port k sends to port k of a partner, or `across_rails`."""
     servers, ports = job_ports(server_ports(topology), training)
     leaf = host_switches(topology)
     rings = {"data", *(each.name for each in training.other if each.pattern == "ring")}
+    all_to_alls = {"experts", *(each.name for each in training.other)} - rings
     steps = []
     for between_nodes in phases(training, training.nodes or len(servers)):
         phase = between_nodes
         if topology.domains and phase.name in rings | (RINGS & training.flows.keys()):
             phase = spread_rings(phase, host_domains(topology)[ports[:, 0]])
-        source, target = ports[phase.source].ravel(), ports[phase.target].ravel()
-        sizes = np.repeat(phase.size, ports.shape[1])
+        peers = ports.shape[1] if training.across_rails and phase.name in all_to_alls else 1
+        source = ports[phase.source].repeat(peers)
+        target = np.tile(ports[phase.target], peers).ravel()
+        sizes = np.repeat(phase.size / peers, ports.shape[1] * peers)
         flows = Flows(leaf[source], leaf[target], sizes, source, target)
         steps.append(Step(phase.name, 1, flows, connections=2 if phase.name in rings else 1))
     return tuple(steps)

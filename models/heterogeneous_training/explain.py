@@ -24,6 +24,7 @@ from planner.models.heterogeneous_training.view import View
 REASONS = {
     "slowest-stage": ("The slowest pipeline stage.", "19 layers on `ib`"),
     "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.2 GiB"),
+    "uplink-time": ("The time that oversubscribed uplinks add to the plan.", "13 s of 15 s"),
     "link-worth": (
         "The time that a faster NIC or trunk would save with the same plan.",
         "12 ms per GB/s",
@@ -211,6 +212,15 @@ def _time(seconds: float) -> str:
 
 def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
     iteration, rates = Iteration(instance.view, plan), _rates(instance)
+    non_blocking = [pool.model_copy(update={"switches": {}}) for pool in instance.clusters]
+    added = iteration.time - Iteration(instance.view.with_fields(clusters=non_blocking), plan).time
+    if added > 1e-9 * iteration.time:
+        message = (
+            f"They cause {_time(added)} of {_time(iteration.time)}. Add uplinks, or keep the "
+            "busiest groups below one leaf; the export `flow-splitting` times each phase."
+        )
+        where = "oversubscribed uplinks"
+        yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
     stages = {
         f"stage {index} on {cluster_names(iteration.view, iteration.places[index])}": stage
         for index, stage in enumerate(iteration.stages)

@@ -165,6 +165,9 @@ class Training(Recipe):
     """Global batch size in samples."""
     embedding_exchange: bool | None = None
     """Whether a tied embedding's all-reduce between clusters is priced. Unset in older results."""
+    uneven_domains: bool | None = None
+    """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece.
+    Unset in older results."""
     tokens: Tokens | None = None
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
 

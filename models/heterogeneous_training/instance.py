@@ -15,7 +15,13 @@ from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCo
 from planner.models.heterogeneous_training.validation import find_issues, issue
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
 
-_ON_FOR_FILES = ("as_exported", "outer_sharding", "native_loss", "embedding_exchange")
+_ON_FOR_FILES = (
+    "as_exported",
+    "outer_sharding",
+    "native_loss",
+    "embedding_exchange",
+    "uneven_domains",
+)
 """Fields of `training` that are unset in older results."""
 
 

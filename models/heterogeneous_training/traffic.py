@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from typing import Any, NamedTuple
 
 from planner.models.base.errors import CapabilityError
+from planner.models.costs.groups import smallest_piece
 from planner.models.costs.traffic import Sent
 from planner.models.heterogeneous_training.iteration import Iteration
 from planner.models.topologies.training_traffic import (
@@ -149,9 +150,9 @@ def _stage_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTra
     """Return what a GPU sends, where DeepEP sends a token only once to each NVLink domain."""
     view, group = iteration.view, iteration.layouts[index].expert_gpus
     pool = view.clusters[iteration.places[index].parts[0].cluster]
-    if not pool.gpus_per_node < pool.gpus_per_domain < group:
+    domain_gpus = smallest_piece(group, pool.gpus_per_domain, pool.gpus)
+    if not pool.gpus_per_node < domain_gpus < group:
         return view.costs.traffic(iteration, index, node_gpus)
-    domain_gpus = group // math.ceil(group / pool.gpus_per_domain)
     stage = view.costs.traffic(iteration, index, domain_gpus)
     sent = stage.groups["experts"]
     # The size is shared among all other nodes, of which only those in other domains need NICs.

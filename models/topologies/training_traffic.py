@@ -74,6 +74,9 @@ class TrainingTraffic(Record):
     """Further phases."""
     flows: Mapping[Name, tuple[PositionFlow, ...]] = {}
     """Further phases by name, flow by flow, such as those of stages with different node counts."""
+    across_rails: bool | None = None
+    """Whether, in an all-to-all of `flow_splitting`, each port sends to all ports of its partners.
+    On by default with `rails.forward: false`, except in older results."""
     step_time: Duration | None = None
     """Predicted time of a step with computation. `rank_placement` relates its saving to it."""
 

@@ -30,7 +30,7 @@ from planner.results.assessment import Assessment, assess, matches
 from planner.results.recompute import Findings, check_answer
 from planner.results.records import Baseline, InstanceRecord, Point, Provenance, Timing
 from planner.results.result import Result
-from planner.results.run_warnings import failure_warnings, input_warnings
+from planner.results.run_warnings import failure_warnings, input_warnings, selection_warnings
 from planner.results.wording import source_words
 from planner.solvers.contract import Answer, Run, Spread
 
@@ -111,6 +111,7 @@ def judge(
         assessment = replace(assessment, verified=False)
         notes += (_unverified_note(answer, findings),)
     timing = Timing(**{"evaluate": check_seconds, **about.timing.model_dump(exclude_none=True)})
+    is_valid = evaluation is not None and not evaluation.violations
     result = Result(
         problem=instance.problem,
         instance=instance_record(instance),
@@ -134,6 +135,7 @@ def judge(
         warnings=(
             *failure_warnings(answer),
             *input_warnings(instance),
+            *(selection_warnings(instance, answer.plan) if is_valid else ()),
             *(evaluation.warnings if evaluation else ()),
         ),
         certificate=answer.certificate,

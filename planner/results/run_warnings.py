@@ -13,6 +13,11 @@ WARNINGS = {
         "an all-reduce without `algorithm`",
         "Write `schema_version: 2`, or give the field.",
     ),
+    "domains-uneven": (
+        "A training job has unequal shares of NVLink domains that span several nodes.",
+        "the first 64 nodes of four NVL72 racks",
+        "Select equally many hosts of each domain, as the message does.",
+    ),
     "field-unused": (
         "A field of the instance has no effect on the answer.",
         "a link's `length` beside fixed `capabilities`",
@@ -44,6 +49,15 @@ def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:
 def input_warnings(instance: Instance) -> tuple[PlanWarning, ...]:
     """Return the warnings that hold for every plan of an instance, and without a plan."""
     return (*_replaced_defaults(instance), *_unused_fields(instance))
+
+
+def selection_warnings(instance: Instance, plan: object) -> tuple[PlanWarning, ...]:
+    """Return the warnings about the hosts on which a valid plan runs."""
+    if instance.problem != "heterogeneous_training":
+        return ()
+    from planner.results.rack_warnings import rack_warnings
+
+    return tuple(rack_warnings(instance, plan))
 
 
 def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:

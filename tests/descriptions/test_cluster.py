@@ -167,6 +167,9 @@ GROUPS = [{"count": 2, "link_rate": "400 Gbit/s"}, {"count": 2, "link_rate": "20
         ({"leaves": 16, "spines": 1, "rails": {"count": 8}}, {}, 1 / 2),
         ({"planes": {"count": 2}}, {}, 8 / 16),
         ({"spines": None, "link_rate": None, "spine_groups": GROUPS}, {}, 3 / 16),
+        ({"failed_links": [["leaf1", "spine0"]]}, {}, 3 / 16),
+        ({"leaves": ["x", "y"], "spines": ["s", "t"], "failed_links": [["y", "t"]]}, {}, 1 / 16),
+        ({"leaves": 4, "failed_links": [["leaf3", "spine0"]]}, {"nodes": 3}, 4 / 8),
         (CORE, {}, 2 / 16),
         (CORE, {"nodes": 2}, 4 / 8),  # One pod.
     ],
@@ -176,12 +179,12 @@ def test_oversubscription_is_that_of_the_fullest_leaf_or_pod(fields, part, share
     assert site.uplink_share("ib") == share
 
 
-def test_a_failed_link_does_not_make_a_fabric_faster():
-    failed = TWO_LEAVES | {"failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}
+def test_a_failed_core_link_is_named_as_left_out():
+    failed = TWO_LEAVES | CORE | {"failed_core_links": [{"pod": 0, "spine": "spine0", "core": 0}]}
     site = pl.Cluster(pools=[pool()], fabrics={"ib": failed})
     network = fastest_network(site, site.pools[0])
-    assert network.share == 4 / 16
-    assert "without its `failed_links`" in network.notes[-1]
+    assert network.share == 2 / 16
+    assert "without its `failed_core_links`" in network.notes[-1]
 
 
 @pytest.mark.parametrize("field", ["leaves", "spines", "link_rate"])

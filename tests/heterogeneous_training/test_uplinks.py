@@ -1,9 +1,11 @@
 """What oversubscribed leaves and pods cost each phase, against `flow_splitting` and by hand."""
 
 import random
+import shlex
 
 import numpy as np
 import pytest
+import yaml
 from launch_plans import pipeline
 from random_switches import random_switches
 from repeats import repeated
@@ -125,7 +127,7 @@ def transfer_times(iteration):
 def routed_time(cluster, phase):
     columns = zip(phase.source.tolist(), phase.target.tolist(), phase.size.tolist(), strict=True)
     flows = [{"source": a, "target": b, "size": f"{size} B"} for a, b, size in columns]
-    workload = {"training": {"flows": {"phase": flows}}}
+    workload = {"training": {"flows": {phase.name: flows}}}
     return pl.solve({"problem": "flow_splitting", "cluster": cluster, "workload": workload}).value
 
 
@@ -138,6 +140,23 @@ def test_each_phase_takes_the_time_of_its_routed_flows(seed):
         assert slowest[phase.name] == pytest.approx(routed_time(cluster, phase), rel=0.05), (
             phase.name
         )
+
+
+@repeated("seed", range(40), quick=(1, 7))
+def test_phases_that_straddle_racks_take_the_time_of_their_routed_flows(seed):
+    cluster, plan = fabric_and_layout(seed)
+    nodes, rack = len(cluster["hosts"]), random.Random(seed).choice([2, 3, 4, 6, 9, 18])
+    cluster["hosts"] = [f"a-{at}" for at in range(nodes)]
+    cluster["pools"][0]["nodes_per_domain"] = rack
+    compared = {"experts", "forward", "backward"}
+    if seed % 2:  # The time of rings on the uplinks, or under hybrid sharding, is only estimated.
+        cluster["fabrics"] = {}
+        compared |= set() if plan.shard_group else {"data", "expert_gradients", "context"}
+    iteration = Iteration(training(cluster).view, plan, simulate=False)
+    slowest = dict(sorted(transfer_times(iteration)))
+    for phase in phases(training_traffic(iteration, GPUS), nodes):
+        if phase.name in compared and any(phase.source // rack != phase.target // rack):
+            assert slowest[phase.name] == pytest.approx(routed_time(cluster, phase), rel=0.05)
 
 
 THIN = {"leaves": 2, "spines": 1, "link_rate": "0.5 GB/s"}
@@ -263,3 +282,58 @@ def test_without_spines_a_job_must_fit_below_one_leaf_per_rail():
     assert not thin(spines=0, rails={"count": 2}).clusters[0].switches
     with pytest.raises(pl.InputError, match="no spines"):
         thin(spines=0)
+    with pytest.raises(pl.InputError, match="forward: true"):
+        thin(spines=0, rails={"count": 2, "forward": False})
+
+
+def test_a_failed_link_slows_the_rails_of_its_own_nodes():
+    fabric = {"leaves": 4, "rails": {"count": 2}, "failed_links": [["leaf3", "spine0"]]}
+    assert [x.uplinks for x in thin(spines=2, **fabric).clusters[0].switches["eth"]] == [2e9, 1e9]
+    with pytest.raises(pl.InputError, match="`a-4` has no working uplink"):
+        thin(**fabric)
+
+
+EXPERT_PLAN = pipeline([60], 1, data=16, expert=8, sharding="optimizer")
+
+
+def test_exported_experts_change_rails_without_pxn(tmp_path):
+    instance = thin(leaves=4, rails={"count": 2, "forward": False})
+    [path] = pl.export(pl.evaluate(instance, EXPERT_PLAN), "flow-splitting", tmp_path / "f.yaml")
+    times = dict(transfer_times(Iteration(instance.view, PipelinePlan(**EXPERT_PLAN))))
+    assert pl.solve(path).value == pytest.approx(sum(times.values()), rel=1e-4)
+
+
+def test_explain_names_oversubscribed_uplinks():
+    for spines in (1, 16):
+        text = str(pl.explain(pl.evaluate(thin(spines=spines), EXPERT_PLAN)))
+        assert ("oversubscribed uplinks" in text) == (spines == 1)
+
+
+RACKS = POOL | {"hosts": "g[01-15]", "nodes_per_domain": 5}
+
+
+@pytest.mark.parametrize(
+    ("part", "hosts"),
+    [
+        ({}, "g[01-04,06-09]"),
+        ({"nodes": 8}, "g[01-04,06-09]"),
+        ({"hosts": "g[01,03-12]"}, "g[01,03-09]"),
+        ({"hosts": "g[01,04-10]"}, "g[06-09,11-14]"),
+    ],
+)
+def test_unequal_shares_of_racks_get_a_faster_selection(part, hosts):
+    instance = training({"pools": [RACKS]} | part)
+    before = pl.evaluate(instance, EXPERT_PLAN)
+    [message] = [x.message for x in before.warnings if x.code == "domains-uneven"]
+    changes = dict(x.split("=") for x in shlex.split(message.split("`")[-2])[1::2])
+    assert changes["cluster.hosts"] == hosts
+    changed = pl.replace(instance, {path: yaml.safe_load(text) for path, text in changes.items()})
+    after = pl.evaluate(changed, EXPERT_PLAN)
+    assert after.value < before.value
+    assert "domains-uneven" not in [x.code for x in after.warnings]
+
+
+def test_a_rank_order_may_use_the_idle_nodes(tmp_path):
+    result = pl.evaluate(training({"pools": [RACKS]}), EXPERT_PLAN)
+    [path] = pl.export(result, "rank-placement", tmp_path / "order.yaml")
+    assert len(pl.load(path).workload.training.hosts) == 15

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.costs.groups import link_share
+from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
@@ -108,6 +108,7 @@ class Network:
         self._names = [cluster.name for cluster in given.clusters]
         self._links = {(frozenset((link.a, link.b)), link.fabric): link for link in given.links}
         self._is_flat = given.training is not None and given.training.collectives == "flat"
+        self._is_uneven = given.training is not None and given.training.uneven_domains
         self._handling = [fit.send_time / 1e9 for fit in constants]
         self._hops: dict[tuple[int, ...], Hop | None] = {}
         self._cached_send = functools.lru_cache(maxsize=65_536)(self.send)
@@ -264,6 +265,11 @@ class Network:
             on_node = min(stages, math.ceil(self.width[cluster] / (replicas * tensor)))
             nodes = math.ceil(min(replicas * tensor, self.width[cluster]) / self._per_node[cluster])
             rates.append(nic_rate * nodes / min(tensor, self.width[cluster]) / on_node)
+            if self._is_uneven and len(parts) == 1 and nodes > 1:
+                # A ring passes through its smallest piece of a domain, which has the fewest NICs.
+                piece = smallest_piece(replicas * tensor, self.width[cluster], self._gpus[cluster])
+                nodes = math.ceil(piece / self._per_node[cluster])
+                rates.append(nic_rate * nodes / min(tensor, piece))
         if uplinks := self._ring_uplinks(tensor, parts, hop, stages):
             rates.append(1 / uplinks)
         return min(rates)

@@ -74,6 +74,7 @@ class PartCostModel:
             fsdp_latency_factor=nics[hop.fabric].fsdp_latency_factor if hop else 1.0,
             package=cluster.gpu.package,
             uplinks=functools.partial(self.view.network.group_uplinks, cluster_index),
+            gpus=cluster.gpus if self.view.training.uneven_domains else 0,
             **rings._asdict(),
         )
 

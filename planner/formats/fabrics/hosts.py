@@ -1,9 +1,7 @@
 """The servers that the options `hosts` and `hostfile` select, and host lists in Slurm's form."""
 
-import itertools
-import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from pathlib import Path
 
 from pydantic_core import PydanticCustomError
@@ -12,39 +10,12 @@ from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.loading.words import quote, suggest
 from planner.models.base.field_errors import fix_of
-from planner.models.descriptions.hostlist import expand_hostlist
+from planner.models.descriptions.hostlist import expand_hostlist, hostlist
 
 HOST_OPTIONS = {
     "hosts": "the job's servers as a Slurm host list, such as gpu[01-16] (default: all)",
     "hostfile": "a file with the job's servers in rank order, one per line, instead of `hosts`",
 }
-
-_NUMBERED = re.compile(r"(.*?)([0-9]{1,18})([^0-9]*)")
-
-
-def hostlist(names: Iterable[str]) -> str:
-    """Return names in Slurm's range notation, in their order: `gpu[01-03,07],login`."""
-
-    def around_number(name: str) -> tuple[str, str | None]:
-        match = _NUMBERED.fullmatch(name)
-        return (match[1], match[3]) if match else (name, None)
-
-    items: list[str] = []
-    for (prefix, suffix), group in itertools.groupby(names, around_number):
-        alike = list(group)
-        if suffix is None or len(alike) == 1:
-            items += alike
-            continue
-        runs: list[list[str]] = []
-        for name in alike:
-            number = name.removeprefix(prefix).removesuffix(suffix)
-            if runs and number == str(int(runs[-1][-1]) + 1).zfill(len(runs[-1][0])):
-                runs[-1].append(number)
-            else:
-                runs.append([number])
-        spans = (run[0] if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs)
-        items.append(f"{prefix}[{','.join(spans)}]{suffix}")
-    return ",".join(items)
 
 
 def selected_hosts(options: Options, known: Collection[str]) -> dict[str, str]:

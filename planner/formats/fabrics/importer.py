@@ -11,7 +11,6 @@ from planner.formats.accounting import note
 from planner.formats.fabrics import outputs
 from planner.formats.fabrics.default_workload import CHOICES, OPTIONS, default_workload
 from planner.formats.fabrics.general import shape_of
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.inventory import Inventory, take_inventory
 from planner.formats.fabrics.links import RATES, Link, last_line
 from planner.formats.fabrics.report import Finding, findings, side_switches, summary
@@ -24,6 +23,7 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import shorten
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import hostlist
 from planner.models.flow_splitting.traffic import LISTABLE
 from planner.models.topologies.fabrics.servers import usual_ports
 

@@ -7,14 +7,14 @@ from fractions import Fraction
 from pydantic_core import PydanticCustomError
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.hosts import HOST_OPTIONS, hostlist
+from planner.formats.fabrics.hosts import HOST_OPTIONS
 from planner.formats.fabrics.units import size_text
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.field_errors import fix_of
 from planner.models.base.quantities import SIZE
 from planner.models.descriptions.hardware import look_up
-from planner.models.descriptions.hostlist import MAX_HOSTS
+from planner.models.descriptions.hostlist import MAX_HOSTS, hostlist
 
 DEFAULT_GPU = "H100-80G"
 DEFAULT_GPUS_PER_NODE = 8

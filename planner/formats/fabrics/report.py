@@ -6,11 +6,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.inventory import Inventory
 from planner.formats.fabrics.tiers import Switches, usual_count
 from planner.formats.fabrics.units import rate_text
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import hostlist
 from planner.models.topologies.fabrics.servers import usual_ports
 
 EXAMPLES = 2

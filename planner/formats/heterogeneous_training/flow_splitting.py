@@ -3,7 +3,6 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.outputs import refuse_unused
 from planner.formats.format import Format
 from planner.formats.frameworks.launch.host_order import PROBLEMS, ordered_hosts
@@ -13,6 +12,7 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.changes.written import unabridged
 from planner.models.base.errors import CapabilityError
+from planner.models.descriptions.hostlist import hostlist
 
 if TYPE_CHECKING:
     from planner.results.result import Result

@@ -19,7 +19,7 @@ FORMAT = Format(
     suffixes=(".yaml",),
     write="planner.formats.heterogeneous_training.rank_placement:write",
     options=OPTIONS
-    | {"candidates": "`job` (default), or `all` selected nodes of the job's pools to choose from"},
+    | {"candidates": "`job` (default), or `all` selected nodes (default on NVLink racks)"},
 )
 
 

@@ -6,7 +6,6 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.format import Format, Target
 from planner.formats.frameworks.huggingface.write import TrainerJob
 from planner.formats.frameworks.launch.names import by_pool
@@ -16,6 +15,7 @@ from planner.formats.frameworks.launch.transports import pool_variables
 from planner.formats.frameworks.megatron.entry import Command
 from planner.formats.heterogeneous_training import megatron
 from planner.formats.options import Options
+from planner.models.descriptions.hostlist import hostlist
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance

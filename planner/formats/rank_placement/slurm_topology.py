@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.hosts import hostlist, selected_hosts
+from planner.formats.fabrics.hosts import selected_hosts
 from planner.formats.fabrics.outputs import refuse_unused
 from planner.formats.format import Format
 from planner.formats.options import Options
@@ -16,7 +16,7 @@ from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import quote
-from planner.models.descriptions.hostlist import natural
+from planner.models.descriptions.hostlist import hostlist, natural
 
 FORMAT = Format(
     name="slurm-topology",

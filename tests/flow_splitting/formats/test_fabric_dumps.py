@@ -13,8 +13,7 @@ import planner as pl
 from benchmarks._fabrics import Fabric, site, three_tiers
 from planner.cli.main import main
 from planner.formats.fabrics import tables
-from planner.formats.fabrics.hosts import hostlist
-from planner.models.descriptions.hostlist import expand_hostlist
+from planner.models.descriptions.hostlist import expand_hostlist, hostlist
 
 SHIPPED = Path(__file__).parents[3] / "instances" / "fabrics"
 RING = {"workload": "ring"}

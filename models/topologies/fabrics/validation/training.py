@@ -42,7 +42,8 @@ def check_training(
     if not issues:
         names = job_servers(servers, traffic)
         nodes = traffic.nodes or len(names)
-        issues = list(_check_groups(traffic, nodes, ports=len(servers[names[0]])))
+        port_pairs = len(servers[names[0]]) ** (2 if traffic.across_rails else 1)
+        issues = list(_check_groups(traffic, nodes, port_pairs))
         issues = issues or list(_check_flows(traffic, nodes))[:_NAMED]
         if not issues and not phases(traffic, nodes):
             message = "the job has no traffic between nodes"
@@ -93,7 +94,7 @@ def _check_flows(traffic: TrainingTraffic, nodes: int) -> Iterator[Issue]:
                 yield Issue(code="out-of-range", loc=(*loc, at), message=message, fix=fix)
 
 
-def _check_groups(traffic: TrainingTraffic, nodes: int, ports: int) -> Iterator[Issue]:
+def _check_groups(traffic: TrainingTraffic, nodes: int, port_pairs: int) -> Iterator[Issue]:
     stages = traffic.pipeline
     width, rest = divmod(nodes, stages)
     if rest:
@@ -122,7 +123,7 @@ def _check_groups(traffic: TrainingTraffic, nodes: int, ports: int) -> Iterator[
             fix = "Give one value, or one per stage."
             yield Issue(code="training-groups", loc=place, message=message, fix=fix)
     for place, span, partners in groups:
-        flows = nodes * ports * max(partners, 1)
+        flows = nodes * port_pairs * max(partners, 1)
         if width % span:
             message = f"groups that span {span} nodes do not divide a stage of {width}"
             fix = f"Set `nodes` to a multiple of {span * stages}, or change the group."

@@ -5,7 +5,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.fabrics.hosts import HOST_OPTIONS, hostlist, selected_hosts
+from planner.formats.fabrics.hosts import HOST_OPTIONS, selected_hosts
 from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
@@ -15,6 +15,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
 from planner.models.descriptions.cluster import SELECTORS, Cluster, Pool, PoolNic
+from planner.models.descriptions.hostlist import hostlist
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -53,7 +54,9 @@ def job_fields(
     unused = {name: iter(hosts) for name, (_, hosts) in pools.items()}
     hosts = [next(unused[node[0].cluster]) for node in nodes]
     has_list = any(name in options for name in HOST_OPTIONS)
-    takes_all = options.choice("candidates", ("job", "all"), "job") == "all" or has_list
+    has_racks = any(pool.nodes_per_domain > 1 for pool, _ in pools.values())
+    usual = "all" if has_racks else "job"  # Idle nodes let an order keep groups within racks.
+    takes_all = options.choice("candidates", ("job", "all"), usual) == "all" or has_list
     if problem == "rank_placement" and takes_all:
         hosts += [host for rest in unused.values() for host in rest]
     selected = {pool.name: set(pool.host_names) for pool in site.selected}
@@ -77,7 +80,7 @@ def job_fields(
     assert step_time is not None
     job["step_time"] = readable(step_time, DURATION)
     values: dict[str, Any] = {"problem": problem, "cluster": fields, "workload": {"training": job}}
-    if problem == "rank_placement" and any(x.nodes_per_domain > 1 for x, _ in pools.values()):
+    if problem == "rank_placement" and has_racks:
         values["schema_version"] = 2  # Version 1 ignores NVLink domains.
     stages = "Stages that share a node count as one."
     if traffic.flows:

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.frameworks.megatron.entry import Command
 from planner.formats.frameworks.megatron.job import VERSION
 from planner.formats.frameworks.megatron.layout import arguments, comment
 from planner.models.descriptions import hardware, names
+from planner.models.descriptions.hostlist import hostlist
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.machines import Cluster, Gpu

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 
 from pydantic_core import PydanticCustomError
 
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.rank_placement.slurm.topology_yaml import YAML_ENTRY, yaml_records
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
-from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, natural
+from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, hostlist, natural
 
 COMMAND = re.compile(r"[^=]*[$#%>]\s*(sudo\s+)?(scontrol|sinfo|cat)(\s|$)")
 """A command line that was copied with its output."""

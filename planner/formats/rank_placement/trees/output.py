@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.hosts import hostlist
 from planner.formats.fabrics.outputs import (
     CLUSTER_OPTIONS,
     TRAINING_OPTIONS,
@@ -16,6 +15,7 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.shared.gpus import RACK_GPUS, read_gpus
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import hostlist
 from planner.models.descriptions.levels import Level, dividing
 
 TREE_OPTIONS = {
