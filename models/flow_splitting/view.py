@@ -311,11 +311,13 @@ def _training_steps(training: TrainingTraffic, topology: LeafSpine | Graph) -> t
     servers, ports = job_ports(server_ports(topology), training)
     leaf = host_switches(topology)
     rings = {"data", *(each.name for each in training.other if each.pattern == "ring")}
+    # A context ring consists of sends, which keep to the NICs of their own GPUs.
+    collectives = (rings | (RINGS & training.flows.keys())) - {"context"}
     all_to_alls = {"experts", *(each.name for each in training.other)} - rings
     steps = []
     for between_nodes in phases(training, training.nodes or len(servers)):
         phase = between_nodes
-        if topology.domains and phase.name in rings | (RINGS & training.flows.keys()):
+        if topology.domains and phase.name in collectives:
             phase = spread_rings(phase, host_domains(topology)[ports[:, 0]])
         peers = ports.shape[1] if training.across_rails and phase.name in all_to_alls else 1
         source = ports[phase.source].repeat(peers)

@@ -142,7 +142,7 @@ def test_each_phase_takes_the_time_of_its_routed_flows(seed):
         )
 
 
-@repeated("seed", range(40), quick=(1, 7))
+@repeated("seed", range(40), quick=(7, 27, 37))
 def test_phases_that_straddle_racks_take_the_time_of_their_routed_flows(seed):
     cluster, plan = fabric_and_layout(seed)
     nodes, rack = len(cluster["hosts"]), random.Random(seed).choice([2, 3, 4, 6, 9, 18])
@@ -327,8 +327,9 @@ def test_unequal_shares_of_racks_get_a_faster_selection(part, hosts):
     [message] = [x.message for x in before.warnings if x.code == "domains-uneven"]
     changes = dict(x.split("=") for x in shlex.split(message.split("`")[-2])[1::2])
     assert changes["cluster.hosts"] == hosts
-    changed = pl.replace(instance, {path: yaml.safe_load(text) for path, text in changes.items()})
-    after = pl.evaluate(changed, EXPERT_PLAN)
+    for path, text in changes.items():
+        instance = pl.replace(instance, path, yaml.safe_load(text))
+    after = pl.evaluate(instance, EXPERT_PLAN)
     assert after.value < before.value
     assert "domains-uneven" not in [x.code for x in after.warnings]
 
