@@ -209,7 +209,7 @@ def _cut_off(cluster: Cluster, name: str) -> tuple[str, str]:
         message = "with `rails.forward: false` the rails need spines, but the fabric has none"
         return message, "Add `spines`, or set `rails.forward: true` if NVLink can relay it (PXN)."
     message = "the job needs the uplinks of its leaves, but the fabric has no spines"
-    return message, "Add `spines`, or select nodes below one leaf per rail."
+    return message, "Set `spines` to at least 1, or select nodes below one leaf per rail."
 
 
 def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
