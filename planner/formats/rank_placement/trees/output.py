@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from planner.formats.accounting import note
-from planner.formats.fabrics.hosts import HOST_OPTIONS, hostlist
+from planner.formats.fabrics.hosts import HOST_OPTIONS
 from planner.formats.fabrics.outputs import (
     CLUSTER_OPTIONS,
     TRAINING_OPTIONS,
@@ -16,6 +16,7 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.shared.gpus import RACK_GPUS, cluster_of, read_gpus
 from planner.models.base.readable import counted
+from planner.models.descriptions.hostlist import hostlist
 from planner.models.descriptions.levels import Level, dividing
 
 TREE_OPTIONS = {
