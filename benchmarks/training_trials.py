@@ -34,7 +34,7 @@ Sweep = list[Measurement]
 
 
 class Replay(NamedTuple):
-    """The loss of the chosen layout, and measured over scaled time, without margin, of the rest."""
+    """The loss of the chosen layout, and measured over scaled time of the rest."""
 
     loss: float
     errors: list[float]
@@ -83,10 +83,11 @@ def replay(sweep: Sweep, trials: Sweep) -> Replay:
     ]
     view = pl.replace(sweep[0].instance, "measurements", entries).view
     priced = [(Iteration(view, run.plan), run.seconds) for run in sweep]
-    _, chosen = min(priced, key=lambda pair: pair[0].time)
-    errors = [
-        seconds / each.time * (1 + each.margin) for each, seconds in priced if not each.is_measured
-    ]
+    fastest = min((each for each, _ in priced), key=lambda each: each.time)
+    measured = [(each.time, each.plan) for each, _ in priced if each.is_measured]
+    _, plan = view.corrections.preferred((fastest.time, fastest.plan), measured)
+    chosen = next(run.seconds for run in sweep if run.plan == plan)
+    errors = [seconds / each.time for each, seconds in priced if not each.is_measured]
     return Replay(chosen / min(run.seconds for run in sweep) - 1, errors)
 
 

@@ -5,8 +5,10 @@ kind of run (dense, FSDP or MoE), and a wider range if its GPU, framework, featu
 outside those runs.
 """
 
+import math
 import re
 from collections.abc import Iterable, Iterator
+from statistics import fmean
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import digest
@@ -63,6 +65,8 @@ UNFITTED_ERROR = 0.25
 GPU without runs. Stored results depend on it."""
 HOST_ERROR = 0.6
 """Expected error of the part of a step that waits for PCIe or the host's CPUs."""
+ROUTING_SLOWDOWN = 1.25
+"""Time with real over time with balanced routing, where that costs 20 % of the throughput."""
 FEWEST_TOKENS = 1024
 """Tokens of a tensor group in the smallest measured micro-batch."""
 FEWEST_CONTEXT_TOKENS = 4096
@@ -167,7 +171,7 @@ def conditions_of(iteration: Iteration) -> str:
 
 
 def _has_similar_trial(iteration: Iteration) -> bool:
-    known = iteration.view.corrections.conditions
+    known = iteration.scaling.conditions
     return iteration.is_measured or (bool(known) and conditions_of(iteration) in known)
 
 
@@ -177,8 +181,9 @@ def expected_error(iteration: Iteration) -> float | None:
     It is `None` if the constants of a cluster come without one.
     """
     if _has_similar_trial(iteration):
-        scaled = max(SCALED_ERROR, iteration.view.corrections.scatter)
-        return MEASURED_ERROR if iteration.is_measured else scaled
+        centre = iteration.ratio if iteration.is_measured else iteration.scaling.median
+        scatter = fmean(abs(math.log(run.ratio / centre)) for run in iteration.evidence)
+        return max(scatter, MEASURED_ERROR if iteration.is_measured else SCALED_ERROR)
     return _error_of_constants(iteration)
 
 
@@ -198,9 +203,12 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     if (error := expected_error(iteration)) is None:
         return None
     if iteration.is_measured or not unvalidated(iteration):
-        # The margin on untried plans is a preference, not an expected delay.
-        low, high = (end / (1 + iteration.margin) for end in TimeRange.of(error))
-        return TimeRange(low, max(high, 1.0))
+        ends = list(TimeRange.of(error))
+        if iteration.is_measured:
+            ends += (run.ratio / iteration.ratio for run in iteration.evidence)
+        if iteration.view.transformer.moe_layers:
+            ends += (ROUTING_SLOWDOWN for run in iteration.evidence if not run.real_routing)
+        return TimeRange(min(ends), max(ends))
     is_one_cluster = len(_used_clusters(iteration)) == 1
     if iteration.view.training.uses_trainer and is_one_cluster and not _uses_tcp(iteration):
         # Unlike in pre-training, many such runs were faster than predicted.

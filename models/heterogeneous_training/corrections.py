@@ -1,14 +1,14 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
-Searches and bounds see one time factor and one memory limit per `Kind`. The plans that ran are
-the exceptions: each has its own ratio, which is never above that factor, and may exceed the limit.
+Searches see one memory limit per `Kind`, and one time factor per `Kind` and `Scaling`. Plans that
+ran are exceptions: each has its own ratio, never above that factor, and may exceed the limit.
 They are few, so searches and certificate checks evaluate them one by one (`measured_plans`).
 """
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable
-from statistics import fmean, median
+from collections.abc import Hashable, Sequence
+from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.models.base.instance import digest
@@ -29,6 +29,8 @@ LEAST_COMMON_SHARE = 0.75
 """A failure that was predicted to fill less of the GPU is blamed on its kind."""
 _ROUNDING = 1e-11
 
+Timed = tuple[float, PipelinePlan]
+
 
 class Trial(NamedTuple):
     """A measurement that applies to the instance; `seconds` is infinite if it ran out of memory."""
@@ -36,6 +38,7 @@ class Trial(NamedTuple):
     plan: PipelinePlan
     seconds: float
     on: MeasuredOn
+    real_routing: bool
 
     @property
     def ratio(self) -> float:
@@ -50,9 +53,71 @@ class Trial(NamedTuple):
 def system_of(view: "View", index: int) -> str:
     """Return the entry of `MeasuredOn.systems` for a cluster."""
     gpu = view.clusters[index].gpu
-    figures = [*view.constants[index], ("peak", gpu.peak), ("bandwidth", gpu.memory_bandwidth)]
-    rounded = {name: f"{x:.6g}" for name, x in figures if isinstance(x, int | float)}
-    return f"{view.training.effective_framework}-{digest(rounded)[:8]}"
+    # Without the defaults, a constant that a later release adds leaves stored entries valid.
+    constants = view.constants[index].model_dump(exclude_defaults=True, exclude={"name"})
+    rounded = {name: f"{x:.6g}" for name, x in view.constants[index] if name in constants}
+    hardware = digest([f"{x or 0:.6g}" for x in (gpu.peak, gpu.memory_bandwidth)])
+    return f"{view.training.effective_framework}-{hardware[:8]}-{digest(rounded)[:8]}"
+
+
+def _difference(system: str, present: list[str]) -> str | None:
+    """Return the first part of a run's system that no cluster shares."""
+    for count, part in enumerate(("framework", "GPU", "calibration"), start=1):
+        if system.split("-")[:count] not in [each.split("-")[:count] for each in present]:
+            return f"the {part} of the run differs"
+    return None
+
+
+def _key(view: "View", plan: PipelinePlan) -> Hashable:
+    """Return what identifies a plan, with its defaults filled in."""
+    if not plan.clusters <= view.index.keys():
+        return plan.model_dump_json()
+    stages = [(stage.layers, stage.recompute, stage.extra_warmup) for stage in plan.stages]
+    return Degrees.of(plan), *view.places(plan), *stages
+
+
+class Scaling:
+    """The time factors from the successful runs inside one cluster, or across several."""
+
+    def __init__(self, view: "View", trials: list[Trial]) -> None:
+        self.view = view
+        by_kind: dict[Kind, list[Trial]] = defaultdict(list)
+        for trial in trials:
+            if trial.on.parameters == view.transformer.parameters:
+                by_kind[Kind.of(view, Degrees.of(trial.plan))].append(trial)
+        self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
+        self._ratios: dict[Kind, float] = {}
+        for kind, group in by_kind.items():
+            closest = self._at_this_size(group) or group
+            self._ratios[kind] = max(self._plan_ratios(closest))
+            for trial in closest:
+                self.ran[_key(view, trial.plan)].append(trial)
+        own = [trial for group in self.ran.values() for trial in group]
+        rivals = self._at_this_size(own)
+        self.sample, self.conditions = rivals or own or trials, {x.on.conditions for x in own}
+        self.median = median(self._plan_ratios(self.sample) or [1.0])
+        ratios = [trial.ratio for trial in self.sample] or [1.0]
+        spread = max(max(ratios) / min(ratios) - 1, NOISE)
+        self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
+        self.least_factor = min([self.median, *self._ratios.values()])
+
+    def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
+        return [trial for trial in trials if trial.on.gpus == self.view.gpus]
+
+    def _plan_ratios(self, trials: list[Trial]) -> list[float]:
+        """Return the median ratio of each set of repeated runs."""
+        repeats = defaultdict(list)
+        for trial in trials:
+            repeats[_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
+        return [median(ratios) for ratios in repeats.values()]
+
+    def trials_of(self, plan: PipelinePlan) -> list[Trial]:
+        """Return the successful trials of a plan."""
+        return self.ran.get(_key(self.view, plan), []) if self.ran else []
+
+    def factor(self, degrees: Degrees) -> float:
+        """Return the factor on the predicted time of a configuration's untried plans."""
+        return self._ratios.get(Kind.of(self.view, degrees), self.median)
 
 
 class Corrections:
@@ -60,83 +125,76 @@ class Corrections:
 
     def __init__(self, view: "View") -> None:
         self.view = view
-        self.unused: list[int] = []
-        """The indices of the measurements from other systems."""
+        self.unused: dict[int, str] = {}
+        """Why a measurement does not apply, by its index."""
         trials = self._applicable_trials() if view.given.measurements else []
         own = [x for x in trials if x.on.parameters == view.transformer.parameters]
-        has_failed = {self._key(x.plan): math.isinf(x.seconds) for x in own}
-        timed: dict[Kind, list[Trial]] = defaultdict(list)
+        last = {_key(view, trial.plan): trial for trial in own}
+        self.failed = {key: x for key, x in last.items() if math.isinf(x.seconds)}
+        """The plans whose last run ran out of memory."""
         self._shares: dict[Kind, float] = defaultdict(lambda: math.inf)
-        for trial in own:
+        for trial in self.failed.values():
             kind = Kind.of(view, Degrees.of(trial.plan))
-            if math.isinf(trial.seconds) != has_failed[self._key(trial.plan)]:
-                continue  # The last run of a plan decides whether it fits.
-            if math.isinf(trial.seconds):
-                share = MEMORY_BACKOFF * trial.on.predicted_memory
-                self._shares[kind] = min(share, self._shares[kind])
-            else:
-                timed[kind].append(trial)
-        self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
+            self._shares[kind] = min(MEMORY_BACKOFF * trial.on.predicted_memory, self._shares[kind])
+        self.timed = [
+            x for x in trials if math.isfinite(x.seconds) and _key(view, x.plan) not in self.failed
+        ]
+        inside = [x for x in self.timed if len(x.plan.clusters) == 1]
+        self._across = Scaling(view, [x for x in self.timed if len(x.plan.clusters) > 1] or inside)
+        self._alone = [
+            Scaling(view, [x for x in inside if system_of(view, index) in x.on.systems])
+            for index in range(len(view.clusters))
+        ]
+        scalings = self._across, *self._alone
+        self.ran = {key: group for each in scalings for key, group in each.ran.items()}
         """The successful trials of each plan."""
-        self._ratios: dict[Kind, float] = {}
-        for kind, group in timed.items():
-            closest = self._at_this_size(group) or group
-            self._ratios[kind] = max(trial.ratio for trial in closest)
-            for trial in closest:
-                self.ran[self._key(trial.plan)].append(trial)
-        successes = [trial for group in self.ran.values() for trial in group]
-        rivals = self._at_this_size(successes)
-        sample = rivals or successes or [x for x in trials if math.isfinite(x.seconds)]
-        self.timed_runs, self.conditions = len(sample), {x.on.conditions for x in successes}
-        ratios = [trial.ratio for trial in sample] or [1.0]
-        spread = max(max(ratios) / min(ratios) - 1, NOISE)
-        self.median = median(ratios)
-        self.scatter = fmean(abs(math.log(ratio / self.median)) for ratio in ratios)
-        """The mean error with which the median predicts the runs themselves."""
-        self.margin = min(spread, view.search.untried_margin) if rivals else 0.0
-        self.least_factor = min([self.median, *self._ratios.values()]) * (1 + self.margin)
+        self.least_factor = min(each.least_factor for each in scalings)
         failed = min(self._shares.values(), default=math.inf)
-        fitted = (trial.on.predicted_memory for trial in successes)
+        fitted = (trial.on.predicted_memory for group in self.ran.values() for trial in group)
         self.common_share = max(failed, LEAST_COMMON_SHARE, *fitted)
         """The share of a GPU that plans of any kind may fill."""
 
     def _applicable_trials(self) -> list[Trial]:
         view, trials = self.view, []
-        systems = {system_of(view, index) for index in range(len(view.clusters))}
+        systems = [system_of(view, index) for index in range(len(view.clusters))]
         for index, run in enumerate(view.given.measurements):
-            if run.measured_on and systems.issuperset(run.measured_on.systems):
-                plan = self._renamed(run.plan)
-                trials.append(Trial(plan, run.step_time or math.inf, run.measured_on))
+            if (on := run.measured_on) is None:
+                continue  # Loading is about to fill it in.
+            if len(run.plan.clusters) > 1 and len(systems) == 1:
+                self.unused[index] = "a run across pools does not scale the plans within one"
+            elif causes := [cause for x in on.systems if (cause := _difference(x, systems))]:
+                self.unused[index] = causes[0]
             else:
-                self.unused.append(index)
+                plan = self._renamed(run.plan)
+                trials.append(Trial(plan, run.step_time or math.inf, on, run.real_routing))
         return trials
 
     def _renamed(self, plan: PipelinePlan) -> PipelinePlan:
         """Return a plan of one cluster on the instance's only one, whatever that is called."""
-        if len(self.view.clusters) > 1 or len(plan.clusters) > 1:
+        if len(self.view.clusters) > 1:
             return plan
         data = plan.model_dump()
         for stage in data["stages"]:
             stage["hosts"][0]["cluster"] = self.view.clusters[0].name
         return PipelinePlan.model_validate(data)
 
-    def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
-        return [trial for trial in trials if trial.on.gpus == self.view.gpus]
+    def scaling(self, places: Sequence[Place]) -> Scaling:
+        """Return the factors for the plans on a stage placement."""
+        used = {part.cluster for place in places for part in place.parts}
+        return self._alone[used.pop()] if len(used) == 1 else self._across
 
-    def _key(self, plan: PipelinePlan) -> Hashable:
-        """Return what identifies a plan, with its defaults filled in."""
-        if not plan.clusters <= self.view.index.keys():
-            return plan.model_dump_json()
-        stages = [(stage.layers, stage.recompute, stage.extra_warmup) for stage in plan.stages]
-        return Degrees.of(plan), *self.view.places(plan), *stages
+    def factor_bound(self, degrees: Degrees) -> float:
+        """Return the least factor of a configuration over all stage placements."""
+        gpus = min(degrees.tensors) * degrees.data * degrees.context * degrees.stages
+        alone = (self._alone[x] for x in self.view.alive if self.view.clusters[x].gpus >= gpus)
+        return min(each.factor(degrees) for each in (self._across, *alone))
 
-    def trials_of(self, plan: PipelinePlan) -> list[Trial]:
-        """Return the successful trials of a plan."""
-        return self.ran.get(self._key(plan), []) if self.ran else []
-
-    def factor(self, degrees: Degrees) -> float:
-        """Return the factor on the predicted time of a configuration's untried plans."""
-        return self._ratios.get(Kind.of(self.view, degrees), self.median) * (1 + self.margin)
+    def preferred(self, found: Timed, measured: Sequence[Timed]) -> Timed:
+        """Return the fastest plan that ran, unless the one found beats it by the margin or ran."""
+        seconds, plan = found
+        scaling = self.scaling(self.view.places(plan))
+        close = [x for x in measured if x[0] <= seconds * (1 + scaling.margin)]
+        return found if scaling.trials_of(plan) else min(close, key=lambda x: x[0], default=found)
 
     def memory_limit(self, degrees: Degrees, place: Place) -> float:
         """Return the bytes per GPU that the failures of a configuration's kind leave it."""

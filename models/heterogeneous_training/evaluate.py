@@ -248,7 +248,7 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "sync_time": max(stage.sync for stage in stages),
         "update_time": max(stage.update for stage in stages),
     }
-    if view.corrections.timed_runs:
+    if iteration.evidence:
         metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
         metrics["time_ratio"] = iteration.ratio
     if passes := busiest.passes:

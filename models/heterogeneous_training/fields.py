@@ -227,8 +227,8 @@ class Search(Record):
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
     untried_margin: Share = 0.12
-    """The most that is added to the time of untried plans, so that noise does not displace one of
-    `measurements` at this cluster size. The margin is the spread of their ratios, at least 3 %."""
+    """The method `chain` keeps a plan of `measurements` at this cluster size unless an untried one
+    is faster by a margin: the spread of their ratios, from 3 % up to this share."""
     simplest_within: Annotated[Share, Field(le=0.25)] | None = None
     """With a `model`, the method `chain` returns the simplest plan that is at most this share
     slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without

@@ -94,8 +94,8 @@ class HeterogeneousTraining(Fields):
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         yield "job.step_time", "each layout has its own time; give it in `measurements`"
-        for index in self.view.corrections.unused if self.measurements else ():
-            yield f"measurements[{index}]", "the GPU, framework or calibration of the run differs"
+        for index, cause in self.view.corrections.unused.items() if self.measurements else ():
+            yield f"measurements[{index}]", cause
         for name in ("prompt", "output"):
             yield f"job.{name}", "a training sample has `job.sequence` tokens"
         if self.model is not None and self.training is not None and not self.model.experts:

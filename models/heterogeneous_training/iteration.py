@@ -90,7 +90,8 @@ class Iteration:
         self.batches = view.batches(plan.data, plan.micro_batch)
         self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
         """The range of layers of each chunk."""
-        degrees, trials = Degrees.of(plan), view.corrections.trials_of(plan)
+        self.scaling = view.corrections.scaling(self.places)
+        degrees, trials = Degrees.of(plan), self.scaling.trials_of(plan)
         training = view.uncorrected.training if trials else view.training
         self.layouts = [
             degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
@@ -106,14 +107,15 @@ class Iteration:
         self.exchange = view.costs.embedding_exchange(self.places)
         self.stages[0].sync += self.exchange  # The first stage is the last to have its gradient.
         self.boundaries = [] if view.sailor_fits else self._boundaries()
-        self.ratio, measured = view.corrections.factor(degrees), []
+        self.ratio, measured = self.scaling.factor(degrees), []
         """The factor that the measurements put on all predicted times."""
         if trials:
             predicted = Iteration(view.uncorrected, plan).time
             measured = [trial for trial in trials if trial.is_current(predicted)]
             self.ratio = median(trial.ratio for trial in measured or trials)
         self.is_measured = bool(measured)
-        self.margin = 0.0 if trials else view.corrections.margin
+        self.evidence = measured or self.scaling.sample
+        """The runs on which the time rests."""
         self._scale_times(self.ratio)
         self.time: float = math.nan
         if simulate and view.sailor_fits:

@@ -1,8 +1,10 @@
 """The plans of `measurements`: what was predicted for them, and which of them are feasible."""
 
 from collections.abc import Iterator
+from typing import cast
 
 from planner.models.base.errors import Issue
+from planner.models.base.evaluation import Evaluation
 from planner.models.heterogeneous_training.accuracy import conditions_of
 from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
@@ -12,7 +14,10 @@ from planner.models.heterogeneous_training.measurement_fields import MeasuredOn
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.models.heterogeneous_training.validation import issue
 from planner.models.heterogeneous_training.view import View
+from planner.models.heterogeneous_training.warnings import mfu_at_peak
 
+HIGHEST_RATIO = 100
+"""Measured over predicted time above which a step time must have the wrong unit."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
 
 
@@ -31,19 +36,34 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
 
 
 def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, list[Issue]]:
-    """Fill in each missing `measured_on`; also return the plans that cannot have run here."""
-    runs, issues, probe = list(instance.measurements), [], instance.model_copy()
+    """Fill in each missing `measured_on`; also return the runs that are impossible here."""
+    runs, issues = list(instance.measurements), []
+    probe = instance.model_copy(update={"measurements": ()})
     for index, run in enumerate(runs):
         if run.measured_on is not None:
             continue
-        violations = evaluate(probe, run.plan).violations
-        if cause := next((x for x in violations if x.code in _CANNOT_START), None):
+        evaluation = evaluate(probe, run.plan)
+        if cause := next((x for x in evaluation.violations if x.code in _CANNOT_START), None):
             message = f"this plan cannot have run on this instance: {cause.where} ({cause.code})"
             fix = "Add the run to the instance on which it was made, and change that with --set."
             issues.append(issue("measurement-mismatch", ("measurements", index), message, fix))
+        elif run.step_time and (words := _impossible(probe.view, evaluation, run.step_time)):
+            issues.append(issue("out-of-range", ("measurements", index, "step_time"), *words))
         else:
             runs[index] = run.model_copy(update={"measured_on": measured_on(probe.view, run.plan)})
     return instance.model_copy(update={"measurements": tuple(runs)}), issues
+
+
+def _impossible(view: View, evaluation: Evaluation, seconds: float) -> tuple[str, str] | None:
+    """Return why a plan cannot have taken a time, and the fix."""
+    ratio = seconds / cast("float", evaluation.objective.value)
+    if (share := cast("float", evaluation.metrics["mfu"]) / ratio / mfu_at_peak(view)) > 1:
+        message = f"a step of {seconds:g} s needs {100 * share:.0f} % of the GPUs' peak FLOP/s"
+        return message, "Give the time of a whole optimizer step, at this batch and sequence."
+    if ratio > HIGHEST_RATIO:
+        message = f"a step of {seconds:g} s is {ratio:,.0f} times its prediction"
+        return message, f"If these are milliseconds, as in Megatron's log, write `{seconds:g}ms`."
+    return None
 
 
 def measured_plans(instance: HeterogeneousTraining) -> Iterator[tuple[float, PipelinePlan]]:

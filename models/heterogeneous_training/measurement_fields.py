@@ -39,6 +39,8 @@ class Measurement(Record):
     """Time of one optimizer step after warm-up. Of several runs of a plan, the median counts."""
     out_of_memory: bool = False
     """Whether the run failed for lack of GPU memory. The last run of a plan decides."""
+    real_routing: bool = False
+    """Whether a trained router chose the experts. If not, the likely range allows for imbalance."""
     measured_on: MeasuredOn | None = None
     """Leave it out for a run of this very instance: loading fills it in, before any override.
     After a change of the instance, the run gives its ratio to `predicted_time`, not its time."""

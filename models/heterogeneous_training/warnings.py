@@ -23,6 +23,11 @@ WARNINGS = {
         "`calibration: ideal`",
         "Fit the calibration with `planner import training-runs`.",
     ),
+    "measurement-outlier": (
+        "A measured step time is far from its prediction.",
+        "a run that took four times as long",
+        "Check the time and the job of the run, or repeat it.",
+    ),
     "tied-embedding-uncounted": (
         "The exchange of a tied embedding is not counted, and exceeds 1 % of the iteration.",
         "a short step with a large vocabulary, on several stages of one cluster",
@@ -53,6 +58,7 @@ WARNINGS = {
 }
 
 PLAUSIBLE_MFU = 0.6
+LOWEST_USUAL_RATIO, HIGHEST_USUAL_RATIO = 2 / 3, 3
 NOTICEABLE_SHARE = 0.01
 BLOCKING_SHARE = 0.02
 
@@ -62,11 +68,20 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     yield from _modified_software(iteration)
     if isinstance(mfu, float) and not iteration.is_measured:
         yield from _implausible_speed(iteration, mfu)
+    yield from _outliers(iteration.view)
     yield from _tied_embedding(iteration)
     yield from iteration.view.costs.warnings(iteration)
     yield from _assumed_links(iteration)
     yield from _missing_sizes(iteration)
     yield from _blocking_sends(iteration)
+
+
+def _outliers(view: View) -> Iterator[PlanWarning]:
+    for run in view.corrections.timed:
+        if not LOWEST_USUAL_RATIO <= run.ratio <= HIGHEST_USUAL_RATIO:
+            message = f"A step of {run.seconds:g} s is {run.ratio:.2f} times its prediction. "
+            message += "It is used as given: check the time and the job of that run, or repeat it."
+            yield PlanWarning(code="measurement-outlier", field="measurements", message=message)
 
 
 def _modified_software(iteration: Iteration) -> Iterator[PlanWarning]:
@@ -120,6 +135,11 @@ def _implausible_speed(iteration: Iteration, mfu: float) -> Iterator[PlanWarning
         "best published runs. Fit the calibration to your runs with "
         "`planner import training-runs`.",
     )
+
+
+def mfu_at_peak(view: View) -> float:
+    """Return an MFU that no run can exceed, in the job's precision."""
+    return max(_peak_gain(view, index) for index in view.alive) / _executed_share(view)
 
 
 def _peak_gain(view: View, index: int) -> float:

@@ -21,7 +21,7 @@ from planner.solvers.heterogeneous_training.formulation import (
 )
 from planner.solvers.heterogeneous_training.layouts import method as layout_method
 from planner.solvers.heterogeneous_training.layouts.advice import batch_advice
-from planner.solvers.heterogeneous_training.layouts.alternatives import choose_plan
+from planner.solvers.heterogeneous_training.layouts.alternatives import choose_plan, prefer_measured
 from planner.solvers.heterogeneous_training.layouts.baselines import (
     ClosedForm,
     Holmes,
@@ -47,7 +47,7 @@ def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     if _has_layouts(instance):
         search = LayoutSearch(instance, run)
         layout_method.run_phases(search)
-        answer = choose_plan(search)
+        answer = prefer_measured(search, choose_plan(search))
     else:
         answer = profile_method.solve(instance, run)
     if not isinstance(answer.plan, PipelinePlan):

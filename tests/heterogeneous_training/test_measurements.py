@@ -3,6 +3,7 @@
 import json
 import random
 import shlex
+from itertools import islice
 
 import numpy as np
 import pytest
@@ -10,7 +11,11 @@ from click.testing import CliRunner
 
 import planner as pl
 from benchmarks import training_trials
+from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.purchase import purchase
+from planner.api.training.summary.outline import outline
+from planner.api.training.summary.records import TrainingSummary
+from planner.api.training.trials import _layouts
 from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
@@ -19,8 +24,12 @@ from planner.models.heterogeneous_training.certificate import (
     PeriodCertificate,
     check_certificate,
 )
+from planner.models.heterogeneous_training.corrections import system_of
 from planner.models.heterogeneous_training.enumeration import _plans, optimum
+from planner.models.heterogeneous_training.machines import Calibration
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.layouts.method import quick_search
 
 NICS = [{"fabric": "ib", "profile": "NDR", "count": 2}]
 POOL = {"name": "a", "gpu": "H100", "nodes": 2, "gpus_per_node": 2, "nics": NICS}
@@ -89,9 +98,8 @@ def with_share(layout, share):
 def test_a_plan_keeps_its_time_its_kind_its_ratio_and_the_rest_take_the_median():
     data = measured((DP, 1.1), (TP, 1.2), (PP, 3))
     assert ratio_of(data, PP) == pytest.approx(3)
-    assert ratio_of(data, plan(1, (4, 2))) == pytest.approx(3 * 1.12)
-    assert ratio_of(data, BOTH) == pytest.approx(1.2 * 1.12)
-    assert ratio_of(data, BOTH, {"search.untried_margin": 0}) == pytest.approx(1.2)
+    assert ratio_of(data, plan(1, (4, 2))) == pytest.approx(3)
+    assert ratio_of(data, BOTH) == pytest.approx(1.2)
     before, after = (evaluate(pl.load(each), PP).metrics for each in (JOB, data))
     assert after["time_source"] == "measured"
     for name in ("compute_time", "sync_time", "update_time", "bubble_time", "tail_time"):
@@ -99,16 +107,88 @@ def test_a_plan_keeps_its_time_its_kind_its_ratio_and_the_rest_take_the_median()
     assert after["mfu"] == pytest.approx(before["mfu"] / 3)
 
 
-@pytest.mark.parametrize(("second", "margin"), [(1, 0.03), (1.08, 0.08)])
+@pytest.mark.parametrize(("second", "margin"), [(1, 0.03), (1.08, 0.08), (2, 0.12)])
 def test_the_margin_is_the_spread_of_the_ratios(second, margin):
-    data = measured((DP, 1), (TP, second))
-    assert ratio_of(data, plan(micro_batch=2)) == pytest.approx(1 + margin)
+    preferred = pl.load(measured((DP, 1), (TP, second))).view.corrections.preferred
+    assert preferred((1, PP), [(0.999 + margin, DP)])[1] == DP
+    assert preferred((1, PP), [(1.001 + margin, DP)])[1] == PP
+
+
+def test_the_margin_decides_the_plan_but_enters_no_time():
+    data = measured((DP, 1), (TP, 2), (PP, 1), (plan(1, (5, 1), micro_batch=2), None))
+    kept, fastest = pl.solve(data), pl.solve(data, overrides={"search.untried_margin": 0})
+    assert kept.plan == DP != fastest.plan
+    assert fastest.value == pytest.approx(seconds(JOB, fastest.plan))
+    assert kept.bound <= fastest.value
+    assert pl.verify(kept).ok
+    instance = pl.load(data)
+    assert quick_search(instance, Run(), 1e6).solution == DP
+    assert quick_search(instance, Run(), 1e6, cutoff=kept.value).solution is None
+    ranking = outline(TrainingSummary(result=kept, **ranking_fields(instance, kept, Run())))
+    rows = ranking.answer[1].rows
+    assert [x[0] for x in rows if "(measured)" in x[-1]] == ["recommended", *["runner-up"] * 2]
+    assert "(out of memory)" in rows[-1][-1]
+
+
+def mixed(gpu):
+    pools = [POOL | {"nodes": 1}, POOL | {"name": "b", "gpu": gpu, "nodes": 1}]
+    job = JOB | {"clusters": pools}
+    return job, pl.solve(job)
+
+
+@pytest.mark.parametrize("gpu", ["A100-80G", "H100"])
+def test_a_run_across_pools_does_not_scale_a_plan_within_one(gpu):
+    job, first = mixed(gpu)
+    instance = pl.load(measured((first.plan, 2.5), job=job))
+    result = pl.solve(instance)
+    alone = pl.solve(instance, overrides={"clusters": job["clusters"][:1]})
+    assert result.value == alone.value == seconds(job, result.plan)
+    assert "across pools" in str(alone.warnings)
+    too_high = ExhaustionCertificate(value=1.001 * result.value)
+    assert check_certificate(instance, too_high).violations
+    both = measured((first.plan, 2.5), (plan(data=2), 1.5), job=job)
+    other = plan(data=2, cluster="b")
+    assert seconds(both, other) / seconds(job, other) == pytest.approx(1.5 if gpu == "H100" else 1)
+
+
+@pytest.mark.parametrize(("gpu", "pools"), [("A100-80G", 1), ("H200", 2)])
+def test_one_pool_is_tried_if_it_lies_within_the_likely_range(gpu, pools):
+    job, result = mixed(gpu)
+    first, second = islice(_layouts(result, pl.load(job)), 2)
+    assert (len(first.clusters), len(second.clusters)) == (2, pools)
+
+
+def test_repeats_and_balanced_routing_widen_the_range():
+    metrics = pl.evaluate(measured((DP, 1), (DP, 1.2), (DP, 1.5)), DP).metrics
+    assert metrics["time_ratio_low"] <= 1 / 1.2
+    assert metrics["time_ratio_high"] == pytest.approx(1.5 / 1.2)
+    experts = {"experts": 4, "experts_per_token": 2, "expert_feed_forward": 1024}
+    data = measured((DP, 1), job=JOB | {"model": JOB["model"] | experts})
+    assert pl.evaluate(data, DP).metrics["time_ratio_high"] == 1.25
+    data["measurements"][0]["real_routing"] = True
+    assert pl.evaluate(data, DP).metrics["time_ratio_high"] < 1.03
+
+
+@pytest.mark.parametrize(("ratio", "is_outlier"), [(0.65, True), (2, False), (10, True)])
+def test_an_outlier_is_named(ratio, is_outlier):
+    codes = [x.code for x in pl.evaluate(measured((TP, ratio)), DP).warnings]
+    assert ("measurement-outlier" in codes) == is_outlier
+
+
+def test_the_stored_name_of_a_system_survives_a_new_constant():
+    class Later(Calibration):
+        new_efficiency: float = 1.0
+
+    view = pl.load(JOB).view
+    for constants in (Calibration, Later):
+        view.constants[0] = constants(matrix_efficiency=0.7, kernel_time="5 us")
+        assert system_of(view, 0) == "PIN"
 
 
 def test_of_repeated_runs_the_median_time_and_the_last_outcome_count():
     data = measured((DP, None), (DP, 1), (DP, 5), (DP, 2))
     assert ratio_of(data, DP) == pytest.approx(2)
-    assert ratio_of(data, plan(micro_batch=2)) == pytest.approx(5 * 1.12)
+    assert ratio_of(data, plan(micro_batch=2)) == pytest.approx(2)
     assert not broken(data, DP)
     assert broken(measured((DP, 1), (DP, None)), DP) == {"measurements"}
 
@@ -140,7 +220,7 @@ def test_after_a_change_only_the_ratio_remains(changes, layout):
 
 def test_a_new_run_takes_precedence_over_one_before_a_change():
     for changes, layout in ({"model.sequence": 2048}, DP), ({"clusters[0].nodes": 4}, plan(data=8)):
-        data = pl.load(measured((DP, 900)), overrides=changes).data()
+        data = pl.load(measured((DP, 90)), overrides=changes).data()
         data["measurements"].append({"plan": layout.model_dump(), "step_time": "1 s"})
         assert seconds(data, layout) == 1
     assert seconds(data, plan(data=8, micro_batch=2)) < 2
@@ -153,7 +233,7 @@ def test_the_range_narrows_only_under_the_conditions_of_a_trial():
 
     data = measured((DP, 2))
     assert likely(data, DP) == pytest.approx((0.98, 1.02), abs=0.005)
-    assert likely(data, TP) == pytest.approx((0.9 / 1.03, 1.12 / 1.03), abs=0.005)
+    assert likely(data, TP) == pytest.approx((0.9, 1.12), abs=0.005)
     assert likely(measured((DP, 1), (TP, 1), (PP, 3)), BOTH)[1] > 1.5
     for change in ("training.precision=fp8", "clusters[0].nics[0].profile=TCP-25"):
         assert likely(data, DP, change) == likely(JOB, DP, change)
@@ -171,7 +251,8 @@ def test_names_of_pools_and_gpus_do_not_matter():
 def test_a_run_on_another_system_is_named_as_unused(change):
     result = pl.evaluate(pl.load(measured((DP, 2)), overrides=[change]), DP)
     assert result.value == seconds(JOB, DP, [change])
-    assert "measurements[0]" in [warning.field for warning in result.warnings]
+    (message,) = (x.message for x in result.warnings if x.field == "measurements[0]")
+    assert f"the {change.split('.')[1].split('=')[0]} of the run" in message.lower()
 
 
 @pytest.mark.slow
@@ -215,7 +296,7 @@ def test_a_plan_that_ran_fits_until_it_needs_more_memory():
 
 @pytest.mark.parametrize("certificate", [PeriodCertificate, ExhaustionCertificate])
 def test_a_bound_above_an_untried_plan_is_refused(certificate):
-    instance = pl.load(measured((plan(1, (5, 1)), 0.5), (DP, 1), (TP, 1)))
+    instance = pl.load(measured((plan(1, (5, 1)), 0.6), (DP, 1), (TP, 1)))
     assert check_certificate(instance, certificate(value=1.001 * seconds(instance, PP))).violations
 
 
@@ -237,12 +318,12 @@ def test_the_search_and_its_proof_agree_with_brute_force(seed):
     if seed % 2:
         other = POOL | {"name": "b", "gpu": "A100-40G", "nodes": 1}
         job["clusters"] = [job["clusters"][0] | {"nodes": 1}, other]
-    extra = rng.choice([{}, {"interleave": [1, 2]}, {"per_stage": "tensor"}, {"untried_margin": 0}])
-    job["search"] = JOB["search"] | extra
+    extra = rng.choice([{}, {"interleave": [1, 2]}, {"per_stage": "tensor"}])
+    job["search"] = JOB["search"] | extra | {"untried_margin": 0}
     plain = pl.load(job)
     times = {x: time for x in _plans(plain) if (time := evaluate(plain, x).objective.value)}
     tried = rng.sample(sorted(times, key=times.get)[:25], 4)
-    runs = [(x, rng.choice([None, 0.5, 0.9, 1, 1.3, 3])) for x in tried]
+    runs = [(x, rng.choice([None, 0.7, 0.9, 1, 1.3, 3])) for x in tried]
     instance = pl.load(measured(*runs, job=job))
     result, best = pl.solve(instance), optimum(instance)
     assert result.is_optimal
@@ -257,6 +338,8 @@ def test_the_search_and_its_proof_agree_with_brute_force(seed):
     [
         ({}, "one-of"),
         ({"step_time": "1 s", "out_of_memory": True}, "one-of"),
+        ({"step_time": "50 ms"}, "out-of-range"),
+        ({"step_time": "300 s"}, "out-of-range"),
         ({"step_time": "0 s"}, "out-of-range"),
         ({"step_time": "1 s", "plan": plan(data=8).model_dump()}, "measurement-mismatch"),
         ({"step_time": "1 s", "plan": plan(layers=(5,)).model_dump()}, "measurement-mismatch"),

@@ -218,7 +218,7 @@ class PlacedPipeline:
     def _apply_corrections(self) -> None:
         corrections = self.view.corrections
         for times in (self.part_costs[..., :RESIDENT], self.handoff, self.busy, self.delay):
-            times[...] *= corrections.factor(self.degrees)
+            times[...] *= corrections.scaling(self.places).factor(self.degrees)
         limits = [corrections.memory_limit(self.degrees, place) for place in self.places]
         self.memory_limit = np.minimum(self.memory_limit, limits)
 

@@ -17,10 +17,13 @@ from planner.formats.applicable import without_logging
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
+from planner.models.costs.uncertainty import SLOWEST_UNVALIDATED
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
 from planner.results.result import Result
+from planner.results.shown import time_range
 from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.layouts.baselines import in_one_cluster
 from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
 
@@ -96,9 +99,14 @@ def identity(result: Result, plan: Any) -> str:
 
 
 def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
-    """Yield a plan, its runners-up, and then the best plans with another value of one choice."""
+    """Yield a plan, one pool if that may win, the runners-up, and plans that vary one choice."""
     plan = cast("PipelinePlan", result.plan)
     yield plan
+    if len(plan.clusters) > 1 and not instance.search.every_cluster:
+        alone, likely = in_one_cluster(instance, Run()), time_range(result.metrics)
+        slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNVALIDATED)
+        if alone.solution and alone.objective <= slowest:
+            yield alone.solution
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
     view, own = instance.view, pinned_fields(plan)
     choices: dict[str, Sequence[object]] = {

@@ -45,7 +45,7 @@ def mixing_advice(
     gpus = f"{other.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
-    if view.corrections.ran:  # The margin of an untried plan applies on the whole cluster.
+    if view.corrections.ran:  # Which runs take precedence depends on the size of the cluster.
         search.objective = Iteration(view, search.solution).time
     view.best_alone[kept] = search.solution, search.objective  # The headline compares with it too.
     gain = search.objective / seconds - 1

@@ -34,6 +34,7 @@ RUNNER_UP_MARGIN = 0.25
 """Share by which a runner-up may be slower than the fastest plan."""
 SIMPLICITY_MARGIN = 0.02
 """Share by which the simplest plan may usually be slower; far below the error of a prediction."""
+KEPT_MEASURED = "This plan has run, and no untried one is clearly faster (`search.untried_margin`)."
 
 _FIRST_MARGIN = 0.08
 """Most runners-up lie within this margin, for which far fewer configurations need a bound."""
@@ -241,3 +242,12 @@ def choose_plan(search: LayoutSearch) -> Answer:
     except StoppedError:
         search.stopped_by = search.run.stopping() or "time"
     return search.answer()
+
+
+def prefer_measured(search: LayoutSearch, answer: Answer) -> Answer:
+    """Return the answer with a plan that ran, if its own is not faster by `untried_margin`."""
+    if not isinstance(answer.plan, PipelinePlan) or answer.objective is None:
+        return answer
+    time, plan = search.view.corrections.preferred((answer.objective, answer.plan), search.measured)
+    notes = [KEPT_MEASURED] * (time > answer.objective)
+    return replace(answer, plan=plan, objective=time, notes=(*answer.notes, *notes))

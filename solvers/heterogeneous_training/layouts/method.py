@@ -99,6 +99,10 @@ def quick_search(
     search.run_stages((*INITIAL_STAGES, LayoutSearch.submit_measured))
     if steps and search.has_cutoff:
         search.run_stages(HEURISTIC_STAGES, StepBudget(exploration=steps))
+    if search.solution:
+        found = search.objective, search.solution
+        search.objective, plan = search.view.corrections.preferred(found, search.measured)
+        search.solution = plan if search.objective < cutoff else None
     return search
 
 

@@ -188,7 +188,7 @@ class LayoutSearch(PipelineSearch):
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
-        predicted = seconds / self.view.corrections.factor(degrees)
+        predicted = seconds / self.view.corrections.factor_bound(degrees)
         for arrangement in arranger.initial_arrangements(predicted):
             if candidate := self.candidate_on(arranger, arrangement):
                 yield candidate

@@ -147,11 +147,11 @@ class FamilyTable:
         return configs._replace(bound=predicted * self._factors(configs))
 
     def _factors(self, configs: Configurations) -> FloatArray:
-        """Return the factor that the measurements put on the time of each configuration."""
+        """Return the least factor that the measurements put on the time of each configuration."""
         corrections = self.view.corrections
-        if not corrections.ran:
+        if not corrections.timed:
             return np.full(len(configs.bound), corrections.least_factor)
-        return np.array([corrections.factor(degrees) for degrees in self.degrees(configs)])
+        return np.array([corrections.factor_bound(degrees) for degrees in self.degrees(configs)])
 
     def degrees(self, configs: Configurations) -> Iterator[Degrees]:
         """Yield the degrees of each configuration."""

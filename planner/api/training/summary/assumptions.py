@@ -29,12 +29,12 @@ def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
 
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
     known = instance.view.corrections
-    if known.timed_runs:
-        margin = f", plus {100 * known.margin:.0f} % (search.untried_margin)" * bool(known.margin)
+    if known.timed:
+        pools = " Runs across pools do not scale a plan within one." * (len(instance.clusters) > 1)
         yield (
-            f"Measured over predicted time has a median of {known.median:.2f} in "
-            f"{counted(known.timed_runs, 'run')}. Untried layouts are scaled by that, or by the "
-            f"ratio of a run with their TP, PP, EP and FSDP{margin}."
+            f"Untried layouts are scaled by measured over predicted time, from "
+            f"{counted(len(known.timed), 'run')}: that of their TP, PP, EP and FSDP, or else the "
+            f"median.{pools}"
         )
     if math.isfinite(known.common_share):
         yield "Layouts that need about as much memory as a failed run are excluded."

@@ -30,8 +30,8 @@ from planner.loading.changes.written import for_result
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.iteration import Iteration
+from planner.models.heterogeneous_training.measured_plans import measured_plans
 from planner.models.heterogeneous_training.plan import PipelinePlan
-from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory, reasons_of, warnings_of
@@ -40,6 +40,7 @@ from planner.results.proof import algorithm_line
 from planner.results.wording import plans_with
 from planner.solvers.heterogeneous_training.headline import ONE_POOL
 from planner.solvers.heterogeneous_training.layouts.alternatives import (
+    KEPT_MEASURED,
     RUNNER_UP_MARGIN,
     SIMPLICITY_MARGIN,
 )
@@ -54,12 +55,12 @@ _LONGEST_LABEL = 40
 def outline(summary: TrainingSummary) -> Outline:
     """Return everything that a summary says."""
     result, start = summary.result, plan_outline(summary)
-    view = cast("HeterogeneousTraining", instance_of(result)).view
+    instance = cast("HeterogeneousTraining", instance_of(result))
     if start.answer:
         rows = [*start.answer[0].rows, *_advice(summary)]
-        answer = [Section("Plan", rows=rows), _ranking(summary, view)]
+        answer = [Section("Plan", rows=rows), _ranking(summary, instance)]
     else:
-        closest = shown_iteration(result, view)
+        closest = shown_iteration(result, instance.view)
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, closest)))]
     basis = [*under("assumed", summary.assumptions), _proof(summary)]
     basis.append(("method", algorithm_line(result)))
@@ -127,35 +128,38 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
         yield "runners-up", f"none of another kind found within {100 * RUNNER_UP_MARGIN:.0f} %"
 
 
-def _ranking(summary: TrainingSummary, view: View) -> Section:
+def _ranking(summary: TrainingSummary, instance: HeterogeneousTraining) -> Section:
     """Return the plan among its alternatives, the fastest first; no rows if it has none."""
-    result, fastest = summary.result, summary.fastest
+    result, fastest, view = summary.result, summary.fastest, instance.view
     plan, seconds = cast("PipelinePlan", result.plan), cast("float", result.value)
     times = {plan: seconds} | {each.plan: each.step_time for each in summary.runners_up or ()}
     if fastest is not None and fastest.value != seconds:
         times[cast("PipelinePlan", fastest.plan)] = cast("float", fastest.value)
+    times |= {each: time for time, each in measured_plans(instance)}
+    failed = [trial.plan for trial in view.corrections.failed.values()]
     labels = {}
     if simplest := summary.simplest:
         times[simplest.plan], labels[simplest.plan] = simplest.step_time, "simplest"
     ranked = sorted(times, key=times.__getitem__)
     margin = SIMPLICITY_MARGIN if is_narrowed(result) else view.search.simplest_within or 0
     is_recommended = seconds <= times[ranked[0]] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
-    peaks = {
-        each.plan: figure(each, "peak_memory") for each in (result, fastest) if each is not None
-    }
+    is_kept = KEPT_MEASURED in result.provenance.notes
+    is_recommended |= is_kept
     labels |= {ranked[0]: "fastest", plan: "recommended" if is_recommended else "this plan"}
     rows = []
-    for each in ranked if len(ranked) > 1 else ():
+    for each in ranked if len(ranked) > 1 or failed else ():
         ratio = seconds / times[each]
         rate = tokens_per_second(result, ratio)
         gain = "" if each == plan else f"{100 * (ratio - 1):+z.1f} %"
-        peak = peaks.get(each) or max(
-            x.memory for x in Iteration(view, each, simulate=False).stages
-        )
-        label = labels.get(each, "runner-up")
-        rows.append((label, rate, gain, f"{peak / GIB:.1f}", layout_words(view, each)))
+        iteration = Iteration(view, each, simulate=False)
+        peak = max(stage.memory for stage in iteration.stages)
+        layout = layout_words(view, each) + " (measured)" * iteration.is_measured
+        rows.append((labels.get(each, "runner-up"), rate, gain, f"{peak / GIB:.1f}", layout))
+    rows += [("failed", "", "", "", f"{layout_words(view, x)} (out of memory)") for x in failed]
     note = ""
-    if margin and is_recommended and ranked[0] != plan:
+    if is_kept:
+        note = KEPT_MEASURED
+    elif margin and is_recommended and ranked[0] != plan:
         note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
     elif simplest:
         note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
