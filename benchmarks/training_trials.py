@@ -3,6 +3,7 @@
 A sweep is one job on one cluster, measured in several layouts; only these can be chosen. The trials
 are the layouts predicted fastest, one of each `Kind`. Their times become `measurements`, and the
 evaluator prices all layouts again. The loss is the chosen layout's measured time over the best.
+The constants were fitted to many of these runs, which favours the column without trials.
 The runs are read from `PLANNER_DATA`.
 """
 
@@ -28,6 +29,7 @@ from planner.solvers.heterogeneous_training.calibration import Measurement
 
 TABLES = DATA / "training_runs/sweep.csv", DATA / "training_runs/runs.csv"
 MIXED = DATA / "mixed_runs/runs.jsonl"
+VTRAIN = sorted(DATA.glob("heterogeneous_training/vtrain/measured_*_calibration.csv"))
 TRIALS = 3
 
 Sweep = list[Measurement]
@@ -49,10 +51,10 @@ def _runs() -> Iterator[Measurement]:
         yield Measurement(instance, plan, row["measured_s"], group=row["group"])
 
 
-def jobs() -> list[Sweep]:
+def jobs(runs: Sweep | None = None) -> list[Sweep]:
     """Return the runs, grouped by source, cluster, model and recipe."""
     found = defaultdict(list)
-    for run in _runs():
+    for run in runs or _runs():
         setup = run.instance.model_dump_json(include={"clusters", "links", "model", "training"})
         found[run.group, setup].append(run)
     return list(found.values())
@@ -112,6 +114,17 @@ def narrowest(errors: list[float]) -> tuple[float, float]:
     return float(ranked[first]), float(ranked[first + count - 1])
 
 
+def _losses_of_vtrain() -> list[list[str]]:
+    """Return the rows with the mean and the worst loss in vTrain's many small sweeps."""
+    runs = [run for path in VTRAIN for run in read_runs(path, Options(FORMAT)).runs]
+    sweeps = list(filter(is_sweep, jobs([run._replace(group="vTrain") for run in runs])))
+    losses = np.array([[replay(x, trials_of(x, n)).loss for n in (0, 1, TRIALS)] for x in sweeps])
+    return [
+        [f"{name} of {len(sweeps)} further sweeps (vTrain)", "", *(f"{x:.1%}" for x in row)]
+        for name, row in (("mean", losses.mean(axis=0)), ("worst", losses.max(axis=0)))
+    ]
+
+
 def report(*, quick: bool, repeats: int) -> str:
     """Return the loss in each sweep, and the error of the scaled times."""
     del repeats  # Nothing is timed.
@@ -130,6 +143,7 @@ def report(*, quick: bool, repeats: int) -> str:
     }
     header = "loss in the sweep", "layouts", *samples
     if not quick:
+        rows += _losses_of_vtrain() if VTRAIN else []
         samples["trials on fewer GPUs"] = list(_errors_at_other_sizes(all_jobs))
     ranges = [
         [name, str(len(errors)), "{:.3f} to {:.3f}".format(*narrowest(errors))]

@@ -47,7 +47,9 @@ def chain(instance: HeterogeneousTraining, run: Run) -> Answer:
     if _has_layouts(instance):
         search = LayoutSearch(instance, run)
         layout_method.run_phases(search)
-        answer = prefer_measured(search, choose_plan(search))
+        answer = choose_plan(search)
+        if not instance.search.simplest_within:
+            answer = prefer_measured(search, answer)
     else:
         answer = profile_method.solve(instance, run)
     if not isinstance(answer.plan, PipelinePlan):

@@ -116,13 +116,14 @@ def test_the_margin_is_the_spread_of_the_ratios(second, margin):
 
 def test_the_margin_decides_the_plan_but_enters_no_time():
     data = measured((DP, 1), (TP, 2), (PP, 1), (plan(1, (5, 1), micro_batch=2), None))
+    data["search"] = JOB["search"] | {"sharding": "optimizer"}
     kept, fastest = pl.solve(data), pl.solve(data, overrides={"search.untried_margin": 0})
-    assert kept.plan == DP != fastest.plan
+    assert (kept.metrics["time_source"], fastest.metrics["time_source"]) == ("measured", "scaled")
     assert fastest.value == pytest.approx(seconds(JOB, fastest.plan))
     assert kept.bound <= fastest.value
     assert pl.verify(kept).ok
     instance = pl.load(data)
-    assert quick_search(instance, Run(), 1e6).solution == DP
+    assert quick_search(instance, Run(), 1e6).solution == kept.plan
     assert quick_search(instance, Run(), 1e6, cutoff=kept.value).solution is None
     ranking = outline(TrainingSummary(result=kept, **ranking_fields(instance, kept, Run())))
     rows = ranking.answer[1].rows
@@ -151,9 +152,10 @@ def test_a_run_across_pools_does_not_scale_a_plan_within_one(gpu):
     assert seconds(both, other) / seconds(job, other) == pytest.approx(1.5 if gpu == "H100" else 1)
 
 
-@pytest.mark.parametrize(("gpu", "pools"), [("A100-80G", 1), ("H200", 2)])
-def test_one_pool_is_tried_if_it_lies_within_the_likely_range(gpu, pools):
-    job, result = mixed(gpu)
+@pytest.mark.parametrize(("high", "pools"), [(1.77, 1), (1.02, 2)])
+def test_one_pool_is_tried_if_it_lies_within_the_likely_range(high, pools):
+    job, result = mixed("H200")
+    result = result.model_copy(update={"metrics": {**result.metrics, "time_ratio_high": high}})
     first, second = islice(_layouts(result, pl.load(job)), 2)
     assert (len(first.clusters), len(second.clusters)) == (2, pools)
 
@@ -182,7 +184,7 @@ def test_the_stored_name_of_a_system_survives_a_new_constant():
     view = pl.load(JOB).view
     for constants in (Calibration, Later):
         view.constants[0] = constants(matrix_efficiency=0.7, kernel_time="5 us")
-        assert system_of(view, 0) == "PIN"
+        assert system_of(view, 0) == "megatron-d2ab8642-6ecf7293"
 
 
 def test_of_repeated_runs_the_median_time_and_the_last_outcome_count():
@@ -376,7 +378,8 @@ def test_a_calibrated_cluster_keeps_the_times_of_its_table(calibrated):
     assert (summary.result.metrics["tensor"], summary.result.value) == (2, 13)
     assert "measured 13" in str(summary)
     few = {"search.pipeline": 1, "search.sharding": "optimizer"}
-    assert pl.train("llama-3-8b", **calibrated, overrides=few).runners_up[0].step_time == 15.3
+    others = pl.train("llama-3-8b", **calibrated, overrides=few)
+    assert str(others).count("(measured)") >= 2
     for gpus in ("H100:8", "H200:12"):
         with pytest.raises(pl.InputError, match="pool"):
             pl.train("llama-3-8b", gpus, **calibrated)

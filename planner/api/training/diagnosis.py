@@ -25,6 +25,7 @@ from planner.api.training.question import (
 )
 from planner.api.training.summary.records import TrainingSummary
 from planner.api.training.train import train
+from planner.formats.accounting import note
 from planner.formats.frameworks import reading
 from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
 from planner.formats.frameworks.megatron.run_table import run_table
@@ -186,9 +187,11 @@ def _placed(
 def _measurements(current: Result, seconds: float) -> list[Any]:
     """Return a logged run with the prediction for the file's job, which the search may change."""
     run = {"plan": current.data()["plan"], "step_time": f"{seconds} s"}
-    with without_notes():
+    with without_notes(), suppress(InputError):
         instance = load_instance(training_instance(current), overrides={"measurements": [run]})
-    return list(instance.data()["measurements"])
+        return list(instance.data()["measurements"])
+    note(f"A step of {seconds:g} s is impossible for this job, so it corrects no prediction.")
+    return []
 
 
 def _improved(
