@@ -125,7 +125,8 @@ def test_the_margin_decides_the_plan_but_enters_no_time():
     instance = pl.load(data)
     assert quick_search(instance, Run(), 1e6).solution == kept.plan
     assert quick_search(instance, Run(), 1e6, cutoff=kept.value).solution is None
-    ranking = outline(TrainingSummary(result=kept, **ranking_fields(instance, kept, Run())))
+    fields = ranking_fields(instance, kept, Run())
+    ranking = outline(TrainingSummary(result=kept, instance_text="", assumptions=(), **fields))
     rows = ranking.answer[1].rows
     assert [x[0] for x in rows if "(measured)" in x[-1]] == ["recommended", *["runner-up"] * 2]
     assert "(out of memory)" in rows[-1][-1]
