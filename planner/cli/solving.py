@@ -161,7 +161,8 @@ def _offer_trials(found: "Result", file: Path) -> None:
 
     instance = summarised_instance(found)
     if instance and all(run.plan != found.plan for run in instance.measurements):
-        folder = ["-o", file.parent] if (file.parent / "trial-1.json").exists() else []
+        place = file.parent / "what-if" if file.name.startswith("what-if.") else file.parent
+        folder = ["-o", place] if (file.parent / "trial-1.json").exists() else []
         click.echo(f"next: {show.command('trials', file, *folder)}", err=True)
 
 

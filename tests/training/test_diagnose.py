@@ -64,6 +64,24 @@ def test_the_printed_changes_give_the_recommended_plan(tmp_path, flags, override
     assert evaluated(script(tmp_path, flags, best.changes)).metrics == best.result.metrics
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--recompute-activations --context-parallel-size 4",
+        "--use-megatron-fsdp --data-parallel-sharding-strategy optim_grads",
+        "--use-megatron-fsdp --data-parallel-sharding-strategy optim_grads_params "
+        "--num-distributed-optimizer-instances 2",
+        "--num-experts 4 --tensor-model-parallel-size 2 --sequence-parallel",
+    ],
+)
+def test_an_unusual_layout_lies_within_the_saved_search(tmp_path, flags):
+    found = pl.diagnose(script(tmp_path, f"--num-layers 4 {flags}"), "H100")
+    assert (found.corrected.value, found.corrected.violations) == (found.current.value, ())
+    assert len(pl.load(found.result.instance.data).view.ranges.shardings) > 1
+    assert pl.verify(found.result)
+
+
 def test_a_corrected_script_is_left_alone(tmp_path):
     first = pl.diagnose(script(tmp_path, WASTEFUL), "H100")
     assert "faster with the changes" in first.verdict

@@ -42,9 +42,10 @@ TABLE = {
 }
 
 
-def steps(*times, batch=16):
-    line = " iteration 1/ 12 | elapsed time per iteration (ms): {:.1f} | global batch size: {} |\n"
-    return "".join(line.format(1000 * time, batch) for time in times)
+def steps(*times, batch=16, interval=10):
+    """Return the lines of every `interval`-th step."""
+    line = " iteration {}/ 99 | elapsed time per iteration (ms): {:.1f} | global batch size: {} |\n"
+    return "".join(line.format(interval * n, 1000 * x, batch) for n, x in enumerate(times, 1))
 
 
 def table(end="\n", **changes):
@@ -108,7 +109,7 @@ def test_the_loop_on_a_mixed_cluster_from_the_printed_commands():
     output = planner("planner trials 'my trials/measured.result.json' -o 'my trials'")
     assert re.findall(r"(?m)^ *trial-(\d)", output) == ["4", "5", "6"]
     planner(following(output, "measured") + " 4=700ms")
-    assert outcomes(pl.measured(folder, "5=8 s", "1=7")) == ["oom", 0.4, 0.7, 7, 8]
+    assert outcomes(pl.measured(folder, "5=8 s", "1=7")) == [7, "oom", 0.4, 0.7, 8]
 
 
 @pytest.fixture(scope="module")
@@ -147,8 +148,8 @@ def test_batch_jobs_of_torchtitan_take_options_and_their_logs_are_read():
     assert "--nodelist=gpu7" in Path("trials/trial-1.sh").read_text()
     line = "[rank0]:\x1b[31mstep:  {}  \x1b[32mloss: 8.1  \x1b[34mtps: {}  \x1b[36mtflops: 1.00\n"
     first = line.format(1, "10") * 8
-    assert measure(result, first + line.format(2, "2,000") + line.format(3, "2,000")) == [2]
-    with pytest.raises(pl.InputError, match="neither steps"):
+    assert measure(result, first + line.format(2, "2,000") + line.format(5, "2,000")) == [2]
+    with pytest.raises(pl.InputError, match="neither enough steps"):
         measure(result, first)
     with pytest.raises(pl.InputError, match="tokens per step is 4096, not 8000"):
         measure(result, f"{first}, 4096 tokens per train step,")
@@ -174,8 +175,84 @@ def test_trainers_clock_and_progress_bar():
     ],
 )
 def test_another_crash_is_no_measurement(own, crash):
-    with pytest.raises(pl.InputError, match="neither steps"):
+    with pytest.raises(pl.InputError, match="neither enough steps"):
         measure(own, table() + steps(9) + crash)
+
+
+def test_a_short_run_has_no_time_and_a_crashed_one_needs_a_whole_trial(own, caplog):
+    crash = "[rank2]: RuntimeError: CUDA error: an illegal memory access\nChildFailedError: \n"
+    for count, end, time in ((4, "", None), (5, "", 2), (11, crash, None), (12, crash, 2)):
+        text = "ImportError: harmless\n" + steps(*[2] * count, interval=1) + end
+        assert logs.megatron_time(text, 16) == time
+    assert measure(own, table() + text) == [2]
+    assert "crash: RuntimeError: CUDA error: an illegal" in caplog.text
+    assert "an illegal" in str(read(Path("run.log"), Supplied()).remarks)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        "RuntimeError: Triton Error [CUDA]: out of memory",
+        "RuntimeError: CUDA driver error: out of memory",
+        "RuntimeError: CUDA error: out of memory",
+        "RuntimeError: CUDA error: CUBLAS_STATUS_ALLOC_FAILED",
+        "cuda runtime error (2) : out of memory",
+        "CUDA out of memory. Tried to allocate 1.00 GiB",
+        "NCCL WARN Cuda failure 2 'out of memory'",
+        "Failed to CUDA calloc async 24 bytes",
+    ],
+)
+def test_the_ways_in_which_libraries_report_a_full_gpu(error):
+    assert logs.after_out_of_memory(error) is not None
+
+
+@pytest.mark.parametrize("model", [{}, {"num_experts": 4, "tensor_model_parallel_size": 1}])
+def test_a_log_that_ran_out_of_memory_excludes_its_layout(model):
+    Path("run.log").write_text(table(**model) + OUT_OF_MEMORY)
+    found = pl.diagnose("run.log", "H100")
+    assert "ran out of GPU memory" in found.verdict
+    assert outcomes(found.result) == ["oom"]
+    assert found.current.plan not in (found.result.plan, found.repair.result.plan)
+
+
+def test_a_layout_that_ran_is_shown_as_measured_on_an_open_search():
+    Path("run.log").write_text(table(use_distributed_optimizer=False) + steps(9, 2, 2))
+    found = pl.diagnose("run.log", "H100")
+    assert "8,190 tokens/s" in str(found)
+    kept = found.model_copy(update={"recommended": None}).result
+    assert set(training_instance(kept).search.sharding) == {"none", "optimizer"}
+    assert pl.measured(kept, 2).metrics["tensor"] != kept.metrics["tensor"]
+
+
+def test_a_layout_that_ran_against_the_prediction_is_not_its_own_repair():
+    Path("run.log").write_text(table(seq_length=65536) + steps(9, 2, 2))
+    found = pl.diagnose("run.log", "H100")
+    assert "lists all arguments" in found.verdict
+    assert (found.recommended, found.repair, found.result.value) == (None, None, 2)
+
+
+@pytest.mark.parametrize("experts", [None, pytest.param(4, marks=pytest.mark.slow)])
+def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
+    modern = {"transformer_impl": "transformer_engine", "use_distributed_optimizer": True}
+    Path("run.log").write_text(table(**modern, num_experts=experts, qk_layernorm=bool(experts)))
+    planner("planner train --from run.log --gpus H100 -o plan.json")
+    planner("planner trials plan.json")
+    assert ("--qk-layernorm" in Path("trials/trial-1.sh").read_text()) == bool(experts)
+    log, state = Path("trials/trial-1.log"), Path("trials/measured.result.json")
+    log.write_text(OUT_OF_MEMORY)
+    planner("planner measured trials 3=8 3=8 3=9 1=7")
+    offered = planner(f"planner trials {state}")
+    output = planner("planner measured trials 4=6 3=5 3=5")
+    assert outcomes(pl.Result.load(state)) == [7, 5, 5, 6]
+    rows = dict(re.findall(r"(?m)^ +(\d) +(\S+) s ", output))
+    assert rows["4"] == re.search(r"trial-4 +(\S+)", offered)[1]
+
+    before = state.read_bytes()
+    output = planner("planner measured trials --set 'cluster.pools[0].gpus_per_node=8'")
+    planner(following(output, "trials"))
+    assert state.read_bytes() == before
+    log.write_text(steps(9, 3, 3))
+    assert outcomes(pl.measured("trials")) == [3, 5, 5, 6]
 
 
 def test_out_of_memory_counts_unless_the_run_goes_on(own):

@@ -24,7 +24,8 @@ from planner.api.training.question import (
     without_notes,
 )
 from planner.api.training.summary.records import TrainingSummary
-from planner.api.training.train import train
+from planner.api.training.train import train, with_notes
+from planner.api.training.trials import open_choices
 from planner.formats.frameworks import reading
 from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
 from planner.formats.frameworks.megatron.run_table import run_table
@@ -34,6 +35,7 @@ from planner.models.base.errors import InputError, StoppedError, refuse
 from planner.models.descriptions.job import TRAINER_FRAMEWORKS
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.accuracy import needs_fp16
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.layouts.ranges import Degrees
 from planner.models.heterogeneous_training.plan import PipelinePlan, chunk_layers
 from planner.models.heterogeneous_training.view import View
@@ -105,10 +107,7 @@ def diagnose(
     """
     unset: dict[str, Any] = dict.fromkeys(("budget", "gap", "workers", "options", "progress"))
     run = Run(request(time_limit=arguments.get("time_limit"), seed=0, **unset).budget)
-    values = {name: str(value) for name, value in (define or {}).items()}
-    supplied = Supplied(values=values, batch=batch, sequence=sequence, root=root)
-    if model is not None:
-        supplied = replace(supplied, model=reading.find_model(model, Path(path).parent, supplied))
+    supplied = _supplied(Path(path), model, define, batch=batch, sequence=sequence, root=root)
     configuration, shape = reading.read_configuration(Path(path), supplied)
     if cluster is None and not isinstance(gpus, Mapping):
         gpus = reading.completed_gpus(configuration, gpus)
@@ -128,36 +127,45 @@ def diagnose(
     (job, plan, remarks), current = _placed(configuration, shape, pools, posed)
     posed = posed.with_job(job)
     is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
-    logged = configuration.step_time if is_measured else None
+    outcome = configuration.step_time if is_measured else None
+    logged = None if outcome == math.inf else outcome
+    kept, is_binding = _preferred_sharding(configuration, plan)
+    search = _overrides("search", kept if is_binding else configuration.search)
+    can_start = all(each.code == "memory-over-limit" for each in current.violations)
+    runs = [("measurements", _measurements(current, outcome))] if outcome and can_start else []
+    with without_notes():
+        own_job = replace(posed, overrides=posed.changes + search + runs).instance()
+    corrected = _admitted(own_job, plan) if can_start else current
 
     wishes = {name: value for name in _JOB_ARGUMENTS if (value := arguments.pop(name, None))}
     _check_wishes(configuration, wishes)
     sizes = {"batch": job["global_batch"], "sequence": job["sequence"]}
     sizes["precision"] = wishes.get("precision", draft["precision"])
-    changes = _improved(configuration, job | job_fields(**sizes | wishes), plan, instance.view)
-    if logged and all(each.code == "memory-over-limit" for each in current.violations):
-        changes.append(("measurements", _measurements(current, logged)))
+    changes = (
+        _improved(configuration, job | job_fields(**sizes | wishes), plan, instance.view) + runs
+    )
     solve = partial(train, shape, gpus, cluster=cluster, **sizes, **arguments)
     summary = solve(overrides=changes + asked.changes)
     fastest = None if summary.result.stopped_by else summary.result.value
-    kept, is_binding = _preferred_sharding(configuration, plan)
     if fastest and _sharding(cast("PipelinePlan", summary.result.plan)) != kept:
         solve = partial(solve, overrides=changes + _overrides("search", kept) + asked.changes)
         slack = 1 if arguments.get("fastest") else 1 + error_of(summary.result)
-        summary = _within(math.inf if is_binding else fastest * slack, solve, run) or summary
-    search = kept if is_binding else configuration.search
-    repair = _smallest_repair(posed, plan, search, run) if fastest and current.violations else None
+        if preferred := _within(math.inf if is_binding else fastest * slack, solve, run):
+            summary = preferred if is_binding else _reopened(preferred, summary)
+    repair = _smallest_repair(own_job, plan, run) if fastest and corrected.violations else None
 
     propose = partial(_proposal, configuration, current)
     # A plan for a job that the user has changed is shown even if it is slower.
-    is_rival = not current.violations and not wishes and shared == asked.changes
-    cutoff = (1 - _TIE) * cast("float", logged or current.value) if is_rival else math.inf
+    is_rival = not corrected.violations and not wishes and shared == asked.changes
+    cutoff = (1 - _TIE) * cast("float", corrected.value) if is_rival else math.inf
     is_better = (summary.result.value or math.inf) < cutoff
     return Diagnosis(
         file=Path(path).name,
         program=configuration.program,
         is_fp16=configuration.is_fp16,
         current=current,
+        corrected=corrected,
+        ran_out_of_memory=outcome == math.inf,
         summary=summary,
         recommended=propose("recommended", summary.result) if is_better else None,
         repair=repair and propose("smallest change", repair),
@@ -170,6 +178,13 @@ def diagnose(
     )
 
 
+def _supplied(
+    path: Path, model: ModelSource | None, define: Mapping[str, object] | None, **fields: Any
+) -> Supplied:
+    given = Supplied(values={name: str(value) for name, value in (define or {}).items()}, **fields)
+    return replace(given, model=reading.find_model(model, path.parent, given)) if model else given
+
+
 def _placed(
     found: Configuration, model: Transformer, pools: Mapping[str, int], posed: Question
 ) -> tuple[reading.Placed, Result]:
@@ -178,16 +193,18 @@ def _placed(
     orders = islice(permutations(pools.items()), _POOL_ORDERS if logged else 1)
     placements = [reading.place(found, model, dict(order)) for order in orders]
     results = [_evaluated(posed.with_job(each.job), each.plan) for each in placements]
-    errors = [abs(math.log(x.value / logged)) if x.value and logged else math.inf for x in results]
+    errors = [abs(math.log(logged / x.value)) if x.value and logged else math.inf for x in results]
     best = next(at for at, error in enumerate(errors) if error <= min(errors) + _ORDER_MARGIN)
     return placements[best], results[best]
 
 
 def _measurements(current: Result, seconds: float) -> list[Any]:
-    """Return a logged run with the prediction for the file's job, which the search may change."""
-    run = {"plan": current.data()["plan"], "step_time": f"{seconds} s"}
+    """Add a logged run, with the prediction for the file's job, which the search may change."""
+    outcome = {"out_of_memory": True} if math.isinf(seconds) else {"step_time": f"{seconds} s"}
+    run = {"plan": current.data()["plan"], **outcome}
+    runs = [*current.instance.data.get("measurements", ()), run]
     with without_notes():
-        instance = load_instance(training_instance(current), overrides={"measurements": [run]})
+        instance = load_instance(training_instance(current), overrides={"measurements": runs})
     return list(instance.data()["measurements"])
 
 
@@ -251,12 +268,33 @@ def _evaluated(posed: Question, plan: PipelinePlan) -> Result:
     return evaluate(instance, plan)
 
 
+def _admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
+    """Return the result of a plan on an open search, which is widened where it lacks the plan."""
+    view, result = instance.view, evaluate(instance, plan)
+    allowed = open_choices(view) | {"tensor": view.tensors, "interleave": view.search.interleave}
+    allowed |= {"context": view.ranges.contexts, "expert_tensor": view.ranges.expert_tensors}
+    wider = {
+        f"search.{name}": list(dict.fromkeys([*allowed.get(name, ()), *values]))
+        for name, values in pinned_fields(plan).items()
+        if any(each.constraint == f"search.{name}" for each in result.violations)
+    }
+    with without_notes():
+        return evaluate(instance, plan, overrides=wider) if wider else result
+
+
+def _reopened(preferred: TrainingSummary, asked: TrainingSummary) -> TrainingSummary:
+    """Return the summary of a narrowed search, with its plan on the instance that was asked."""
+    if (plan := cast("PipelinePlan", preferred.result.plan)) == asked.result.plan:
+        return asked
+    fields = {"result": _admitted(training_instance(asked.result), plan)}
+    is_interrupted = preferred.result.stopped_by == "interrupt"
+    return with_notes(preferred.model_copy(update=fields), is_interrupted=is_interrupted)
+
+
 def _smallest_repair(
-    posed: Question, plan: PipelinePlan, search: Mapping[str, Any], run: Run
+    instance: HeterogeneousTraining, plan: PipelinePlan, run: Run
 ) -> Result | None:
     """Return the fastest feasible plan that differs in one of the `_CHOICES`, or else in two."""
-    with without_notes():
-        instance = replace(posed, overrides=posed.changes + _overrides("search", search)).instance()
     pinned = pinned_fields(plan)
     rounds = [combinations(_CHOICES, count) for count in (1, 2)]
     if instance.view.training.uses_trainer:  # Sharding takes more edits than both other choices.
@@ -268,7 +306,7 @@ def _smallest_repair(
                 kept = {name: tuple(pinned[name]) for name in set(pinned).difference(*choices)}
                 found.append(quick_search(narrowed(instance, kept), run, steps=0))
             if feasible := {each.objective: each.solution for each in found if each.solution}:
-                return _evaluated(posed, feasible[min(feasible)])
+                return _admitted(instance, feasible[min(feasible)])
     return None
 
 

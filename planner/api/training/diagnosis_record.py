@@ -2,7 +2,6 @@
 
 from html import escape
 
-from planner.api.evaluate import evaluate
 from planner.api.training import diagnosis_text
 from planner.api.training.summary.records import TrainingSummary
 from planner.formats.frameworks.configuration import Change, Remark
@@ -32,6 +31,10 @@ class Diagnosis(Record):
     """Whether it trains in fp16, which the results price as bf16."""
     current: Result
     """The file's own layout; it has `violations` if it does not fit or cannot run."""
+    corrected: Result
+    """That layout on an open search, with the outcome of a log among the `measurements`."""
+    ran_out_of_memory: bool = False
+    """Whether the file is the log of a run that a lack of GPU memory ended."""
     summary: TrainingSummary
     """What `train` returns for the same job, with the free switches that the file lacks."""
     recommended: Proposal | None
@@ -59,11 +62,8 @@ class Diagnosis(Record):
     @property
     def result(self) -> Result:
         """The plan to run, with the verdict, the changes and the remarks among its notes."""
-        is_kept = self.recommended is None and not self.current.violations
-        result = self.current if is_kept else self.summary.result
-        if is_kept and (runs := self.summary.result.instance.data.get("measurements")):
-            instance = diagnosis_text.training_instance(result)
-            result = evaluate(instance, result, overrides={"measurements": runs})
+        is_kept = self.recommended is None and not self.corrected.violations
+        result = self.corrected if is_kept else self.summary.result
         changes = self.recommended.changes if self.recommended else self.assumed_settings
         notes = [*result.provenance.notes, self.verdict]
         notes += [f"Change: {each}" for each in changes or ()]

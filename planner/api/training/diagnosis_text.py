@@ -41,16 +41,25 @@ def verdict(diagnosis: Diagnosis) -> str:
         name += f" with `{'` and `'.join(each.setting for each in diagnosis.assumed_settings)}`"
     if unknown := sum(each.text.endswith(UNKNOWN) for each in diagnosis.remarks):
         name = f"{name}, read without {counted(unknown, UNKNOWN)},"
-    if current.violations:
+    if diagnosis.corrected.violations:
         problem = f"{name} {_failure(diagnosis)}."
-        if diagnosis.logged_step_time:
+        if diagnosis.ran_out_of_memory:
+            problem = f"{name} ran out of GPU memory."
+        elif diagnosis.logged_step_time:
             problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
         elif any(x.text.startswith("`--") and "offload" in x.text for x in diagnosis.remarks):
             problem = f"Without its offloading, which is not priced, {problem}"
         if best:
-            return f"{problem} With the changes below, it fits."
+            fits = "should fit" if diagnosis.ran_out_of_memory else "fits"
+            return f"{problem} With the changes below, it {fits}."
         is_proved = diagnosis.summary.result.is_infeasible
         return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
+    if current.violations:
+        return (
+            f"By the prediction, {name} {_failure(diagnosis)}. The log shows that it ran "
+            "nevertheless: check the GPU type, and that the log lists all arguments. "
+            + ("Measure the changes below first." if best else "No faster layout was found.")
+        )
     if best is None:
         return f"{name} fits, and no clearly faster layout was found."
     return _gain(name, current, best, diagnosis.logged_step_time)
@@ -78,7 +87,7 @@ def _gain(name: str, current: Result, best: Proposal, logged: float | None) -> s
 
 
 def _failure(diagnosis: Diagnosis) -> str:
-    violations = diagnosis.current.violations
+    violations = diagnosis.current.violations or diagnosis.corrected.violations
     if rules := [each.where for each in violations if each.code != "memory-over-limit"]:
         return f"cannot run: {rules[0]}"
     excess = max(each.amount or 0 for each in violations) / GIB
@@ -91,8 +100,8 @@ def _failure(diagnosis: Diagnosis) -> str:
 
 def text(diagnosis: Diagnosis) -> str:
     """Return everything that a diagnosis says."""
-    current, best = diagnosis.current, diagnosis.recommended
-    blocks = [[*under("yours", _plan(current)), *under("logged", _logged(diagnosis))]]
+    best = diagnosis.recommended
+    blocks = [[*under("yours", _yours(diagnosis)), *under("logged", _logged(diagnosis))]]
     if best:
         blocks[0] += under("recommended", _plan(best.result))
         blocks[0] += metric_rows(run_metrics(diagnosis.summary.result))
@@ -107,7 +116,7 @@ def text(diagnosis: Diagnosis) -> str:
 
 def outline(diagnosis: Diagnosis) -> Outline:
     """Return the content of `text` for the web page."""
-    plans = {"yours": [*_plan(diagnosis.current), *(f"Log: {x}" for x in _logged(diagnosis))]}
+    plans = {"yours": [*_yours(diagnosis), *(f"Log: {x}" for x in _logged(diagnosis))]}
     if diagnosis.recommended:
         plans["recommended"] = list(_plan(diagnosis.recommended.result))
     listings = [(label.capitalize(), "\n".join(lines)) for label, lines in _edits(diagnosis)]
@@ -132,7 +141,7 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     best, repair = diagnosis.recommended, diagnosis.repair
     if best:
         yield "change", list(_changes(diagnosis, best))
-    elif not diagnosis.current.violations:
+    elif not diagnosis.corrected.violations:
         yield "change", list(map(str, diagnosis.assumed_settings))
     if repair and best and len(repair.changes or ()) < len(best.changes or ()):
         yield "or only", [*_changes(diagnosis, repair), _speed(repair.result)]
@@ -170,6 +179,10 @@ def layout_words(instance: HeterogeneousTraining, given: object) -> str:
     return trainer_settings(view.training, plan) or layout
 
 
+def _yours(diagnosis: Diagnosis) -> Iterator[str]:
+    return _plan(diagnosis.current if diagnosis.current.violations else diagnosis.corrected)
+
+
 def _plan(result: Result) -> Iterator[str]:
     plan, instance = cast("PipelinePlan", result.plan), training_instance(result)
     yield layout_words(instance, plan)
@@ -188,7 +201,7 @@ def _logged(diagnosis: Diagnosis) -> Iterator[str]:
     if logged is None or current.value is None:
         return
     ratio = logged / current.value
-    yield f"{logged:.3g} s per step, {ratio:.2f} times the prediction."
+    yield f"{logged:.3g} s per step, {ratio:.2f} times the prediction of {current.value:.3g} s."
     # The expected error is a mean, which single runs often exceed.
     if abs(ratio - 1) <= 2 * error_of(current):
         yield "They agree within twice the error: the layout can explain the speed."
@@ -226,6 +239,6 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
             shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else own
             lines += [each if each in own else f"Recommended plan: {each}" for each in shown_lines]
         yield from under(label, lines)
-    result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.current
+    result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.corrected
     yield from under("range", filter(None, [range_remark(result).strip()]))
     yield from under("warning", (each.message for each in warnings_of(result)))

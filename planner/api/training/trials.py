@@ -19,6 +19,7 @@ from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import PipelinePlan
+from planner.models.heterogeneous_training.view import View
 from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.layouts.method import quick_search
@@ -95,17 +96,18 @@ def identity(result: Result, plan: Any) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
+def open_choices(view: View) -> dict[str, Sequence[object]]:
+    """Return the values that the search allows for the choices other than the degrees."""
+    shardings = view.ranges.shardings
+    return {"micro_batch": view.micro_batches, "recompute": view.recomputes, "sharding": shardings}
+
+
 def _layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
     """Yield a plan, its runners-up, and then the best plans with another value of one choice."""
     plan = cast("PipelinePlan", result.plan)
     yield plan
     yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
-    view, own = instance.view, pinned_fields(plan)
-    choices: dict[str, Sequence[object]] = {
-        "micro_batch": view.micro_batches,
-        "recompute": view.recomputes,
-        "sharding": view.ranges.shardings,
-    }
+    choices, own = open_choices(instance.view), pinned_fields(plan)
     changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]
     searches = [quick_search(narrowed(instance, each), Run(), steps=0) for each in changes]
     yield from (x.solution for x in sorted(searches, key=lambda x: x.objective) if x.solution)

@@ -22,33 +22,35 @@ def command(*, source: Path, runs: tuple[str, ...], **options: Any) -> int:
 
     SOURCE is a folder of `planner trials`, whose logs are read, or a result. RUNS are logs, step
     times or `oom`: each after its trial's NUMBER=, or alone for the plan of a result. The new
-    result is saved as SOURCE/measured.result.json, or as NAME.measured.result.json.
+    result is saved as SOURCE/measured.result.json, or as NAME.measured.result.json; with --set,
+    `what-if` replaces `measured`, and the folder does not remember the RUNS.
     """
     from planner.api.training.measured import LATEST, measured
 
     def solve(**arguments: Any) -> solving.Solved:
         found = measured(source, *runs, **arguments)
-        return solving.Solved(found, lambda: _show(found))
+        return solving.Solved(found, lambda: _show(found, source))
 
     name = re.sub(r"(\.?measured)?(\.result)?\.json$", "", source.name)
-    default = (
-        source / LATEST if source.is_dir() else source.with_name(f"{name}.{LATEST}".lstrip("."))
-    )
+    file = "what-if.result.json" if options["overrides"] else LATEST
+    default = source / file if source.is_dir() else source.with_name(f"{name}.{file}".lstrip("."))
     logs = [Path(re.sub(r"^\d+=", "", run)) for run in runs]
     return solving.run(solve, default, logs, **options)
 
 
-def _show(result: "Result") -> None:
+def _show(result: "Result", source: Path) -> None:
     from planner.api.training.diagnosis_text import layout_words, training_instance
+    from planner.api.training.trials import stored_trials
     from planner.cli import result_view
 
     instance, rows = training_instance(result), []
-    for run in instance.measurements:
+    numbers = {trial.plan: number for number, trial in stored_trials(source).items()}
+    for run in sorted(instance.measurements, key=lambda run: numbers.get(run.plan, 0)):
         assert run.measured_on is not None
         time, predicted = run.step_time, run.measured_on.predicted_time
         outcome = (f"{time:.3g} s", f"{time / predicted:.2f}") if time else ("out of memory", "")
         layout = layout_words(instance, run.plan) + " (chosen)" * (run.plan == result.plan)
-        rows.append((f"{predicted:.3g} s", *outcome, layout))
-    show.table(["predicted", "measured", "ratio", "layout"], rows, right=[0, 1, 2])
+        rows.append((str(numbers.get(run.plan, "-")), f"{predicted:.3g} s", *outcome, layout))
+    show.table(["trial", "predicted", "measured", "ratio", "layout"], rows, right=[0, 1, 2, 3])
     show.line()
     result_view.result(result)

@@ -2,6 +2,7 @@
 
 import shlex
 from pathlib import Path
+from typing import Any, cast
 
 import click
 
@@ -31,6 +32,7 @@ def command(
     """
     import planner as pl
     from planner.api.training.diagnosis_text import layout_words, training_instance
+    from planner.models.heterogeneous_training.measured_plans import measured_on
 
     with noticed(results=[result]):
         written = pl.trials(result, output, slurm=slurm, options=named_values(options))
@@ -39,10 +41,12 @@ def command(
     if not written:
         return show.line("No trial was written.")
     instance = training_instance(next(iter(written.values())))
-    rows = [
-        (x.stem, f"{y.value:.3g} s", layout_words(instance, y.plan)) for x, y in written.items()
-    ]
-    show.table(["trial", "predicted", "layout"], rows, right=[1])
+    rows = []
+    for script, trial in written.items():
+        predicted = measured_on(instance.view, cast("Any", trial.plan)).predicted_time
+        times = f"{predicted:.3g} s", f"{trial.value:.3g} s"
+        rows.append((script.stem, *times, layout_words(instance, trial.plan)))
+    show.table(["trial", "predicted", "corrected", "layout"], rows, right=[1, 2])
     place = _PLACES.get(instance.launch_format, "your working directory")
     nodes = "" if slurm else " on each node, one trial at a time"
     show.line()

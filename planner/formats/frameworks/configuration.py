@@ -170,7 +170,7 @@ class Configuration:
     gpus: int | None = None
     gpus_per_node: int | None = None
     step_time: float | None = None
-    """Logged seconds per step, after the warm-up."""
+    """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None
     """Logged bytes on the fullest GPU."""
     is_available: Callable[[str], bool] = lambda _: True

@@ -1,4 +1,4 @@
-"""Step times and out-of-memory errors in the logs of Megatron-LM, TorchTitan and Trainer."""
+"""Step times and crashes in the logs of Megatron-LM, TorchTitan and Trainer."""
 
 import re
 from collections.abc import Sequence
@@ -21,14 +21,21 @@ _TRAINER_STEP = re.compile(
 _BAR = re.compile(r"(?m)(?:^|\r|[\d\]]:) *\d+%\|[^|\n]*\| *(\d+)/(\d+) \[(?:(\d+):)?(\d+):(\d+)<")
 """Trainer's progress bar; those for loading and tokenising have a title."""
 _OUT_OF_MEMORY = re.compile(
-    r"Error: (CUDA|HIP) out of memory|(CUDA|HIP) [Ee]rror: (out of memory|\w+_ALLOC_FAILED)"
-    r"|(Cuda|HIP) failure (2 )?'out of memory'"
+    r"Error: (CUDA|HIP) out of memory|(CUDA|HIP) out of memory\. Tried|_STATUS_ALLOC_FAILED"
+    r"|(CUDA|HIP)(\]|( driver)? [Ee]rror): out of memory|cuda runtime error \(2\)"
+    r"|(Cuda|HIP) failure (2 )?'out of memory'|Failed to CUDA calloc"
 )
-"""Of a GPU, from PyTorch, cuBLAS or NCCL. A host's memory and allocator retries do not count."""
+"""Of a GPU, from PyTorch, Triton, cuBLAS or NCCL. Host memory and allocator retries are not."""
+_CRASH = re.compile(
+    r"\b(\w+Error: |NCCL error|CUDA error|Watchdog caught|Segmentation fault|oom.kill)[ -~]{,100}"
+)
 _RELEVANT = re.compile(
     r"\.\.\. |--- arguments|per iteration|memory|ALLOC_|padded vocab|uilding |Trainer is"
-    r"|train_runtime|%\||topoplan trial"
+    r"|train_runtime|%\||topoplan trial|CUDA calloc|Error: | error|Watchdog|Segmentation|oom.kill"
 )
+TRIAL_STEPS = 12
+_FEWEST_STEPS = 5
+"""In a shorter run, the warm-up reaches into the later half."""
 _HEAD_LINES = 10_000
 """Lines of a long log that are all kept, since they may hold its command."""
 _SHORTEST_BAR = 20
@@ -58,18 +65,32 @@ def last_run(text: str) -> slice:
     return slice(start, next((at for at in headers[1:] if at > last_step), None))
 
 
-def after_warm_up(times: Sequence[float]) -> float | None:
-    """Return the median of the later half of the step times, if there is more than one."""
-    return median(times[len(times) // 2 :]) if len(times) > 1 else None
+def crash(text: str) -> str | None:
+    """Return the first error after the last step."""
+    patterns = MEGATRON_STEP, TORCHTITAN_STEP, _TRAINER_STEP
+    end = max((step.end() for each in patterns for step in each.finditer(text)), default=0)
+    return error[0] if (error := _CRASH.search(text, end)) else None
 
 
-def megatron_times(text: str, batch: int | None) -> list[float]:
-    """Return the seconds of Megatron-LM's steps at the full batch."""
-    return [
+def _after_warm_up(times: Sequence[float], last_step: int, text: str) -> float | None:
+    """Return the median of the later half of the step times, if the run was long enough."""
+    is_enough = len(times) > 1 and max(len(times), last_step) >= _steps_needed(text)
+    return median(times[len(times) // 2 :]) if is_enough else None
+
+
+def _steps_needed(text: str) -> int:
+    return TRIAL_STEPS if crash(text) else _FEWEST_STEPS
+
+
+def megatron_time(text: str, batch: int | None) -> float | None:
+    """Return the seconds per step of Megatron-LM at the full batch, after the warm-up."""
+    times = [
         float(time) / (1000 if unit == "ms" else 1)
         for unit, time, size in MEGATRON_STEP.findall(text)
         if batch is None or size in ("", str(batch))
     ]
+    last_step = max(map(int, re.findall(r"iteration\s+(\d{1,9})/", text)), default=_FEWEST_STEPS)
+    return _after_warm_up(times, last_step, text)
 
 
 def step_times(text: str, batch: int, sequence: int, gpus: int) -> dict[str, float]:
@@ -79,10 +100,12 @@ def step_times(text: str, batch: int, sequence: int, gpus: int) -> dict[str, flo
     rates = {int(step): int(x.replace(",", "")) for step, x in TORCHTITAN_STEP.findall(text)}
     clock = {int(seen): float(seconds) for seen, seconds in _TRAINER_STEP.findall(text)}
     intervals = [(clock[b] - clock[a]) * tokens / (b - a) for a, b in pairwise(sorted(clock))]
+    seconds = [tokens / gpus / rates[step] for step in sorted(rates)]
+    trainer_steps = max(len(clock), max(clock, default=0) // tokens)
     times = {
-        "megatron": after_warm_up(megatron_times(text, batch)),
-        "torchtitan": after_warm_up([tokens / gpus / rates[step] for step in sorted(rates)]),
-        "trl": after_warm_up(intervals) or _bar_time(text),
+        "megatron": megatron_time(text, batch),
+        "torchtitan": _after_warm_up(seconds, max(rates, default=0), text),
+        "trl": _after_warm_up(intervals, trainer_steps, text) or _bar_time(text),
     }
     return {program: seconds for program, seconds in times.items() if seconds}
 
@@ -96,7 +119,7 @@ def _bar_time(text: str) -> float | None:
     clock = max(bars.values(), key=lambda bar: max(bar.values()), default={0: 0})
     middle, last = sorted(clock)[len(clock) // 2], max(clock)
     span = clock[last] - clock[middle]
-    return span / (last - middle) if span >= _SHORTEST_BAR else None
+    return span / (last - middle) if span >= _SHORTEST_BAR and last >= _steps_needed(text) else None
 
 
 def after_out_of_memory(text: str) -> str | None:

@@ -45,7 +45,7 @@ USUAL_BYTES = (
 """The widths that every framework has."""
 
 OTHER_MODEL = (
-    "to train a different model of this shape, change what is named under `model.settings` with "
-    "`--set`, or drop all settings with `--set model.settings=null`"
+    "to train a different model of this shape, solve again: change what is named under "
+    "`model.settings` with `--set`, or drop all settings with `--set model.settings=null`"
 )
 """The advice for a model that no framework builds."""

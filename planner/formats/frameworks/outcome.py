@@ -43,6 +43,8 @@ def logged_time(path: Path, launch: Launch, program: str, identity: str) -> floa
         source.stop("log-mismatch", message, "Give it with the trial or result that it ran.")
     rest = logs.after_out_of_memory(text)
     is_out_of_memory = rest is not None and not logs.step_times(rest, *sizes)
+    if not is_out_of_memory and (error := logs.crash(text)):
+        log.warning("%s shows a crash: %s", path, error)
     if not marks and len(facts) < 2 and (times or is_out_of_memory):
         log.warning("%s does not state its layout; it is taken to be the plan's.", path)
     return math.inf if is_out_of_memory else times.get(program)

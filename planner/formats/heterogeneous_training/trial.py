@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from planner.formats.frameworks.launch.ranks import Launch, save
 from planner.formats.frameworks.launch.script import TRIAL_ARGUMENTS, launch_script
+from planner.formats.frameworks.logs import TRIAL_STEPS
+from planner.formats.frameworks.megatron.shape import NOT_IMPORTED
 from planner.formats.heterogeneous_training import sbatch, torchtitan, trl
 from planner.formats.options import Options
 from planner.formats.registry import format_for
@@ -19,11 +21,10 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance
     from planner.results.result import Result
 
-STEPS = 12
 _TORCHTITAN = f"""
 
 # The trial reads the test data in TorchTitan's checkout.
-TOKENIZER, DATASET, STEPS = "./tests/assets/tokenizer", DATASETS["c4_test"], {STEPS}
+TOKENIZER, DATASET, STEPS = "./tests/assets/tokenizer", DATASETS["c4_test"], {TRIAL_STEPS}
 
 
 def trial():
@@ -32,7 +33,7 @@ def trial():
     return config
 """
 _TRAINER = {
-    "max_steps": STEPS,
+    "max_steps": TRIAL_STEPS,
     "logging_steps": 1,
     "include_num_input_tokens_seen": "true",  # Trainer then logs the time of each step.
     "save_strategy": "no",
@@ -54,6 +55,11 @@ def write_trial(
     launcher = format_for(result.problem, "sbatch" if slurm else "megatron")
     options = Options(replace(kind, options={**kind.options, **launcher.options}), given)
     launch = Launch(result, instance, "A trial", options)
+    if launch.model and (own := launch.model.settings) and NOT_IMPORTED in own.unsupported:
+        # A trial keeps no weights, so defaults may stand in for settings that no price depends on.
+        priced = own.model_dump(include={"qk_norm", "attention_sinks"}, exclude_defaults=True)
+        defaults = type(own)(**priced, activation="silu" if launch.model.gated else "gelu_tanh")
+        launch.model = launch.model.model_copy(update={"settings": defaults if priced else None})
     command = sbatch.command_of(launch, options)
     settings, prologue = command.settings, f"echo topoplan trial {identity}\n"
     if kind.name == "torchtitan":
@@ -72,8 +78,8 @@ def write_trial(
     else:
         # An untrained router would overload some experts.
         balance = " --moe-router-force-load-balancing" if "num_experts" in settings else ""
-        prologue += f'set -- --train-iters {STEPS} {TRIAL_ARGUMENTS}{balance} "$@"\n'
-    notes = [f"This trial ends after {STEPS} steps; `planner measured` reads its output."]
+        prologue += f'set -- --train-iters {TRIAL_STEPS} {TRIAL_ARGUMENTS}{balance} "$@"\n'
+    notes = [f"This trial ends after {TRIAL_STEPS} steps; `planner measured` reads its output."]
     command = command._replace(settings=settings, prologue=prologue, notes=notes)
     if slurm:
         sbatch.write_job(launch, command, path, options)

@@ -1,5 +1,6 @@
 """The arguments of a Megatron-LM run, from a shell script, a pasted command or a log."""
 
+import math
 import re
 import tomllib
 from collections.abc import Collection
@@ -130,10 +131,19 @@ class Arguments(NamedValues):
         return max((float(peak) * 2**20 for peak in peaks), default=None)
 
     def step_time(self, batch: int | None) -> float | None:
-        """Return the median of the later half of the logged steps at the full batch, in seconds."""
-        seconds = logs.after_warm_up(logs.megatron_times(self._run, batch))
+        """Return the logged seconds per step; infinite if a GPU ran out of memory."""
+        rest = logs.after_out_of_memory(self._run)
+        # A script may search its own log for errors.
+        is_log = self.rows or "Traceback (most" in self._run or logs.MEGATRON_STEP.search(self._run)
+        if is_log and rest is not None and not logs.megatron_time(rest, batch):
+            return math.inf
+        if is_log and (error := logs.crash(self._run)):
+            self.remark("unresolved", f"the log shows a crash: {error}")
+        seconds = logs.megatron_time(self._run, batch)
         if seconds is None and logs.MEGATRON_STEP.search(self._run):
-            self.remark("unresolved", "the log has no step at the full batch after the warm-up")
+            self.remark(
+                "unresolved", "the log has too few steps at the full batch after the warm-up"
+            )
         return seconds
 
     def _define(self, name: str, value: str) -> None:

@@ -13,6 +13,7 @@ from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import MAX_LAYERS
 
+NOT_IMPORTED = "RoPE, norms and router left in the imported file"
 _TOKENIZERS = {"GPT2BPETokenizer": 50257, "Llama2Tokenizer": 32000, "Llama3Tokenizer": 128256}
 _MOST_PADDING = 1024
 """Rows that alignment adds to the embedding: up to 128 for each of 8 tensor ranks."""
@@ -70,7 +71,7 @@ def read_model(arguments: Arguments) -> Transformer:
         "attention_sinks": arguments.text("softmax_type") == "learnable",
         "feed_forward_bias": has_biases,
         # A launch file written from this shape would build another model, so exports refuse it.
-        "unsupported": ["RoPE, norms and router left in the imported file"],
+        "unsupported": [NOT_IMPORTED],
     }
     fields = {name: value for name, value in fields.items() if value}
     try:
