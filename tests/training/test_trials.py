@@ -133,6 +133,8 @@ def test_one_gpu_has_three_trials_and_a_folder_one_job(own):
     with pytest.raises(pl.InputError, match="another job"):
         pl.trials(own)
     assert outcomes(pl.measured("trials", "1=5", "1=oom", "1=5")) == ["oom"]
+    output = planner("planner measured trials 1=oom --set job.sequence=256")
+    assert "trials/what-if/trial-1.sh" in planner(following(output, "trials"))
     with pytest.raises(pl.InputError, match="the program is megatron"):
         measure(result, steps(9, 2, 2, batch=8))
 
@@ -248,8 +250,8 @@ def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
     assert rows["4"] == re.search(r"trial-4 +(\S+)", offered)[1]
 
     before = state.read_bytes()
-    output = planner("planner measured trials --set 'cluster.pools[0].gpus_per_node=8'")
-    planner(following(output, "trials"))
+    planner("planner measured trials --set 'cluster.pools[0].gpus_per_node=8'")
+    assert pl.Result.load("trials/what-if.result.json").metrics["gpus"] == 8
     assert state.read_bytes() == before
     log.write_text(steps(9, 3, 3))
     assert outcomes(pl.measured("trials")) == [3, 5, 5, 6]

@@ -58,7 +58,7 @@ def write_trial(
     if launch.model and (own := launch.model.settings) and NOT_IMPORTED in own.unsupported:
         # A trial keeps no weights, so defaults may stand in for settings that no price depends on.
         priced = own.model_dump(include={"qk_norm", "attention_sinks"}, exclude_defaults=True)
-        defaults = type(own)(**priced, activation="silu" if launch.model.gated else "gelu_tanh")
+        defaults = type(own)(**priced, activation="silu" if launch.model.gated else "gelu")
         launch.model = launch.model.model_copy(update={"settings": defaults if priced else None})
     command = sbatch.command_of(launch, options)
     settings, prologue = command.settings, f"echo topoplan trial {identity}\n"
