@@ -133,7 +133,7 @@ def test_one_gpu_has_three_trials_and_a_folder_one_job(own):
     with pytest.raises(pl.InputError, match="another job"):
         pl.trials(own)
     assert outcomes(pl.measured("trials", "1=5", "1=oom", "1=5")) == ["oom"]
-    output = planner("planner measured trials 1=oom --set job.sequence=256")
+    output = planner("planner measured trials 1=oom --set job.sequence=1024")
     assert "trials/what-if/trial-1.sh" in planner(following(output, "trials"))
     with pytest.raises(pl.InputError, match="the program is megatron"):
         measure(result, steps(9, 2, 2, batch=8))
@@ -223,6 +223,8 @@ def test_a_layout_that_ran_is_shown_as_measured_on_an_open_search():
     assert "8,190 tokens/s" in str(found)
     kept = found.model_copy(update={"recommended": None}).result
     assert set(training_instance(kept).search.sharding) == {"none", "optimizer"}
+    again = pl.diagnose("run.log", "H100", measurements=kept)
+    assert (outcomes(again.result), again.current.value) == ([2], found.current.value)
     assert pl.measured(kept, 2).metrics["tensor"] != kept.metrics["tensor"]
 
 

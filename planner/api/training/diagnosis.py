@@ -115,7 +115,7 @@ def diagnose(
     # The global batch may depend on the number of GPUs, which only a loaded instance tells.
     draft = {"global_batch": 1, "precision": "bf16", **configuration.job}
     asked = question(shape, gpus, cluster, draft, overrides, arguments.get("price"))
-    asked = asked.with_measurements(arguments.get("measurements"))
+    earlier = asked.with_measurements(arguments.get("measurements")).data.get("measurements", [])
     shared = [each for each in asked.changes if not _RECOMMENDED_ONLY.match(each[0])]
     posed = replace(asked, overrides=shared)
     with without_notes():
@@ -132,7 +132,8 @@ def diagnose(
     kept, is_binding = _preferred_sharding(configuration, plan)
     search = _overrides("search", kept if is_binding else configuration.search)
     can_start = all(each.code == "memory-over-limit" for each in current.violations)
-    runs = [("measurements", _measurements(current, outcome))] if outcome and can_start else []
+    own = _measurements(current, outcome) if outcome and can_start else []
+    runs = [("measurements", [x for x in earlier if x not in own] + own)] if earlier or own else []
     with without_notes():
         own_job = replace(posed, overrides=posed.changes + search + runs).instance()
     corrected = _admitted(own_job, plan) if can_start else current
@@ -199,12 +200,11 @@ def _placed(
 
 
 def _measurements(current: Result, seconds: float) -> list[Any]:
-    """Add a logged run, with the prediction for the file's job, which the search may change."""
+    """Return a logged run with the prediction for the file's job, which the search may change."""
     outcome = {"out_of_memory": True} if math.isinf(seconds) else {"step_time": f"{seconds} s"}
     run = {"plan": current.data()["plan"], **outcome}
-    runs = [*current.instance.data.get("measurements", ()), run]
     with without_notes():
-        instance = load_instance(training_instance(current), overrides={"measurements": runs})
+        instance = load_instance(training_instance(current), overrides={"measurements": [run]})
     return list(instance.data()["measurements"])
 
 

@@ -56,25 +56,24 @@ def verdict(diagnosis: Diagnosis) -> str:
         return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
     if current.violations:
         return (
-            f"By the prediction, {name} {_failure(diagnosis)}. The log shows that it ran "
+            f"By the prediction, {name} {_failure(diagnosis)}. It ran "
             "nevertheless: check the GPU type, and that the log lists all arguments. "
             + ("Measure the changes below first." if best else "No faster layout was found.")
         )
     if best is None:
         return f"{name} fits, and no clearly faster layout was found."
-    return _gain(name, current, best, diagnosis.logged_step_time)
+    return _gain(name, diagnosis, best)
 
 
-def _gain(name: str, current: Result, best: Proposal, logged: float | None) -> str:
-    ratio = figure(best.result, "tokens_per_second") / figure(current, "tokens_per_second")
-    error = max(error_of(current), error_of(best.result))
-    if logged and current.value:
-        if logged * (1 + 2 * _USUAL_ERROR) < current.value:
-            return (
-                f"{name} fits, and ran much faster than predicted, so no gain can be stated. "
-                "Measure the changes below before you make them."
-            )
-        ratio *= logged / current.value  # The recommended plan is scaled by the log.
+def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
+    current, own, logged = diagnosis.current, diagnosis.corrected, diagnosis.logged_step_time
+    ratio = figure(best.result, "tokens_per_second") / figure(own, "tokens_per_second")
+    error = max(error_of(own), error_of(best.result))
+    if logged and current.value and logged * (1 + 2 * _USUAL_ERROR) < current.value:
+        return (
+            f"{name} fits, and ran much faster than predicted, so no gain can be stated. "
+            "Measure the changes below before you make them."
+        )
     if ratio < 1:
         return f"{name} fits. The job that you ask for is {100 * (1 - ratio):.0f} % slower."
     if ratio < 1 + error:
