@@ -460,6 +460,7 @@ else:
             offload: _typing.Literal["none", "optimizer"] = ...,
             global_batch: int,
             embedding_exchange: bool | None = ...,
+            uneven_domains: bool | None = ...,
             tokens: float | str | None = ...,
         ) -> None: ...
 
@@ -525,6 +526,7 @@ else:
             plan: _PipelinePlan | _input.Fields,
             step_time: _input.Quantity | None = ...,
             out_of_memory: bool = ...,
+            real_routing: bool = ...,
             measured_on: _MeasuredOn | _input.Fields | None = ...,
         ) -> None: ...
 

@@ -28,7 +28,7 @@ def test_names(dummy_problem: Path) -> None:
     assert "stroll" in offered("solve", "file.yaml", "--method", "str")
     assert "sort,draw" in offered("compare", "file.yaml", "--methods", "sort,dra")
     assert offered("schema", "dummy/p") == ["dummy/plan"]
-    assert offered("import", "topo") == ["topohub"]
+    assert offered("import", "topo") == ["topohub", "topology-dot"]
     assert offered("export", "plan-j") == ["plan-json"]
 
 

@@ -34,6 +34,8 @@ def commands_in(text):
         words = shlex.split(match[match.lastindex])
         if words[0] == "--set":
             words = ["check", FILE, *words]
+        elif words[0] == "measured":
+            words += ["1=9s"]  # In place of the logs; `test_trials.py` runs the launches.
         elif words[0] == "import":
             # It needs the user's own measurements, so only its format can be checked.
             readers = {kind.name for kind in formats() if kind.reads}
@@ -72,7 +74,7 @@ def test_from_the_template_to_the_export_and_the_report(problem):
     assert Path(file).stat().st_size
 
     for mistake in (
-        ("solve", RESULT),
+        ("check", RESULT),
         ("verify", FILE),
         ("report", FILE),
         ("import", FILE),

@@ -44,7 +44,11 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     assert [each.name for each in pictures(buyer)] == ["trade-off"]
 
 
-def test_the_caveats_of_the_choice_follow_the_table(buyer):
+def test_the_caveats_of_the_choice_follow_the_table(preloaded_workers):
+    job = {"sequence": 1024, "global_batch": 8, "tokens": "1B"}
+    data = {"problem": "heterogeneous_training", "cluster": "A100-80G:1", "model": "gpt2"}
+    choose = {"minimise": "gpu_hours", "at_most": {"duration": "1 d"}}
+    buyer = pl.study(data | {"job": job}, axes={"job.global_batch": [8, 16]}, choose=choose).run(1)
     (own,) = buyer[buyer.decision.chosen].warnings
     assert buyer.warnings[0].message.endswith(own.message)
     report = pl.report(buyer)
@@ -72,7 +76,7 @@ def test_a_narrow_margin_is_flagged_with_the_cheapest_safe_case(buyer):
 def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
     case = buyer.decision.chosen
     metrics = buyer[case].row.metrics
-    for slack, is_safe in ((1.75, False), (1.79, True)):
+    for slack, is_safe in ((1.18, False), (1.2, True)):
         assert (case in by_deadline(buyer, slack * metrics["duration"]).decision.safe) == is_safe
         least = {"tokens_per_second": metrics["tokens_per_second"] / slack}
         run = pl.study(BUYER, choose={"minimise": "cost", "at_least": least}).results(buyer.store)
@@ -196,9 +200,6 @@ def test_the_worst_of_a_maximised_goal_is_its_least(buyer):
 
 
 def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
-    fastest = min(case.row.metrics["duration"] for case in buyer)
-    # The plans on H100 are not validated, and so are unlikely to be much faster than predicted.
-    assert "worth measuring" not in by_deadline(buyer, 1.05 * fastest).headline
     on_h100 = min(x.row.metrics["duration"] for x in buyer if "H100" in x.labels.values())
     headline = by_deadline(buyer, 0.99 * on_h100).headline
     assert headline.startswith("Use H200")

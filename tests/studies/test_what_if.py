@@ -202,7 +202,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert text.partition("Lowest cost")[2].partition(")")[0].endswith("price = 2")
+    assert text.partition("Lowest cost")[2].partition("price = ")[2].startswith("2)")
     assert "duration cost" in text
 
 

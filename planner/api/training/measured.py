@@ -6,6 +6,7 @@ import math
 import os
 import re
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -18,7 +19,7 @@ from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.frameworks.outcome import logged_time
 from planner.loading import load_instance
 from planner.loading.words import quote
-from planner.models.base.errors import refuse
+from planner.models.base.errors import InputError, refuse
 from planner.results.result import Result
 
 LATEST = "measured.result.json"
@@ -68,7 +69,11 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         fix = "Run the launches of `planner trials`, or give a log, a step time or `oom`."
         raise refuse("import-unresolved", "there is no measurement", fix)
     changes = {"measurements": [run for own in by_plan.values() for run in own]}
-    found = solve(load_instance(training_instance(results[0]), overrides=changes), **arguments)
+    try:
+        instance = load_instance(training_instance(results[0]), overrides=changes)
+    except InputError as error:  # The user wrote no such file or field.
+        raise InputError(replace(each, file=None, path="") for each in error.findings) from None
+    found = solve(instance, **arguments)
     provenance = found.provenance.model_copy(update={"notes": (*found.provenance.notes, *notes)})
     return found.model_copy(update={"provenance": provenance}).sealed()
 
