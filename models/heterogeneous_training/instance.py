@@ -11,17 +11,12 @@ from planner.models.heterogeneous_training.costs.layout_model import LayoutCosts
 from planner.models.heterogeneous_training.costs.protocol import CostModel
 from planner.models.heterogeneous_training.defaults import DEFAULTS
 from planner.models.heterogeneous_training.fields import Fields, Limits
+from planner.models.heterogeneous_training.machines import Nic
 from planner.models.heterogeneous_training.profiles.cost_model import PerLayerCosts
 from planner.models.heterogeneous_training.validation import find_issues, issue
 from planner.models.heterogeneous_training.view import FEW_CLUSTERS, View
 
-_ON_FOR_FILES = (
-    "as_exported",
-    "outer_sharding",
-    "native_loss",
-    "embedding_exchange",
-    "uneven_domains",
-)
+_ON_FOR_FILES = ("as_exported", "outer_sharding", "native_loss", "embedding_exchange")
 """Fields of `training` that are unset in older results."""
 
 
@@ -63,6 +58,10 @@ class HeterogeneousTraining(Fields):
             return "micro_batch_time"
         return "iteration_time" if self.scattered is None else "communication_time"
 
+    def _corrected_nic(self, nic: Nic) -> Nic:
+        """Give a NIC the figures of NCCL, unless it has those of a stored result of version 1."""
+        return nic if self.schema_version == 1 and nic.profile is None else nic.under_nccl()
+
     def corrected(self) -> Self:
         """Give a `model` cost model 2 and its corrections, and let stages span any clusters."""
         changes: dict[str, Any] = {}
@@ -70,11 +69,15 @@ class HeterogeneousTraining(Fields):
             changes["cost_model"] = 2
         has_layouts = self.model is not None and self.cost_model != 1
         if has_layouts and self.training is not None:
-            unset = [name for name in _ON_FOR_FILES if getattr(self.training, name) is None]
+            # Only where it can matter, so that other files keep their digests.
+            has_racks = any(pool.nodes_per_domain > 1 for pool in self.clusters)
+            can_straddle = has_racks or bool(self.model and self.model.experts)
+            names = _ON_FOR_FILES + ("uneven_domains",) * can_straddle
+            unset = [name for name in names if getattr(self.training, name) is None]
             if unset:
                 changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))
             changes["clusters"] = tuple(
-                pool.model_copy(update={"nics": tuple(nic.under_nccl() for nic in pool.nics)})
+                pool.model_copy(update={"nics": tuple(map(self._corrected_nic, pool.nics))})
                 for pool in self.clusters
             )
         if len(self.clusters) > FEW_CLUSTERS and self.search.mixed_stages is None:

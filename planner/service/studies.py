@@ -50,7 +50,7 @@ class Studied:
         # Every study starts a new worker, and most need no training modules.
         from planner.service.training import sizing_request
 
-        return sizing_request(body.sizing, self.sizes)
+        return sizing_request(body.sizing, self.sizes, stored=body)
 
     def results(self) -> StudyRun:
         """Return what is stored so far."""

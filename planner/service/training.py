@@ -16,7 +16,7 @@ from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.hardware import catalog
 from planner.models.descriptions.job import Framework, Kernels, Loss, Optimizer, Precision
 from planner.service.bodies import Imported
-from planner.service.intake import StudyBody
+from planner.service.intake import StudyBody, study_document
 from planner.service.solves import logged
 from planner.service.training_bodies import (
     Diagnosed,
@@ -71,10 +71,14 @@ def purchase_of(body: SizingBody) -> Purchase:
         return purchase(_model(body), overrides=_overrides(body), **arguments)
 
 
-def sizing_request(body: SizingBody, sizes: Sequence[str] = ()) -> StudyBody:
+def sizing_request(
+    body: SizingBody, sizes: Sequence[str] = (), stored: StudyBody | None = None
+) -> StudyBody:
     """Return the study of some sizes, by default of the doublings; raises `InputError`."""
     asked = purchase_of(body)
     fields = asked.study([read_gpus(size)[0] for size in sizes] or asked.sizes)
+    if stored is not None:  # Today's defaults would give its cases other identities.
+        fields["instance"] = study_document(stored).data["instance"]
     return StudyBody(study=study_text(fields), sizing=body)
 
 

@@ -70,7 +70,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
             baseline for baseline in baselines if baseline.method == "zero3"
         ]
         remark = "" if name else _simpler_remark(instance, shardings, outcome.value)
-        remark += _unrestricted_remark(view, outcome.value)
+        remark += _unrestricted_remark(view, _time_without_margin(instance, plan))
     elif has_no_framework(view, shares):
         remark = _runnable_remark(view)
     return Headline(
@@ -142,6 +142,12 @@ def _simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time:
                 claim = f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
             return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`. "
     return ""
+
+
+def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> float:
+    """Return a plan's time without Megatron-FSDP's margin, which unrestricted plans do not pay."""
+    policy = instance.policy.model_copy(update={"megatron_fsdp_margin": 0.0})
+    return evaluate(instance.model_copy(update={"policy": policy}), plan).objective.value or 0.0
 
 
 def _unrestricted_remark(view: View, time: float) -> str:

@@ -62,6 +62,14 @@ def test_nics_get_the_figures_of_nccl_unless_given(nic, efficiency, latency):
         assert (found.efficiency, found.latency) == pytest.approx((efficiency, latency))
 
 
+def test_the_data_of_an_older_result_keeps_its_tcp():
+    stored = question().data() | {"schema_version": 1}
+    stored["clusters"][0]["nics"] = [{"fabric": "net", "protocol": "tcp", "bandwidth": "25 Gbit/s"}]
+    instance = pl.load(stored)
+    assert instance.clusters[0].nics[0].efficiency == 0.9
+    assert instance.training.uneven_domains is None
+
+
 @pytest.mark.parametrize(
     ("changes", "ends", "reason"),
     [

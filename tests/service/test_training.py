@@ -8,6 +8,7 @@ import yaml
 from serving import CHAIN, CONFIG, SFT, refused
 
 import planner as pl
+from planner.service.studies import Studied
 
 LORA = {"model": "llama-3-8b", "batch": 16, "sequence": 1024, "lora": 8, "tokens": "1B"}
 
@@ -56,6 +57,15 @@ def test_sizing_tries_sizes_between_doublings(client):
     assert len(ended["sizes"]) > 4
     assert ended["sizes"][["chosen" in row for row in table["rows"]].index(True)] == own.gpus
     assert ended["headline"] == own.run.headline
+
+
+def test_a_stored_sizing_keeps_the_instance_of_its_time(client):
+    posed = client.post("/v1/sizing", json=LORA | {"gpus": "H100:1..2"}).json()
+    posed["study"] = posed["study"].replace("schema_version: 2", "schema_version: 1")
+    body = Studied(json.dumps(posed), None, None, sizes=["H100:4"]).body
+    study = yaml.safe_load(body.study)
+    assert study["instance"]["schema_version"] == 1
+    assert list(study["axes"]["GPUs"]) == ["4 H100-80G"]
 
 
 def test_a_diagnosis_reads_and_names_only_uploaded_files(client, tmp_path):

@@ -161,9 +161,9 @@ def error_of(result: Result) -> float:
 
 
 def _speed(result: Result) -> str:
-    seconds = words.rounded(result, cast("float", result.value))
-    rate = words.tokens_per_second(result)
-    line = f"{seconds} s per step{shown.error_words(result.metrics)}, {rate} tokens/s"
+    seconds, rate = cast("float", result.value), words.tokens_per_second(result)
+    likely = shown.error_words(result.metrics, lambda ratio: words.rounded(result, ratio * seconds))
+    line = f"{words.rounded(result, seconds)} s per step{likely}, {rate} tokens/s"
     line += f", {figure(result, 'peak_memory') / GIB:.1f} GiB per GPU"
     return f"{line}, {words.host_memory(result)}" if result.metrics.get("host_memory") else line
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.narrowed import is_narrowed
@@ -49,7 +50,7 @@ from planner.solvers.heterogeneous_training.layouts.parameters import OUT_OF_SCO
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, Remedy, TrainingSummary
 
-_LONGEST_LABEL = 40
+_LONGEST_LABEL = 34
 
 
 def outline(summary: TrainingSummary) -> Outline:
@@ -177,7 +178,8 @@ def _remedies(summary: TrainingSummary) -> Section:
         gain = [f"{100 * (seconds / result.value - 1):+.0f} %"] if seconds and result.value else []
         rate = tokens_per_second(result)
         peak = f"{figure(result, 'peak_memory') / GIB:.1f}"
-        rows.append((label, rate + shown.error_words(result.metrics), *gain, peak))
+        likely = shown.error_words(result.metrics, partial(tokens_per_second, result), is_rate=True)
+        rows.append((label, rate + likely, *gain, peak))
     return Section(
         "Changes that make it faster" if seconds else "Changes that make it fit",
         ("faster with", "tokens/s", "speed", "GiB/GPU")
