@@ -42,13 +42,15 @@ def run(
         del options["gap"]
     with study_progress(progress) as listener:
         sizing = size(model, gpus, progress=listener, **options)
-    _show(sizing, as_json=as_json)
-    if save_instance is not None:
-        files.save(save_instance, sizing.study_text)
-        show.note(f"saved {save_instance}")
-    if output is not None:
-        files.save(output, sizing.report())
-        show.note(f"saved {output}")
+    try:
+        _show(sizing, as_json=as_json)
+    finally:  # Also if the reader of stdout is gone.
+        if save_instance is not None:
+            files.save(save_instance, sizing.study_text)
+            show.note(f"saved {save_instance}")
+        if output is not None:
+            files.save(output, sizing.report())
+            show.note(f"saved {output}")
     if sizing.stopped_by or any(row.has_failed for row in sizing.run.rows):
         show.note("not all sizes were solved, so a better one may exist")
         return Exit.INTERRUPTED if sizing.stopped_by == "interrupt" else Exit.STOPPED

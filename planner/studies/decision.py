@@ -197,7 +197,8 @@ class Decision:
             which = f" that {safely}{self._requirement}" if self.limits else ""
             tried = f"{'valid ' * bool(self._passed_over)}{self.noun}s tried"
             yield f"It has the {views.better(self.goal)} of the {tried}{which}."
-            close = [case for case in self.eligible[1:] if self.goal.is_close(case, self.chosen)]
+            rivals = [x for x in self.eligible[1:] if x in self.safe or not self._doubtful]
+            close = [case for case in rivals if self.goal.is_close(case, self.chosen)]
             others = counted(len(close), "other")
             if close and self.goal.error(self.chosen):
                 names = [

@@ -20,6 +20,7 @@ def test_a_deadline_uses_the_slow_end_of_an_unvalidated_range(preloaded_workers)
     sizing = size("llama-3.2-1b", "A100-80G:1..2", deadline=f"{1.1 * one} s", workers=1, **job)
     assert sizing.gpus == "A100-80G:2"
     assert "If a trial run confirms the prediction, use 1 A100" in sizing.run.headline
+    assert "Its lead" not in sizing.run.headline
 
 
 def test_a_size_between_two_doublings_is_found_and_reproduced(preloaded_workers):

@@ -244,7 +244,7 @@ def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
     assert ("--qk-layernorm" in Path("trials/trial-1.sh").read_text()) == bool(experts)
     log, state = Path("trials/trial-1.log"), Path("trials/measured.result.json")
     log.write_text(OUT_OF_MEMORY)
-    planner("planner measured trials 3=8 3=8 3=9 1=7")
+    planner("planner measured trials 3=8 3=8 3=4 1=7")
     offered = planner(f"planner trials {state}")
     output = planner("planner measured trials 4=6 3=5 3=5")
     assert outcomes(pl.Result.load(state)) == [7, 5, 5, 6]

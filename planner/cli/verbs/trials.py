@@ -41,14 +41,14 @@ def command(
     if not written:
         return show.line("No trial was written.")
     instance = training_instance(next(iter(written.values())))
-    rows = []
+    rows, columns = [], ["predicted", "corrected"] if instance.measurements else ["predicted"]
     for script, trial in written.items():
         predicted = measured_on(instance.view, cast("Any", trial.plan)).predicted_time
         times = f"{predicted:.3g} s", f"{trial.value:.3g} s"
-        rows.append((script.stem, *times, layout_words(instance, trial.plan)))
-    show.table(["trial", "predicted", "corrected", "layout"], rows, right=[1, 2])
+        rows.append((script.stem, *times[: len(columns)], layout_words(instance, trial.plan)))
+    show.table(["trial", *columns, "layout"], rows, right=[1, len(columns)])
     place = _PLACES.get(instance.launch_format, "your working directory")
-    nodes = "" if slurm else " on each node, one trial at a time"
+    nodes = "" if slurm else " on each node in use, one trial at a time"
     show.line()
     show.wrapped(f"With the folder `{output}` in {place}, run there{nodes}:")
     for script in written:
