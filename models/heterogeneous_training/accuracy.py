@@ -167,6 +167,10 @@ def conditions_of(iteration: Iteration) -> str:
             parts |= {
                 f"{x.protocol} {x.count * x.bandwidth:.3g}" for x in view.clusters[index].nics
             }
+            for switches in view.clusters[index].switches.values():
+                parts |= {f"{x.tier} {x.uplinks:.3g}" for x in switches}
+    if iteration.plan.context > 1:
+        parts.add("context parallelism")
     return f"{view.training.precision}-{digest(sorted(parts))[:8]}"
 
 

@@ -22,8 +22,8 @@ class MeasuredOn(Record):
     parameters: int
     """The size of the model. A run of another model counts only towards the median ratio."""
     conditions: Text
-    """A digest of the precision and of the GPUs and NICs in use. Only plans under the same
-    conditions get a narrower likely range."""
+    """A digest of the precision, GPUs, NICs, oversubscribed uplinks and use of CP. Only plans under
+    the same conditions get a narrower likely range."""
     predicted_time: StepTime
     """The step time without any measurement or margin."""
     predicted_memory: float = Field(gt=0)

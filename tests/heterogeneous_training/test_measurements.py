@@ -238,7 +238,10 @@ def test_the_range_narrows_only_under_the_conditions_of_a_trial():
     assert likely(data, DP) == pytest.approx((0.98, 1.02), abs=0.005)
     assert likely(data, TP) == pytest.approx((0.9, 1.12), abs=0.005)
     assert likely(measured((DP, 1), (TP, 1), (PP, 3)), BOTH)[1] > 1.5
-    for change in ("training.precision=fp8", "clusters[0].nics[0].profile=TCP-25"):
+    context = plan(data=2, context=2)
+    assert likely(data, context) == likely(JOB, context)
+    thin = "clusters[0].switches={ib: [{name: a, gpus: 2, uplinks: 100G}]}"
+    for change in (thin, "training.precision=fp8", "clusters[0].nics[0].profile=TCP-25"):
         assert likely(data, DP, change) == likely(JOB, DP, change)
 
 
