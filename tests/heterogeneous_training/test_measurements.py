@@ -188,6 +188,11 @@ def test_the_stored_name_of_a_system_survives_a_new_constant():
         assert system_of(view, 0) == "megatron-d2ab8642-6ecf7293"
 
 
+def test_an_untried_plan_takes_the_worst_ratio_of_its_kind():
+    data = measured((PP, 1.2), (plan(1, (2, 4)), 2))
+    assert ratio_of(data, plan(1, (4, 2))) == pytest.approx(2)
+
+
 def test_of_repeated_runs_the_median_time_and_the_last_outcome_count():
     data = measured((DP, None), (DP, 1), (DP, 5), (DP, 2))
     assert ratio_of(data, DP) == pytest.approx(2)

@@ -62,6 +62,13 @@ def test_nics_get_the_figures_of_nccl_unless_given(nic, efficiency, latency):
         assert (found.efficiency, found.latency) == pytest.approx((efficiency, latency))
 
 
+def test_the_margin_is_not_offered_as_the_gain_of_unrestricted_sharding(tmp_path):
+    pl.new("hierarchical_sharding", tmp_path / "a.yaml")
+    headline = pl.solve(tmp_path / "a.yaml").headline
+    assert headline.startswith("In Megatron-FSDP")
+    assert "within 1 % of the best" in headline
+
+
 def test_the_data_of_an_older_result_keeps_its_tcp():
     stored = question().data() | {"schema_version": 1}
     stored["clusters"][0]["nics"] = [{"fabric": "net", "protocol": "tcp", "bandwidth": "25 Gbit/s"}]

@@ -3,6 +3,7 @@
 import os
 import random
 import re
+from pathlib import Path
 
 import pytest
 from click import echo
@@ -14,6 +15,11 @@ from planner.api.training import train as train_module
 from planner.api.training.narrowed import is_narrowed
 from planner.api.training.stored import summary_of
 from planner.cli.verbs.train import command
+from planner.models.heterogeneous_training.layouts.pipeline import PipelineFactory
+from planner.models.heterogeneous_training.layouts.ranges import Degrees
+from planner.service import intake
+from planner.service.bodies import SolveBody
+from planner.service.settings import Settings
 from planner.solvers.contract import Budget
 from planner.solvers.heterogeneous_training.layouts import method, parameters
 from planner.solvers.heterogeneous_training.layouts.narrowing import pinned_fields
@@ -99,6 +105,12 @@ def test_only_a_requested_time_limit_adds_rounds(monkeypatch):
     axes = {"job.global_batch": [16]}
     assert pl.study(file, axes=axes)._batch().budget.is_safeguard
     assert not pl.study(file, axes=axes, limits={"time": 600})._batch().budget.is_safeguard
+    settings = Settings(folder=Path())
+    for limit in (None, 60):
+        body = SolveBody(instance=file, time_limit=limit)
+        assert intake.batch_of(body, settings, "").budget.is_safeguard == (limit is None)
+    study = intake.study_of(intake.StudyBody(study=1, instance=file, axes=axes), settings)
+    assert study._batch().budget.is_safeguard
 
 
 def test_the_search_takes_a_faster_plan_of_another_kind(monkeypatch):
@@ -172,6 +184,10 @@ def test_ranks_that_return_to_a_node_are_renumbered(monkeypatch, tmp_path):
             assert os.environ["RANK"] == rank
     with pytest.raises(pl.CapabilityError, match="consecutive_ranks=true"):
         pl.export(result, "rank-placement", tmp_path / "order.yaml")
+    for is_required in (False, True):
+        view = pl.load(file, overrides={"search.consecutive_ranks": is_required}).view
+        built = PipelineFactory(view).build(Degrees.of(result.plan), view.places(result.plan))
+        assert (built is None) == is_required
 
 
 @pytest.mark.slow

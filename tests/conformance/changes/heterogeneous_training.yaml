@@ -27,7 +27,7 @@
 - {set: {job.offload: optimizer}, objective: rises, slow: true}
 - {set: {job.adapter: {rank: 16}}, objective: differs, slow: true}
 - {set: {job.cuda_graphs: full}, objective: same, limited_by: {job.sequence: 128, search.micro_batch: 1, search.pipeline: 1}, slow: true}
-- {set: {job.overlap_tensor: true}, objective: same, limited_by: {search.tensor: 4}, slow: true}
+- {set: {job.overlap_tensor: true}, objective: falls, slow: true}
 - {set: {job.collectives: best}, objective: same, limited_by: {search.pipeline: 1, search.every_cluster: true, search.sharding: optimizer}, slow: true}
 - {set: {job.dispatcher: deepep}, objective: unused, says: no experts, slow: true}
 - {set: {job.step_time: 10 s}, objective: unused, says: job.step_time, slow: true}
