@@ -105,7 +105,7 @@ def test_only_a_requested_time_limit_adds_rounds(monkeypatch):
     axes = {"job.global_batch": [16]}
     assert pl.study(file, axes=axes)._batch().budget.is_safeguard
     assert not pl.study(file, axes=axes, limits={"time": 600})._batch().budget.is_safeguard
-    settings = Settings(folder=Path())
+    settings = Settings(data=Path())
     for limit in (None, 60):
         body = SolveBody(instance=file, time_limit=limit)
         assert intake.batch_of(body, settings, "").budget.is_safeguard == (limit is None)
