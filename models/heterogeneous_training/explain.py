@@ -216,7 +216,8 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
     added = iteration.time - Iteration(instance.view.with_fields(clusters=non_blocking), plan).time
     if added > 1e-9 * iteration.time:
         message = (
-            f"They cause {_time(added)} of {_time(iteration.time)}. Add uplinks, or keep the "
+            f"They cause {_time(added)} of {_time(iteration.time)} in this layout; another layout "
+            "may gain more from a non-blocking fabric. Add uplinks and solve again, or keep the "
             "busiest groups below one leaf; the export `flow-splitting` times each phase."
         )
         where = "oversubscribed uplinks"

@@ -24,7 +24,8 @@ def expand(
         first, *further = dividing(levels, job_nodes(cluster)) or levels[:1]
         topology = {"kind": "groups", "groups": first, "further_groups": further}
         expansion.fields["topology"] = topology
-        expansion.fields["workload"] = {"training": {"hosts": job_nodes(cluster)}}
+        if given_at(given, "workload.training.hosts") is None:
+            expansion.fields["workload"] = {"training": {"hosts": job_nodes(cluster)}}
         expansion.sources |= {"topology": "cluster.groups", "workload": "cluster"}
         expansion.uses.add("cluster")
     else:

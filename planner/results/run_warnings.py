@@ -1,5 +1,6 @@
 """Warnings that no evaluator recomputes: about what the user wrote, and about failed solvers."""
 
+import re
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
@@ -22,6 +23,11 @@ WARNINGS = {
         "A field of the instance has no effect on the answer.",
         "a link's `length` beside fixed `capabilities`",
         "Remove it, or change what the message names.",
+    ),
+    "size-overruled": (
+        "The size of a pool was changed, but a selection decides the job's nodes.",
+        "`--set 'cluster.pools[0].nodes=6'` beside `cluster.nodes: 3`",
+        "Change `cluster.nodes` or `cluster.hosts`.",
     ),
     "solver-failed": (
         "A solver crashed or ran out of memory, so the plan may be far from the best.",
@@ -48,7 +54,7 @@ def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:
 
 def input_warnings(instance: Instance) -> tuple[PlanWarning, ...]:
     """Return the warnings that hold for every plan of an instance, and without a plan."""
-    return (*_replaced_defaults(instance), *_unused_fields(instance))
+    return (*_replaced_defaults(instance), *_unused_fields(instance), *_overruled_sizes(instance))
 
 
 def selection_warnings(instance: Instance, plan: object) -> tuple[PlanWarning, ...]:
@@ -74,6 +80,19 @@ def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
                 f"{default.meaning}, add `{default.field}: {new}` or write `schema_version: 2`."
             )
             yield PlanWarning(code="default-replaced", field=default.path, message=message)
+
+
+def _overruled_sizes(instance: Instance) -> Iterator[PlanWarning]:
+    changed = instance.origin.overrides
+    sizes = [path for path in changed if re.fullmatch(r"cluster\.pools\[.+\]\.(nodes|hosts)", path)]
+    for selector in ("nodes", "hosts") if sizes else ():
+        field, cluster = f"cluster.{selector}", (instance._written or {}).get("cluster", {})
+        if isinstance(cluster, dict) and cluster.get(selector) and field not in changed:
+            message = (
+                f"`{sizes[0]}` changes the site but not the size of the job, whose nodes "
+                f"`{field}` selects. To resize the job, change `{field}`."
+            )
+            yield PlanWarning(code="size-overruled", field=field, message=message)
 
 
 def _unused_fields(instance: Instance) -> Iterator[PlanWarning]:

@@ -37,7 +37,7 @@ UNMET = {
     "success-low": "misses the requested rate",
 }
 """The warnings of a plan that misses a requirement of its own instance, with what the plan does."""
-REPLACED = "default-replaced"
+ABOUT_INPUT = ("default-replaced", "size-overruled")
 LISTED = 5
 """Cases that a warning lists by number."""
 
@@ -82,17 +82,17 @@ def _preference(row: Row) -> tuple[bool, float]:
     return row.bound_source != "solver", _tightness(row)
 
 
-def replaced_defaults(run: "StudyRun", chosen: int | None) -> list[PlanWarning]:
-    """Return one warning for each replaced default that the cases rely on.
+def about_input(run: "StudyRun", chosen: int | None) -> list[PlanWarning]:
+    """Return one warning for each replaced default or overruled size of the cases.
 
     A row may predate the warning, or come from a file of the other version, so cases are loaded.
     """
     stored = ((each, x.number) for x in run if x.row for each in x.row.warnings or ())
-    warned = {each.field: number for each, number in stored if each.code == REPLACED}
+    warned = {each.field: number for each, number in stored if each.code in ABOUT_INPUT}
     sample = dict.fromkeys([len(run) - 1, *warned.values(), chosen or 0])
     instances = filter(None, (run.study._instance_of(run[case]._variant) for case in sample))
     found = (each for instance in instances for each in input_warnings(instance))
-    return list({each.field: each for each in found if each.code == REPLACED}.values())
+    return list({each.field: each for each in found if each.code in ABOUT_INPUT}.values())
 
 
 def warnings(entries: Sequence["Entry"], chosen: int | None) -> Iterator[PlanWarning]:

@@ -26,7 +26,7 @@ def study_report(run: StudyRun, plan_command: str = "") -> Report:
     leading = Section("Cases")
     # Warnings qualify a decision or a prediction; in other studies they are findings, and lead.
     are_findings = decision is None and shown.ERROR not in run.metrics
-    always = ("figures-changed", "default-replaced")
+    always = ("figures-changed", "default-replaced", "size-overruled")
     urgent = [each for each in run.warnings if are_findings or each.code in always]
     caveats = [each.message.split(": ", 1) for each in run.warnings if each not in urgent]
     sections = [_section(views.failed(run), 40)]

@@ -56,7 +56,7 @@ class Entry:
     def warnings(self) -> tuple[PlanWarning, ...]:
         """Those of its result, except replaced defaults, which the study reports once."""
         stored = (self.row and self.row.warnings) or ()
-        return tuple(each for each in stored if each.code != across_cases.REPLACED)
+        return tuple(each for each in stored if each.code not in across_cases.ABOUT_INPUT)
 
     @property
     def shortfall(self) -> str | None:
@@ -273,10 +273,10 @@ class StudyRun:
 
     @functools.cached_property
     def warnings(self) -> tuple[PlanWarning, ...]:
-        """Replaced defaults, the chosen case's warnings, then one of each kind with its cases."""
+        """The input's warnings, the chosen case's, then one of each kind with its cases."""
         chosen = self.decision.chosen if self.decision else None
-        replaced = across_cases.replaced_defaults(self, chosen)
-        return (*replaced, *across_cases.warnings(self._entries, chosen))
+        common = across_cases.about_input(self, chosen)
+        return (*common, *across_cases.warnings(self._entries, chosen))
 
     @functools.cached_property
     def metrics(self) -> list[str]:

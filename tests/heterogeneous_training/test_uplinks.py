@@ -12,6 +12,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.api.training.summary.assumptions import assumptions
+from planner.loading.shared.gpus import read_gpus, resized
 from planner.models.costs import groups
 from planner.models.costs.compute import Device
 from planner.models.costs.setting import Setting
@@ -338,3 +339,52 @@ def test_a_rank_order_may_use_the_idle_nodes(tmp_path):
     result = pl.evaluate(training({"pools": [RACKS]}), EXPERT_PLAN)
     [path] = pl.export(result, "rank-placement", tmp_path / "order.yaml")
     assert len(pl.load(path).workload.training.hosts) == 15
+
+
+FOUR_LEAVES = {
+    "pools": [POOL | {"hosts": "g[01-16]"}],
+    "fabrics": {"eth": {"leaves": 4, "spines": 1, "link_rate": "1 GB/s"}},
+}
+
+
+@pytest.mark.parametrize(
+    ("selection", "changes", "fields"),
+    [
+        ({"nodes": 8}, {}, ["cluster.nodes"]),
+        ({"hosts": "g[01-08]"}, {}, ["cluster.hosts"]),
+        ({"nodes": 8}, {"cluster.nodes": 10}, []),
+        ({}, {}, []),
+    ],
+)
+def test_resizing_a_pool_names_the_selection_that_wins(selection, changes, fields):
+    overrides = {"cluster.pools[0].nodes": 12} | changes
+    instance = pl.load(training(FOUR_LEAVES | selection), overrides=overrides)
+    warnings = pl.evaluate(instance, EXPERT_PLAN).warnings
+    assert [x.field for x in warnings if x.code == "size-overruled"] == fields
+
+
+@pytest.mark.parametrize(("path", "nodes"), [("cluster.nodes", 4), ("cluster.pools[0].nodes", 2)])
+def test_the_nodes_per_leaf_are_stated(path, nodes):
+    text = " ".join(assumptions(pl.replace(training(FOUR_LEAVES), path, 8)))
+    assert f"{nodes} nodes per leaf, oversubscribed up to {2 * nodes}:1" in text
+
+
+def test_exports_of_a_job_with_spare_nodes(tmp_path, caplog):
+    site = {"pools": FOUR_LEAVES["pools"], "groups": {"p": "g[01-05]", "q": "g[06-16]"}}
+    result = pl.evaluate(training(site), EXPERT_PLAN)
+    [path] = pl.export(result, "hostfile", tmp_path / "hosts", options={"hosts": "n[1-8]"})
+    assert path.read_text().split()[-2] == "n8"
+    with pytest.raises(pl.InputError, match="8 of `a`"):
+        pl.export(result, "hostfile", path, options={"hosts": "n[1-7]"})
+    [path] = pl.export(result, "rank-placement", tmp_path / "order.yaml")
+    assert "--option candidates=all" in caplog.text
+    assert "Set explicitly" not in " ".join(pl.load(path).origin.notes)
+
+
+def test_a_cabled_fabric_does_not_grow():
+    hosts = {f"leaf{at}": [f"g{at}/0", f"g{at}/1"] for at in range(4)}
+    fabric = FOUR_LEAVES["fabrics"]["eth"] | {"hosts": hosts}
+    site = {"pools": [POOL | {"hosts": "g[0-3]"}], "fabrics": {"eth": fabric}}
+    assert resized(site, read_gpus("H100:8"))["nodes"] == 4
+    with pytest.raises(pl.InputError, match="holds 8 GPUs of `a`, not 10"):
+        resized(site, read_gpus("H100:10"))

@@ -40,19 +40,19 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
     view, labels = instance.view, Labels(instance)
     if isinstance(plan, ExplicitPathsPlan) and view.network is not None:
         make = _path_rows(instance, view.network, plan, labels)
-        return Table("parts", len(plan.size), make, _within_racks(instance))
+        return Table("subflows", len(plan.size), make, _within_racks(instance))
     if isinstance(plan, AggregatedArcsPlan) and view.network is not None:
         return Table("amounts", len(plan.size), _arc_rows(instance, view.network, plan, labels))
     if isinstance(plan, AggregatedPlan):
         return Table("amounts", len(plan.size), _aggregated_rows(instance, plan, labels))
     if isinstance(plan, ExplicitPlan):
         make = _explicit_rows(instance, plan, labels)
-        return Table("parts", len(plan.size), make, _within_racks(instance))
+        return Table("subflows", len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
         ends = np.cumsum([_count_crossing(step.traffic) for step in view.steps])
         make = _rule_rows(instance, view.fabric, plan, labels, ends)
         return Table("flows", int(ends[-1]), make, _within_racks(instance))
-    return Table("parts", 0, lambda _: [])
+    return Table("subflows", 0, lambda _: [])
 
 
 def _within_racks(instance: FlowSplitting) -> str:

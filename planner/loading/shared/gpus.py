@@ -169,6 +169,10 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
         message = "beside --cluster, the GPUs must be whole nodes of one pool"
         raise _invalid(message, f"Give a multiple of {pool.gpus_per_node} {kind.name}.")
     if pool.hosts and nodes > len(pool.hosts):  # Nodes that are yet to be rented have no names.
+        if any(site.get("fabrics", {}).get(nic.fabric, {}).get("hosts") for nic in pool.nics):
+            held = len(pool.hosts) * pool.gpus_per_node
+            message = f"the fabric holds {held:,} GPUs of `{pool.name}`, not {kind.number:,}"
+            raise _invalid(message, f"Give at most {held:,}, or describe a larger fabric.")
         grown = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
         site = {**site, "pools": [grown | {"nodes": nodes}], "links": [], "groups": {}}
     return {**site, "pool": pool.name, "nodes": nodes}

@@ -26,12 +26,13 @@ def _check_links(
     groups = {"leaf": fabric.leaf_names(), "spine": fabric.spine_names()}
     for position, link in enumerate(links):
         for end, names in groups.items():
-            if names.find(getattr(link, end)) is None:
+            if names.find(name := getattr(link, end)) is None:
+                clear = f" If you resized the fabric, also set its `{loc[-1]}=[]`."
                 yield Issue(
                     code="unknown-node",
                     loc=(*loc, position, end),
-                    message=f"there is no {end} `{getattr(link, end)}`",
-                    fix=names.suggested_fix(getattr(link, end), end),
+                    message=f"there is no {end} `{name}`",
+                    fix=names.suggested_fix(name, end) + ("" if str(name).isdigit() else clear),
                 )
     named = (
         ((link.leaf, link.spine, getattr(link, "plane", None)), f"{link.leaf}-{link.spine}")

@@ -1,6 +1,7 @@
 """What a prediction takes for granted about the network and the software, in sentences."""
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator
 from itertools import combinations
 
@@ -95,6 +96,9 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         yield f"The fabric carries {share} % of {limit}; no other job uses it."
     if tiers:
         yield f"Oversubscribed {' and '.join(tiers)} uplinks slow only what crosses them."
+        yield from (_oversubscription(instance, tier) for tier in tiers)
+    if tiers and instance._is_written("cluster.fabrics"):
+        yield "`cluster.nodes` selects nodes without recabling; a pool's `nodes` changes the site."
     if tiers or instance._is_written("cluster.fabrics"):
         yield (
             "Ranks follow the cluster's order of hosts, stage by stage, and routing balances the "
@@ -115,6 +119,19 @@ def _network(instance: HeterogeneousTraining) -> Iterator[str]:
         yield f"{who} {way}."
     if len({is_amd(view.clusters[at].gpu.name) for at in view.alive}) > 1:
         yield "Your software joins AMD and NVIDIA GPUs in one job; RCCL and NCCL do not."
+
+
+def _oversubscription(instance: HeterogeneousTraining, tier: str) -> str:
+    nodes, load = defaultdict[object, float](float), defaultdict[object, float](float)
+    for pool in instance.clusters:
+        for nic in pool.nics:
+            for switch in (x for x in pool.switches.get(nic.fabric, ()) if x.tier == tier):
+                below = min(switch.gpus / pool.gpus_per_node, pool.nodes)
+                nodes[nic.fabric, switch.name] += below
+                load[nic.fabric, switch.name] += below * nic.count * nic.bandwidth / switch.uplinks
+    most = counted(math.ceil(max(nodes.values(), default=0)), "node")
+    ratio = max([1, *load.values()])
+    return f"The job has up to {most} per {tier}, oversubscribed up to {ratio:.3g}:1."
 
 
 def _way(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:

@@ -34,13 +34,15 @@ def by_pool(options: Options, option: str, pools: list[str]) -> dict[str, str]:
     return dict.fromkeys(pools if common else (), common) | given
 
 
-def with_hosts(pools: "dict[str, Cluster]", options: Options) -> "Iterator[tuple[str, Cluster]]":
-    """Yield the pools that the option `hosts` names, with these hosts."""
+def with_hosts(
+    pools: "dict[str, Cluster]", used: dict[str, int], options: Options
+) -> "Iterator[tuple[str, Cluster]]":
+    """Yield the pools that the option `hosts` names, with hosts for at least the `used` nodes."""
     for name, text in by_pool(options, "hosts", list(pools)).items():
         hosts = tuple(listed_hosts(options, "hosts", text))
-        if len(hosts) != pools[name].nodes or not all(map(is_host_name, hosts)):
-            sizes = ", ".join(f"{pool.nodes} of {quote(pool.name)}" for pool in pools.values())
-            fix = f"List the nodes of each pool ({sizes}), as in `a=gpu[01-04] b=gpu[11-18]`."
+        if not used[name] <= len(hosts) <= pools[name].nodes or not all(map(is_host_name, hosts)):
+            sizes = ", ".join(f"{nodes} of {quote(pool)}" for pool, nodes in used.items() if nodes)
+            fix = f"List the job's nodes of each pool ({sizes}), as in `a=gpu[01-04] b=gpu[11-18]`."
             fix += " A host file is given at launch instead, as `HOSTFILE=FILE`."
             raise options.refuse("hosts", f"{quote(text)} does not fit {quote(name)}", fix)
         yield name, pools[name].model_copy(update={"hosts": hosts})

@@ -57,8 +57,11 @@ def job_fields(
     has_racks = any(pool.nodes_per_domain > 1 for pool, _ in pools.values())
     usual = "all" if has_racks else "job"  # Idle nodes let an order keep groups within racks.
     takes_all = options.choice("candidates", ("job", "all"), usual) == "all" or has_list
-    if problem == "rank_placement" and takes_all:
-        hosts += [host for rest in unused.values() for host in rest]
+    spare = [host for rest in unused.values() for host in rest if problem == "rank_placement"]
+    if takes_all:
+        hosts += spare
+    elif spare and "candidates" not in options:
+        log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
     selected = {pool.name: set(pool.host_names) for pool in site.selected}
     is_selected = set().union(*selected.values()).issuperset(hosts)
     if not is_selected or selected.keys() != {pool.name for pool, _ in pools.values()}:

@@ -86,7 +86,6 @@ class Launch:
         assert isinstance(instance, HeterogeneousTraining)
         self.target, self.plan, self.view = target, result.plan, instance.view
         self.pools = {cluster.name: cluster for cluster in self.view.clusters}
-        self.pools.update(with_hosts(self.pools, options) if options else ())
         self.model = _transformer(instance.model, result) if instance.model else None
         self.sequence = instance.model.sequence if instance.model else None
         self.has_layouts = instance.cost_model == 2
@@ -99,6 +98,12 @@ class Launch:
         self.first, self.stages = self.plan.stages[0], len(self.plan.stages)
         self.batch = self.costs.layouts[0].global_batch
         self.members = self.costs.transports.members
+        used = dict.fromkeys(self.pools, 0)
+        for tensor, parts in self.costs.places:
+            for at, first, count in parts:
+                pool, end = self.view.clusters[at], first + count * tensor
+                used[pool.name] = max(used[pool.name], -(-end // pool.gpus_per_node))
+        self.pools.update(with_hosts(self.pools, used, options) if options else ())
 
     def refusal(self, what: str, fix: str) -> CapabilityError:
         """Return the error for what the target cannot express."""
