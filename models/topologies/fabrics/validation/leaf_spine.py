@@ -27,7 +27,7 @@ def _check_links(
     for position, link in enumerate(links):
         for end, names in groups.items():
             if names.find(name := getattr(link, end)) is None:
-                clear = f" If you resized the fabric, also set its `{loc[-1]}=[]`."
+                clear = f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
                 yield Issue(
                     code="unknown-node",
                     loc=(*loc, position, end),
