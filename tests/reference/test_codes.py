@@ -21,7 +21,7 @@ MAY_RAISE = re.compile(rf"""-[a-z0-9]+["']|code ?=|({"|".join(MAKERS)})\(""")
 """Text without which a source has no code, and need not be parsed."""
 NOT_CODES = {
     *("re-check", "re-checked", "solver-reported", "runner-up", "runners-up", "micro-batch"),
-    *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net"),
+    *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net", "what-if"),
 }
 """Words with a hyphen that stand alone in the sources and are no codes."""
 NOT_CODES_OF = {"name", "encoding"}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.narrowed import is_narrowed
@@ -50,7 +49,7 @@ from planner.solvers.heterogeneous_training.layouts.parameters import OUT_OF_SCO
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, Remedy, TrainingSummary
 
-_LONGEST_LABEL = 34
+_LONGEST_LABEL = 40
 
 
 def outline(summary: TrainingSummary) -> Outline:
@@ -178,8 +177,7 @@ def _remedies(summary: TrainingSummary) -> Section:
         gain = [f"{100 * (seconds / result.value - 1):+.0f} %"] if seconds and result.value else []
         rate = tokens_per_second(result)
         peak = f"{figure(result, 'peak_memory') / GIB:.1f}"
-        likely = shown.error_words(result.metrics, partial(tokens_per_second, result), is_rate=True)
-        rows.append((label, rate + likely, *gain, peak))
+        rows.append((label, rate, *gain, peak))
     return Section(
         "Changes that make it faster" if seconds else "Changes that make it fit",
         ("faster with", "tokens/s", "speed", "GiB/GPU")
@@ -205,6 +203,9 @@ def _remedy_details(remedy: Remedy) -> Iterator[str]:
     if not remedy.job:
         yield "the fewest found" + " in whole nodes" * (sum(x.nodes for x in view.clusters) > 1)
     yield layout_words(view, cast("PipelinePlan", result.plan))
+    if likely := shown.time_range(result.metrics):
+        least, most = (tokens_per_second(result, 1 / ratio) for ratio in reversed(likely))
+        yield f"likely {least} to {most} tokens/s"
     yield from (
         f"{each.label} {each.value}" for each in run_metrics(result) if view.training.tokens
     )
