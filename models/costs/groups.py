@@ -154,7 +154,9 @@ def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
         inside_bytes / _inside_rate(setting, neighbours, layout.expert_gpus) * (links.domain > 1)
     )
     # The smallest piece has the busiest NICs: it receives as if all pieces were that small.
-    piece = np.vectorize(smallest_piece, otypes=[int])(layout.expert_gpus, links.domain, links.gpus)
+    spans = np.unique(layout.expert_gpus)
+    pieces = np.array([smallest_piece(span, links.domain, links.gpus) for span in spans.tolist()])
+    piece = pieces[np.searchsorted(spans, layout.expert_gpus)]
     places = np.clip(layout.expert_gpus / piece, domains, layout.expert)
     outside_bytes = expert_bytes(setting, experts, hidden, places)
     uplinks = _exchange_uplinks(links, layout.expert_gpus, places)

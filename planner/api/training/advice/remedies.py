@@ -191,8 +191,9 @@ def speedups(
         if remedy := _remedy(changed, change, faster):
             to_beat = min(to_beat, cast("float", remedy.result.value) * (1 - _LEAST_GAIN))
             yield remedy
+    competitive = narrowed(instance, competitive_fields(instance, seconds, run))
     for features in _combinations(instance):
-        if (remedy := _combined(posed, instance, features, run, to_beat)) is None:
+        if (remedy := _combined(posed, competitive, features, run, to_beat)) is None:
             return
         if not remedy.launch_refusal:
             yield remedy
