@@ -18,7 +18,6 @@ from planner.loading.documents.files import read_text
 from planner.loading.documents.objects import as_data
 from planner.loading.documents.text import tidy
 from planner.loading.limits import DOCUMENT_BYTES
-from planner.loading.load import override
 from planner.loading.words import quote, show
 from planner.models.base.artefacts import Plan
 from planner.models.base.edited_table import EditedTable
@@ -64,14 +63,15 @@ def instance_of(
 
 def asked_in(result: Result) -> dict[str, Any]:
     """Return what the user wrote for a result, without the layout that `train` may have pinned."""
+    data = dict(unabridged(result.instance.written, result.instance.data))
     if result.problem == "heterogeneous_training":
-        from planner.api.training.narrowed import is_narrowed
-        from planner.api.training.stored import question_of
+        from planner.api.training.narrowed import pinned_paths
 
         instance: Any = stored_instance(result)
-        if is_narrowed(result) and (question := question_of(result, instance)):
-            return override(question.data, question.overrides)
-    return unabridged(result.instance.written, result.instance.data)
+        for part, name in (path.split(".") for path in pinned_paths(result, instance)):
+            if name in (data.get(part) or {}):
+                data[part] = {key: value for key, value in data[part].items() if key != name}
+    return data
 
 
 def question_in(source: InstanceSource | Result, overrides: Overrides) -> Instance:

@@ -82,7 +82,7 @@ def test_interrupt_while_loading_keeps_nothing(
     def press(*args: object, **more: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("planner.api.solve.instance_of", press)
+    monkeypatch.setattr("planner.api.solve.question_in", press)
     done = planner("solve", instance)
     assert done.exit_code == 130
     assert "Interrupted" in done.stderr

@@ -106,12 +106,13 @@ def test_the_readme_starts_from_the_wheel(site: Path, tmp_path: Path) -> None:
     """Its training commands work outside the checkout, and so does an example with a data file."""
     blocks = BLOCK.finditer((ROOT / "README.md").read_text(encoding="utf-8"))
     shell = "".join(block["body"] for block in blocks if block["language"] == "sh")
-    *_, (train, _), (export, _) = planner_commands(shell)
+    *_, (train, _), (trials, _), _, (export, _) = planner_commands(shell)
     # `tests/docs` runs the whole search.
     train += [*NARROW_FLAGS, "--set=search.tensor=8", "--set=search.pipeline=4"]
+    measured = ["measured", "trials", "1=150s"]  # The narrow search has a single layout.
     example = ["examples", "flow_splitting/moe_dispatch"]
     environment = {**os.environ, "PYTHONPATH": str(site), "PYTHONDONTWRITEBYTECODE": ""}
-    for arguments in (train, export, example, ["check", "moe_dispatch.yaml"]):
+    for arguments in (train, trials, measured, export, example, ["check", "moe_dispatch.yaml"]):
         command = [sys.executable, "-m", "planner", *arguments]
         subprocess.run(command, env=environment, cwd=tmp_path, check=True, capture_output=True)
     assert "--tensor-model-parallel-size" in (tmp_path / "launch.sh").read_text(encoding="utf-8")

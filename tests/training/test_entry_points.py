@@ -143,6 +143,7 @@ def test_an_older_narrowed_result_is_ranked_among_all_layouts():
     provenance = result.provenance.model_copy(update={"notes": notes})
     older = result.model_copy(update={"provenance": provenance}).sealed()
     assert is_narrowed(older)
+    assert pl.solve(older).plan == pl.solve(file).plan
     assert summary_of(older).runners_up[0].step_time == pytest.approx(
         pl.solve(file).value, rel=0.005
     )

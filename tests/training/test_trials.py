@@ -229,10 +229,10 @@ def test_a_layout_that_ran_is_shown_as_measured_on_an_open_search():
 
 
 def test_a_layout_that_ran_against_the_prediction_is_not_its_own_repair():
-    Path("run.log").write_text(table(seq_length=65536) + steps(9, 2, 2))
+    Path("run.log").write_text(table(seq_length=65536) + steps(90, 60, 60))
     found = pl.diagnose("run.log", "H100")
     assert "lists all arguments" in found.verdict
-    assert (found.recommended, found.repair, found.result.value) == (None, None, 2)
+    assert (found.recommended, found.repair, found.result.value) == (None, None, 60)
 
 
 @pytest.mark.parametrize("experts", [None, pytest.param(4, marks=pytest.mark.slow)])
@@ -244,10 +244,10 @@ def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
     assert ("--qk-layernorm" in Path("trials/trial-1.sh").read_text()) == bool(experts)
     log, state = Path("trials/trial-1.log"), Path("trials/measured.result.json")
     log.write_text(OUT_OF_MEMORY)
-    planner("planner measured trials 3=8 3=8 3=4 1=7")
+    planner("planner measured trials 3=0.8 3=0.8 3=0.9 1=0.7")
     offered = planner(f"planner trials {state}")
-    output = planner("planner measured trials 4=6 3=5 3=5")
-    assert outcomes(pl.Result.load(state)) == [7, 5, 5, 6]
+    output = planner("planner measured trials 4=0.6 3=0.5 3=0.5")
+    assert outcomes(pl.Result.load(state)) == [0.7, 0.5, 0.5, 0.6]
     rows = dict(re.findall(r"(?m)^ +(\d) +(\S+) s ", output))
     assert rows["4"] == re.search(r"trial-4 +(\S+)", offered)[1]
 
@@ -256,7 +256,7 @@ def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
     assert pl.Result.load("trials/what-if.result.json").metrics["gpus"] == 8
     assert state.read_bytes() == before
     log.write_text(steps(9, 3, 3))
-    assert outcomes(pl.measured("trials")) == [3, 5, 5, 6]
+    assert outcomes(pl.measured("trials")) == [3, 0.5, 0.5, 0.6]
 
 
 def test_out_of_memory_counts_unless_the_run_goes_on(own):
