@@ -12,7 +12,6 @@ from pydantic_core import PydanticCustomError
 
 from planner.api.limits import read_seconds
 from planner.api.request import check_options, choose_method, prepared, request
-from planner.api.training.question import SIMPLEST
 from planner.catalog import get, names
 from planner.loading.changes.overrides import Override, parse_overrides
 from planner.loading.data_files.sidecars import check_inside, read_sidecar
@@ -146,6 +145,9 @@ def changes_of(body: InstanceBody, data: Any) -> list[Override]:
     )
     has_layouts = at(data, ("problem",)) == "heterogeneous_training" and "model" in data
     if isinstance(body, SolveBody) and body.recommend and has_layouts:
+        # Every worker imports this module, and most need no training modules.
+        from planner.api.training.question import SIMPLEST
+
         given.insert(0, SIMPLEST)
     return parse_overrides(given, "changes")
 

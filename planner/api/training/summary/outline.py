@@ -191,7 +191,7 @@ def _remedies(summary: TrainingSummary) -> Section:
 
 
 def _short_label(remedy: Remedy) -> str:
-    """Return a label that leaves room for the figures in its row."""
+    """Return a label that fits beside the figures in its row."""
     return remedy.label if len(remedy.label) <= _LONGEST_LABEL else "combined"
 
 
