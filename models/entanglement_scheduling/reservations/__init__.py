@@ -1,0 +1,1 @@
+"""Standing reservations: each demand keeps its memories, and routers swap as soon as they can."""
