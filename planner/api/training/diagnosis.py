@@ -146,6 +146,9 @@ def diagnose(
     changes = (
         _improved(configuration, job | job_fields(**sizes | wishes), plan, instance.view) + runs
     )
+    doubts = {quantity for each in remarks for quantity in each.affects}
+    if "memory" in doubts:
+        changes += _overrides("search", _within_memory(plan, own_job.view))
     solve = partial(train, shape, gpus, cluster=cluster, **sizes, **arguments)
     summary = solve(overrides=changes + asked.changes)
     fastest = None if summary.result.stopped_by else summary.result.value
@@ -161,6 +164,7 @@ def diagnose(
     is_rival = not corrected.violations and not wishes and shared == asked.changes
     cutoff = (1 - _TIE) * cast("float", corrected.value) if is_rival else math.inf
     is_better = (summary.result.value or math.inf) < cutoff
+    is_better &= not (is_rival and "time" in doubts)
     return Diagnosis(
         file=Path(path).name,
         program=configuration.program,
@@ -224,6 +228,13 @@ def _improved(
     if plan.micro_batch not in view.micro_batches:
         changes.append(("search.micro_batch", [*view.micro_batches, plan.micro_batch]))
     return changes
+
+
+def _within_memory(plan: PipelinePlan, view: View) -> dict[str, Any]:
+    """Return the fields of `search` that exclude each choice that needs more memory."""
+    smaller = [size for size in view.micro_batches if size < plan.micro_batch]
+    recomputes = list(dict.fromkeys([plan.stages[0].recompute, "full"]))
+    return {"micro_batch": [*smaller, plan.micro_batch], "recompute": recomputes}
 
 
 def _check_wishes(configuration: Configuration, wishes: Mapping[str, Any]) -> None:

@@ -35,7 +35,16 @@ _REMARKS = {"unresolved": "unresolved", "unpriced": "not priced", "assumed": "as
 
 
 def verdict(diagnosis: Diagnosis) -> str:
-    """Return whether the file's layout runs, and what another one gains."""
+    """Return what makes the prediction uncertain, whether the layout runs, and what others gain."""
+    doubts = [
+        f"{' and '.join(each.affects).capitalize()} may differ: {each}."
+        for each in diagnosis.remarks
+        if each.affects
+    ]
+    return " ".join([*doubts, "As priced, " * bool(doubts) + _judgement(diagnosis)])
+
+
+def _judgement(diagnosis: Diagnosis) -> str:
     name, current, best = diagnosis.file, diagnosis.current, diagnosis.recommended
     if diagnosis.assumed_settings and training_instance(current).view.training.uses_trainer:
         name += f" with `{'` and `'.join(each.setting for each in diagnosis.assumed_settings)}`"
@@ -60,6 +69,8 @@ def verdict(diagnosis: Diagnosis) -> str:
             "nevertheless: check the GPU type, and that the log lists all arguments. "
             + ("Measure the changes below first." if best else "No faster layout was found.")
         )
+    if best is None and any("time" in each.affects for each in diagnosis.remarks):
+        return f"{name} fits. No change for speed is proposed."
     if best is None:
         return f"{name} fits, and no clearly faster layout was found."
     return _gain(name, diagnosis, best)

@@ -13,6 +13,7 @@ from planner.models.costs.layout import Layout
 from planner.models.descriptions.transformer import Transformer
 
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
+Quantity = Literal["memory", "time"]
 
 FULL_LENGTH = "all samples have the full length; without packing, that is the worst case"
 UNKNOWN = "unknown setting"
@@ -36,6 +37,9 @@ class Remark(Record):
     text: str
     file: str | None = None
     line: int | None = None
+    affects: tuple[Quantity, ...] = ()
+    """What may be wrong by more than the model's error; the verdict then starts with this remark.
+    With `memory`, no edit spends memory. With `time`, none is proposed for speed."""
 
     def __str__(self) -> str:
         return self.text + _place(self.file, self.line)

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from planner.formats.frameworks.configuration import Remark, RemarkKind, Written
+from planner.formats.frameworks.configuration import Quantity, Remark, RemarkKind, Written
 from planner.models.base.errors import Finding, InputError
 
 
@@ -26,12 +26,19 @@ class NamedValues(ABC):
         """Return the option that replaces a setting."""
         return f"`--define {name}={value}`"
 
-    def remark(self, kind: RemarkKind, text: str, about: str | Written | None = None) -> None:
+    def remark(
+        self,
+        kind: RemarkKind,
+        text: str,
+        about: str | Written | None = None,
+        *,
+        affects: tuple[Quantity, ...] = (),
+    ) -> None:
         """Add a remark about a setting, a place or the whole file."""
         if isinstance(about, str):
             text, about = f"{self.shown(about)}: {text}".removesuffix(": "), self.written.get(about)
         _, line, file = about or Written("")
-        self.remarks.append(Remark(kind=kind, text=text, file=file, line=line))
+        self.remarks.append(Remark(kind=kind, text=text, file=file, line=line, affects=affects))
 
     def explained(self, message: str) -> str:
         """Return a message followed by its possible causes: all that stayed unresolved."""
