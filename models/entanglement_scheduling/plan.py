@@ -1,10 +1,11 @@
-"""The plans of entanglement scheduling: protocols as operations, and when each of them starts."""
+"""The plans of entanglement scheduling: timetables of protocols, and standing reservations."""
 
 from typing import Annotated, Literal
 
+import numpy as np
 from pydantic import Field
 
-from planner.models.base.arrays import Integers
+from planner.models.base.arrays import IntArray, Integers
 from planner.models.base.artefacts import Plan
 from planner.models.base.record import Index, Record
 
@@ -101,16 +102,45 @@ class PreemptedPlan(Plan):
     protocols: tuple[Protocol, ...] = ()
 
 
+class Reservation(Record):
+    """Memories that a demand holds along one route, which generate and swap as soon as they can."""
+
+    demand: Index
+    """Index in `workload`. The rates of a demand's reservations add up."""
+    links: Annotated[tuple[Index, ...], Field(min_length=1, max_length=100_000)]
+    """The route, in order from the node that requests the reservation."""
+    settings: tuple[Index, ...]
+    """For each of these links, the index of the capability in its list."""
+    memories: Annotated[Slots, Field(ge=1)]
+    """Communication qubits at each end node; every node between them holds twice as many."""
+    reverse: bool = False
+    """Whether the demand's `to` node requests the reservation, rather than its `from` node."""
+
+
+class ReservationPlan(Plan):
+    """Standing reservations; a demand is admitted if it has any."""
+
+    kind: Literal["reservations"] = "reservations"
+    reservations: tuple[Reservation, ...]
+
+    @property
+    def demand(self) -> IntArray:
+        """Indices of the admitted demands, ascending."""
+        return np.array(sorted({each.demand for each in self.reservations}), dtype=np.int64)
+
+
 EntanglementPlan = SchedulePlan | PreemptedPlan
-PLANS = (SchedulePlan, PreemptedPlan)
+PLANS = (SchedulePlan, PreemptedPlan, ReservationPlan)
 
 
-def changes(old: EntanglementPlan, new: EntanglementPlan) -> int | None:
+def changes(old: Plan, new: Plan) -> int | None:
     """Return how many demands, protocols and starts changed, or `None` if that is unknown.
 
     If both plans admit the same demands, every changed protocol and start counts. Otherwise starts
     cannot be matched without the instance, so only newly admitted demands count.
     """
+    if isinstance(old, ReservationPlan) and isinstance(new, ReservationPlan):
+        return len(set(new.reservations) - set(old.reservations))
     if not isinstance(old, SchedulePlan) or not isinstance(new, SchedulePlan):
         return None
     before, after = set(old.demand.tolist()), set(new.demand.tolist())

@@ -72,6 +72,10 @@ class Fields(Instance):
     `weight`, or scheduled rate times success probability (`goodput`). Under `limits.rates:
     delivered`, `throughput` and `goodput` both count the requested rates. `latency` admits all
     demands and minimises the sum of their protocol lengths."""
+    mode: Literal["auto", "timetable", "reservations"] | None = None
+    """`timetable`: demands share qubits by the clock. `reservations`: each demand holds its own
+    communication qubits. `auto` plans both and keeps the better; it is the default of version 2,
+    except for Python data without a version. Otherwise the default is a timetable."""
     limits: Limits = Limits()
     """Constraints on the schedule."""
 
