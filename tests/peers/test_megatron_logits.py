@@ -38,20 +38,26 @@ MODELS = TINY_MODELS | {
     "nemotron_h-latent": TINY_MODELS["nemotron_h"] | {"moe_latent_size": 32},
 }
 REFUSED = {
+    "apertus": "`hidden_act`",
+    "cohere2": "`shared_norm`",
     "deepseek_v2-groups": "`router.groups_per_token: 2`",
     "deepseek_v2-lite": "latent attention without `query_rank`",
+    "exaone4": "`norm_placement: post`",
     "gemma": "`embedding_multiplier: 8.0`, `activation: gelu_tanh`",
     "gemma2": "`norm_placement: sandwich`.*`logit_soft_cap: 3.0`",
     "gemma3": "`norm_placement: sandwich`.*`window_rope_base: 90.0`",
     "gemma4": "`model.full_head_size`.*`norm_placement: sandwich`",
+    "glm4": "`norm_placement: sandwich`",
     "granite": "`residual_multiplier: 0.5`",
     "kimi_k2": "`rope_scaling.beta_fast: 1.0`",
     "llama4": "`qk_norm: l2`, `query_scaling_after",
     "minimax_m2": "`qk_norm: full`",
     "ministral3": "`query_scaling_after: 32`",
+    "olmo": "`norm_without_weights`",
     "olmo2": "`norm_placement: post`, `qk_norm: full`",
     "olmo3": "`norm_placement: post`, `qk_norm: full`",
     "olmoe": "`qk_norm: full`",
+    "phi": "`shared_norm`",
     "phimoe": "`lm_head_bias`",
 }
 """What the error names. All other models pass: there is none that a CPU cannot check."""

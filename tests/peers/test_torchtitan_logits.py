@@ -32,14 +32,18 @@ PASSES = (
     *("llama", "llama-3", "llama-3.1", "llama-biases", "llama-linear", "smollm3"),
     *("mistral", "mixtral", "phi3", "gpt_oss", "glm4_moe", "glm4_moe_lite"),
     *("deepseek_v2", "deepseek_v2-lite", "deepseek_v3", "kimi_k2"),
-    *("qwen2", "qwen2-yarn", "qwen2_5_vl", "qwen2_moe", "mimo"),
+    *("qwen2", "qwen2-yarn", "qwen2_5_vl", "qwen2_moe", "qwen2_vl", "mimo", "seed_oss"),
     *("qwen3", "qwen3_moe", "qwen3_vl", "qwen3_vl_moe", "qwen3_next", "qwen3_5", "qwen3_5_moe"),
 )
 CONVERTED = {"mixtral", "phi3", "qwen3_5_moe", "qwen3_next", "qwen3_vl_moe"}
 """The checkpoints that `transformers` saves in another layout than TorchTitan's adapters read."""
 REFUSED = {
+    "apertus": "`hidden_act`",
+    "arcee": "`activation: squared_relu`",
+    "cohere2": "`shared_norm`",
     "deepseek_v2-groups": "`router.groups_per_token: 2`",
     "deepseek_v32": "sparse attention",
+    "exaone4": "`norm_placement: post`",
     "gemma": "`activation: gelu_tanh`",
     "gemma2": "`logit_soft_cap: 3.0`",
     "gemma3": "`norm_placement: sandwich`",
@@ -47,15 +51,19 @@ REFUSED = {
     "glm_moe_dsa": "sparse attention",
     "gpt2": "learned positions",
     "gpt_neox": "`parallel_residual: true`",
+    "glm4": "`norm_placement: sandwich`",
     "granite": "`residual_multiplier: 0.5`",
     "llama4": "`router.weights_input: true`",
     "minimax_m2": "`qk_norm: full`",
     "ministral3": "`query_scaling_after: 32`",
     "nemotron_h": "layers of a single block",
+    "olmo": "`norm_without_weights`",
     "olmo2": "`norm_placement: post`",
     "olmo3": "`norm_placement: post`",
     "olmoe": "`qk_norm: full`",
+    "phi": "`shared_norm`",
     "phimoe": "`norm: layer`",
+    "starcoder2": "`norm: layer`",
 }
 """With a part of the message."""
 NOT_ON_A_CPU = {}

@@ -91,6 +91,9 @@ def _mrope(*sections: int) -> dict[str, Any]:
 
 
 _SETTINGS: dict[str, dict[str, Any]] = {
+    "apertus": _DENSE | _LLAMA3,
+    "arcee": _DENSE,
+    "cohere2": _DENSE | _TIED | _WINDOW,
     "deepseek_v2": _DEEPSEEK
     | {"topk_method": "greedy", "norm_topk_prob": False}
     | _UNGROUPED
@@ -100,6 +103,7 @@ _SETTINGS: dict[str, dict[str, Any]] = {
     "deepseek_v2-lite": _DEEPSEEK | _UNGROUPED | {"norm_topk_prob": False, "q_lora_rank": None},
     "deepseek_v3": _DEEPSEEK | {"rope_scaling": _LATENT_YARN},
     "deepseek_v32": _DEEPSEEK | _INDEXER | {"rope_scaling": _LATENT_YARN},
+    "exaone4": _DENSE | _WINDOW,
     "gemma": _WIDE | _TIED,
     "gemma2": _WIDE
     | _TIED
@@ -109,6 +113,7 @@ _SETTINGS: dict[str, dict[str, Any]] = {
     | _TIED
     | _WINDOW
     | {"query_pre_attn_scalar": 20, "sliding_window_pattern": 2, "rope_local_base_freq": 90.0},
+    "glm4": _WIDE,
     "glm4_moe": _WIDE
     | _GROUPED_EXPERTS
     | {"partial_rotary_factor": 0.5, "attention_bias": True, "use_qk_norm": True},
@@ -149,9 +154,11 @@ _SETTINGS: dict[str, dict[str, Any]] = {
     | {"hybrid_override_pattern": "M*E-", "first_k_dense_replace": 0, "n_shared_experts": 1}
     | {"moe_shared_expert_intermediate_size": 48, "mamba_num_heads": 8, "mamba_head_dim": 16}
     | {"n_groups": 2, "ssm_state_size": 16, "chunk_size": 16},
+    "olmo": _DENSE,
     "olmo2": _DENSE,
     "olmo3": _DENSE | _WINDOW,
     "olmoe": _DENSE | _ROUTER | {"num_experts": 8},
+    "phi": _DENSE,
     "phi3": _DENSE | _WINDOW | {"partial_rotary_factor": 0.75},
     "phimoe": _DENSE
     | _LOCAL_EXPERTS
@@ -160,6 +167,7 @@ _SETTINGS: dict[str, dict[str, Any]] = {
     "qwen2-yarn": _DENSE | {"rope_scaling": _YARN},
     "qwen2_5_vl": _DENSE | _mrope(2, 3, 3),
     "qwen2_moe": _DENSE | _QWEN_EXPERTS | _SHARED | {"mlp_only_layers": [1]},
+    "qwen2_vl": _DENSE | _mrope(2, 3, 3),
     "qwen3": _WIDE,
     "qwen3_5": _WIDE | _DELTA_NET | _mrope(2, 3, 3),
     "qwen3_5_moe": _WIDE | _DELTA_NET | _QWEN_EXPERTS | _SHARED | _mrope(2, 3, 3),
@@ -167,13 +175,16 @@ _SETTINGS: dict[str, dict[str, Any]] = {
     "qwen3_next": _WIDE | _DELTA_NET | _QWEN_EXPERTS | _SHARED,
     "qwen3_vl": _WIDE | _mrope(6, 5, 5),
     "qwen3_vl_moe": _WIDE | _QWEN_EXPERTS | _mrope(6, 5, 5),
+    "seed_oss": _WIDE | {"attention_dropout": 0.0, "residual_dropout": 0.0},
     "smollm3": _DENSE | _TIED | {"no_rope_layer_interval": 2},
+    "starcoder2": _DENSE | _WINDOW | {"norm_epsilon": 3e-3},
 }
 
 _TEXT_TOWERS = (
     "gemma3",
     "llama4",
     "qwen2_5_vl",
+    "qwen2_vl",
     "qwen3_5",
     "qwen3_5_moe",
     "qwen3_vl",
