@@ -6,7 +6,9 @@ import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.entanglement_scheduling.evaluation.allocation import (
+    allocation_metrics,
     budget_violations,
+    peak_occupation,
     with_allocation,
 )
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
@@ -77,9 +79,12 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         *budget_violations(allocated),
     )
     served = served_demands(view, rows, parsed.protocols, qualities)
+    metrics = measure(allocated, rows, qualities)
+    if instance.topology.qubit_budget:
+        metrics |= allocation_metrics(view, peak_occupation(view, rows, len(view.pools))[::2])
     return Evaluation(
         objectives=(objective_of(view, rows, qualities),),
-        metrics=measure(allocated, rows, qualities),
+        metrics=metrics,
         violations=violations,
         scope=scope_of(view, parsed, paused=isinstance(plan, PreemptedPlan)),
         notes=(*period_notes(view), *shortfall_notes(served)),

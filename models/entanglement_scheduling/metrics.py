@@ -85,6 +85,14 @@ METRICS = {
         is_main=True,
         is_complete=True,
     ),
+    "routers": Measure(meaning="The nodes, in the order of `allocation` and `full_allocation`."),
+    "qubits_needed": Measure(meaning="The sum of `allocation`.", is_main=True),
+    "full_allocation": Measure(
+        meaning="`allocation`, plus the rest of the budget in proportion to each node's use.",
+        names=_nodes,
+        is_main=True,
+        is_complete=True,
+    ),
     "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
     "busiest_pool": Measure(
         meaning="Node with the most utilised communication (C) or storage (S) qubits."
@@ -183,9 +191,7 @@ def _utilisation(view: View, rows: Timetable) -> dict[str, Metric]:
     node_used = np.bincount(view.pool_node, slots, minlength=nodes)
     node_available = np.bincount(view.pool_node, available, minlength=nodes)
     busiest = int(np.argmax(share)) if len(rows.demand) else None
-    has_budget = view.instance.topology.qubit_budget is not None
     return {
-        **({"allocation": view.network.communication.tolist()} if has_budget else {}),
         "utilisation": np.divide(
             node_used, node_available, out=np.zeros(nodes), where=node_available > 0
         ).tolist(),

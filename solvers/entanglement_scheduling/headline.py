@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
+from planner.models.entanglement_scheduling.evaluation.allocation import allocation_remark
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
@@ -96,7 +97,7 @@ def _overview(view: View, plan: EntanglementPlan, outcome: Outcome) -> Iterator[
 def _remark(view: View, admitted: int, outcome: Outcome) -> str:
     """Return what the value leaves out: failed attempts, decoherence and other protocols."""
     attempts, pairs = outcome.metrics.get("throughput"), outcome.metrics.get("goodput")
-    sentences = []
+    sentences = [spare] if admitted and (spare := allocation_remark(outcome.metrics)) else []
     if admitted and not view.counts_pairs and isinstance(pairs, float):
         sentences.append(
             f"Rates count attempts: {attempts:.4g} per second deliver {pairs:.3g} pairs."

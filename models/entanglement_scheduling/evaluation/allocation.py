@@ -1,13 +1,15 @@
-"""Memory allocation: the communication qubits that a schedule gives each node under a budget."""
+"""Memory allocation: the communication qubits that a plan gives each node under a budget."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.evaluation import Violation
+from planner.models.base.evaluation import Metric, Violation
 from planner.models.entanglement_scheduling.evaluation.pool_limits import occupations
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
+from planner.models.entanglement_scheduling.network import apportion
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
@@ -34,6 +36,27 @@ def with_allocation(view: View, rows: Timetable) -> View:
         return view
     peak = peak_occupation(view, rows, len(view.pools))
     return view.with_qubits(np.maximum(peak[::2], view.network.minimum))
+
+
+def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:
+    """Return the allocation of a plan that holds `needed` qubits, (n,); none without a budget."""
+    if (budget := view.instance.topology.qubit_budget) is None:
+        return {}
+    allocation = np.maximum(needed, view.network.minimum)
+    use = needed if needed.any() else allocation
+    return {
+        "routers": list(view.network.names),
+        "allocation": allocation.tolist(),
+        "qubits_needed": int(allocation.sum()),
+        "full_allocation": apportion(allocation, budget, use.astype(float)).tolist(),
+    }
+
+
+def allocation_remark(metrics: Mapping[str, Any]) -> str:
+    """Return a sentence on the part of the budget that the plan does not need, if any."""
+    needed, budget = metrics.get("qubits_needed", 0), sum(metrics.get("full_allocation", ()))
+    rest = "the full allocation shares out the rest in proportion to use"
+    return f"The plan needs {needed:,} of {budget:,} qubits; {rest}." if needed < budget else ""
 
 
 def budget_violations(allocated: View) -> Iterator[Violation]:
