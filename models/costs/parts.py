@@ -127,3 +127,8 @@ class ModelCosts(NamedTuple):
     """With `Layout.has_moving_peak`. The only stage has all parts, so `workspace` is the peak
     minus their sum, and may be negative."""
     peak_moment: Moment | None = None
+
+    @property
+    def parts(self) -> list[PartCosts]:
+        """The kinds of layers, the embedding and the output."""
+        return [*self.layers, self.embedding, self.output]

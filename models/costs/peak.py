@@ -22,6 +22,8 @@ from planner.models.descriptions.transformer import Transformer
 
 FORWARD_LOGITS = 10 / 12
 """Share of their peak that the logits reach in the forward pass, as in a `full` loss."""
+REFERENCE_LOGITS = 16 / 12
+"""The same in DPO, where both models hold their logits and their log-softmax in 32 bits."""
 MATRIX_SHARE = 1 / 4
 """Typical share of a layer's parameters in one feed-forward matrix."""
 
@@ -43,6 +45,9 @@ class Step:
         self.state = Memory.total(part.memory for part in parts)
         self.trained = sum(part.trained for part in parts)
         self.unsharded = sum(part.gathered for part in parts)
+        has_reference = layout.recipe.preference == "dpo" and layout.recipe.adapter is None
+        self.reference = model.parameters if has_reference else 0
+        """Parameters of the reference model; with adapters, the frozen model serves as one."""
         self.fresh_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
         """Per parameter of a gradient, as autograd makes it."""
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
@@ -62,6 +67,7 @@ class Step:
     def peak(self) -> tuple[Memory, Moment]:
         """Return the memory at the fullest moment, and that moment; arrays for many layouts."""
         state, buffers = self.state, self._framework_buffers()
+        state = state._replace(weights=state.weights + self._other_models())
         in_passes = buffers.resident + buffers.backward
         resident = Memory(state.weights, optimizer=state.optimizer, buffers=in_passes)
         moments: list[tuple[Moment, Memory]] = [("loss", each) for each in self._at_loss()]
@@ -76,6 +82,24 @@ class Step:
         fullest = np.argmax(np.broadcast_arrays(*map(sum, memories)), axis=0)
         peak = Memory._make(np.choose(fullest, sizes) for sizes in zip(*memories, strict=True))
         return peak, np.array(names, dtype=object)[fullest]
+
+    def _other_models(self) -> Values:
+        """Return the bytes of a frozen encoder and of a separate reference model."""
+        layout = self.layout
+        per_parameter = self.fresh_bytes / (layout.shards if layout.uses_fsdp else 1)
+        if layout.uses_trainer_fsdp and layout.sharding == "gradients":
+            per_parameter = per_parameter + COMPUTED_BYTES  # No backward pass frees it.
+        return COMPUTED_BYTES * layout.recipe.frozen_encoder + per_parameter * self.reference
+
+    def _in_reference(self, loss: Memory) -> Memory:
+        """Return the reference pass of DPO, which runs between the policy's two passes."""
+        layout = self.layout
+        copies = int(layout.uses_autocast)
+        if layout.uses_trainer_fsdp:
+            # TRL 1.20 shards the reference as one unit, and copies it out of its all-gather buffer.
+            copies = 2 * (layout.sharding == "parameters")
+        buffers = loss.buffers + copies * COMPUTED_BYTES * self.reference
+        return loss._replace(logits=REFERENCE_LOGITS * loss.logits, buffers=buffers)
 
     def _framework_buffers(self) -> Buffers:
         layout, recipe = self.layout, self.layout.recipe
@@ -126,6 +150,8 @@ class Step:
             logits=logit_bytes(setting, model.vocabulary),
             buffers=self.gathered_head + self._weight_copies(0.0),
         )
+        if recipe.preference == "dpo":
+            yield self._in_reference(loss)
         last = self.layout.uses_fsdp * self.layers[self.widths.layers[-1]].gathered
         yield loss._replace(buffers=loss.buffers + self.has_root_unit * last)  # It prefetches.
         # FSDP keeps the buffer of its last all-gather until the forward pass ends.

@@ -18,6 +18,7 @@ from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Links, ModelCosts, PartCosts
 from planner.models.costs.passes import Passes, layer_passes
 from planner.models.costs.peak import Step
+from planner.models.costs.samples import timed_length
 from planner.models.costs.schedule import accumulates_whole, end_units, is_in_chunked_loss
 from planner.models.costs.setting import Setting, constants_of
 from planner.models.costs.state import COMPUTED_BYTES, State, state_of
@@ -68,8 +69,31 @@ def reserved_bytes(allocated: Values, fit: Calibration) -> Values:
 def model_costs(
     model: Transformer, sequence: int, layout: Layout, device: Device, links: Links
 ) -> ModelCosts:
-    """Return the costs of the parts of a model for samples of `sequence` tokens."""
-    setting = Setting.of(sequence, layout, device, links)
+    """Return the costs of the parts of a model for samples of at most `sequence` tokens."""
+    recipe = layout.recipe
+    longest = _uniform_costs(model, Setting.of(sequence, layout, device, links))
+    if not (recipe.mean_sequence or recipe.preference == "dpo"):
+        return longest
+    length = timed_length(layout, sequence)
+    timed = _uniform_costs(model, Setting.of(length, layout, device, links)).parts
+    if recipe.preference == "dpo":
+        plain = layout.with_recipe(adapter=None, master_weights=False)
+        reference = _uniform_costs(model, Setting.of(length, plain, device, links)).parts
+        # Without its adapters, a quantised model would be priced with 16-bit all-gathers.
+        timed = [
+            own._replace(forward=own.forward + np.minimum(own.forward, other.forward))
+            for own, other in zip(timed, reference, strict=True)
+        ]
+    *layers, embedding, output = (
+        part._replace(kept=full.kept, buffers=full.buffers, logits=full.logits)
+        for part, full in zip(timed, longest.parts, strict=True)
+    )
+    return longest._replace(layers=tuple(layers), embedding=embedding, output=output)
+
+
+def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
+    """Return the costs of training on sequences of one length."""
+    layout = setting.layout
     widths = widths_of(model)
     layers = []
     states = []

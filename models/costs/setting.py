@@ -25,7 +25,7 @@ def constants_of(fit: Calibration) -> SimpleNamespace:
 class Setting(NamedTuple):
     """One micro-batch in a layout."""
 
-    sequence: int
+    sequence: Values
     layout: Layout
     device: Device
     links: Links
@@ -37,9 +37,10 @@ class Setting(NamedTuple):
     """Tokens whose norms and residuals one GPU has: b s / (c t) with sequence parallelism."""
 
     @classmethod
-    def of(cls, sequence: int, layout: Layout, device: Device, links: Links) -> "Setting":
+    def of(cls, sequence: Values, layout: Layout, device: Device, links: Links) -> "Setting":
         """Return the setting for samples of `sequence` tokens."""
-        group_tokens = float(sequence) * layout.micro_batch / layout.context
+        sequences = float(layout.recipe.sequences_per_sample) * layout.micro_batch
+        group_tokens = sequence * sequences / layout.context
         own_tokens = group_tokens / layout.sequence_split
         fit = constants_of(device.fit)
         return cls(sequence, layout, device, links, fit, group_tokens, own_tokens)

@@ -3,6 +3,9 @@
 import functools
 from typing import NamedTuple
 
+import numpy as np
+
+from planner.models.costs.layout import Values
 from planner.models.descriptions.settings import ModelSettings
 from planner.models.descriptions.tensors import COLUMNS, Tensor
 from planner.models.descriptions.transformer import Transformer
@@ -55,9 +58,9 @@ class Attention(NamedTuple):
     is_chunked: bool
     has_sinks: bool
 
-    def seen(self, sequence: int) -> float:
+    def seen(self, sequence: Values) -> Values:
         """Return the mean number of keys that a query sees under the causal mask."""
-        window = min(self.window or sequence, sequence)
+        window = np.minimum(self.window, sequence) if self.window else sequence
         return window / 2 if self.is_chunked else window - window**2 / (2 * sequence)
 
     @property

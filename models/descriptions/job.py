@@ -36,7 +36,10 @@ TRAINER_FRAMEWORKS: tuple[Framework, ...] = ("transformers", "deepspeed")
 """Hugging Face's Trainer with DDP or FSDP2, and with DeepSpeed ZeRO: data parallelism only."""
 MEGATRON_FSDP_MARGIN = 0.05
 """The default of version 2; without it, Megatron-FSDP wins near ties against validated layouts."""
+DATA_OPTIONS = ("mean_sequence", "preference", "frozen_encoder")
+"""The fields that describe kinds of data which only Trainer is planned for."""
 _FINE_TUNING = (
+    *DATA_OPTIONS,
     "adapter",
     "frozen_precision",
     "optimizer",
@@ -89,7 +92,8 @@ class Recipe(Record):
     """Number format of the layers' matrix multiplications."""
     framework: Framework | None = None
     """The training framework, which determines speed and constraints. If omitted: `deepspeed`
-    with `offload`; `transformers` with an `adapter`, with `adamw_8bit` or without `master_weights`;
+    with `offload`; `transformers` with an `adapter`, `adamw_8bit`, `mean_sequence`, `preference`
+    or `frozen_encoder`, or without `master_weights`;
     otherwise `megatron`. `hierarchical_sharding` instead chooses among its frameworks."""
     overlap_tensor: bool = False
     """Whether tensor-parallel communication overlaps with the matrix multiplications."""
@@ -140,6 +144,21 @@ class Recipe(Record):
     framework's export."""
     offload: Literal["none", "optimizer"] = "none"
     """`optimizer` keeps the optimizer state and gradients in host memory and updates them there."""
+    mean_sequence: Count | None = None
+    """Mean tokens of a sample. Memory is then checked at `sequence`, the longest, and time is that
+    of micro-batches padded to their longest sample. If omitted, all sequences are full."""
+    sequence_variation: Annotated[float, Field(ge=0, le=4), NUMBER] = 0.5
+    """Standard deviation of the lengths over `mean_sequence`; 0 if batches need no padding."""
+    packing: bool = False
+    """Whether samples of `mean_sequence` tokens are packed into full sequences, which the batch
+    then counts."""
+    preference: Literal["dpo", "reference_free"] | None = None
+    """Preference tuning: a sample is a pair of sequences. `dpo` adds a forward pass of the
+    reference model, which without an `adapter` is a second copy of the weights. `reference_free`
+    is ORPO, SimPO, or DPO with precomputed reference probabilities."""
+    frozen_encoder: Annotated[float, Field(ge=0, le=1e12), COUNT] = 0.0
+    """Parameters of a frozen vision encoder, such as `576M`, held in 16 bits on every GPU. Image
+    tokens count in `sequence`; the encoder's own forward pass is not priced."""
 
     def model_post_init(self, context: Any, /) -> None:
         """Fill in the counts that are not given; they stay unset, and so follow later changes."""
@@ -161,6 +180,11 @@ class Recipe(Record):
             if data[name] == implied:
                 del data[name]
         return data
+
+    @property
+    def sequences_per_sample(self) -> int:
+        """Two in preference tuning: the chosen and the rejected one."""
+        return 2 if self.preference else 1
 
     @property
     def moment_bytes(self) -> float:
@@ -197,7 +221,8 @@ class Recipe(Record):
         if self.framework or self.offload != "none":
             return self.framework or "deepspeed"
         needs_trainer = self.adapter or self.optimizer == "adamw_8bit" or not self.master_weights
-        return "transformers" if needs_trainer else "megatron"
+        has_data_options = self.mean_sequence or self.preference or self.frozen_encoder
+        return "transformers" if needs_trainer or has_data_options else "megatron"
 
     @property
     def uses_trainer(self) -> bool:
@@ -215,7 +240,18 @@ class Recipe(Record):
         return self.kernels or ("eager" if self.uses_trainer else "fused")
 
 
-class Job(Recipe):
+class RunLength(Record):
+    """The length of a training run as Trainer counts it; `tokens` takes precedence."""
+
+    samples: Tokens | None = None
+    """Samples of the data set, such as `50k`; gives the duration, as `tokens` does."""
+    epochs: Annotated[float, Field(gt=0, le=1e6), NUMBER] = 1.0
+    """Passes over the `samples`."""
+    steps: Tokens | None = None
+    """Optimizer steps of the run, in place of `samples` and `epochs`."""
+
+
+class Job(RunLength, Recipe):
     """A training or serving job. Each problem says which of the optional fields it needs."""
 
     sequence: Count | None = None

@@ -362,7 +362,9 @@ def _unmeasured_layout(iteration: Iteration) -> Iterator[str]:
     for name, size in sizes_of(iteration).items():
         if size > largest[name]:
             yield f"`{name}` above {largest[name]:,}"
-    if view.prices.sequence * plan.micro_batch < FEWEST_TOKENS * plan.context:
+    yield from ["preference tuning"] * bool(view.training.preference)
+    yield from ["samples of unequal length"] * bool(view.training.mean_sequence)
+    if view.sample_tokens * plan.micro_batch < FEWEST_TOKENS * plan.context:
         yield f"passes of fewer than {FEWEST_TOKENS:,} tokens"
     elif plan.context > 1 and view.prices.sequence < FEWEST_CONTEXT_TOKENS * plan.context:
         yield f"CP ranks with fewer than {FEWEST_CONTEXT_TOKENS:,} tokens per sample"

@@ -258,7 +258,7 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         metrics["tail_time"] = iteration.time - end
     if view.model and samples_per_second:
         peak = sum(count * (gpu.peak or 0) for count, gpu in gpu_counts)
-        metrics["tokens_per_second"] = samples_per_second * view.model.sequence
+        metrics["tokens_per_second"] = samples_per_second * view.sample_tokens
         metrics |= view.costs.plan_metrics(iteration, samples_per_second, peak)
         metrics |= run_metrics(iteration, metrics)
     return metrics

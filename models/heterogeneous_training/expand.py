@@ -15,7 +15,7 @@ from planner.models.descriptions.expansion import (
     switches_of,
     uncounted_parameters_notes,
 )
-from planner.models.descriptions.job import Job, Recipe
+from planner.models.descriptions.job import Job, Recipe, RunLength
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.fields import Model
@@ -143,7 +143,8 @@ def _add_training(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> N
         job_value(job, "global_batch", "256")
     names = {"global_batch", *Recipe.model_fields}
     if "model" in expansion.fields or given.get("model") is not None:
-        names.add("tokens")  # Layer profiles do not say how many tokens a sample has.
+        # Layer profiles do not say how many tokens a sample has.
+        names |= {"tokens", *RunLength.model_fields}
     expansion.fields["training"] = job.model_dump(mode="json", include=names, exclude_unset=True)
     if "memory_share" in job.model_fields_set:
         expansion.fields["limits"] = {"memory_share": job.memory_share}

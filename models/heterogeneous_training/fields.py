@@ -10,7 +10,7 @@ from planner.models.base.numbers import COUNT, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
-from planner.models.descriptions.job import Recipe, Tokens
+from planner.models.descriptions.job import Recipe, RunLength, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import Variants
@@ -158,7 +158,7 @@ class BandwidthFit(Record):
     """c2, c1 and c0."""
 
 
-class Training(Recipe):
+class Training(RunLength, Recipe):
     """How the model is trained, with 16-bit activations."""
 
     global_batch: Count

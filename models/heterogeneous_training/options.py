@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.layout import Layout
-from planner.models.descriptions.job import Recipe
+from planner.models.descriptions.job import DATA_OPTIONS, Recipe
 from planner.models.descriptions.transformer import Transformer
 
 _NOT_IN_TRAINER = ("precision", "cuda_graphs", "recompute_modules", "dispatcher", "loss_chunks")
@@ -39,6 +39,19 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
         yield _conflict("prediction_layers", message, "Set it to 0.", record="model")
+
+
+def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
+    """Yield what contradicts the description of the samples."""
+    for name in DATA_OPTIONS:
+        if getattr(recipe, name) and not recipe.uses_trainer:
+            fix = "Remove it, or use the framework `transformers` or `deepspeed`."
+            yield _conflict(name, f"it is not planned for `{recipe.effective_framework}`", fix)
+    if (recipe.mean_sequence or 0) > sequence:
+        message = f"the mean exceeds the longest sequence, which has {sequence:,} tokens"
+        yield _conflict("mean_sequence", message, "Give the mean length after truncation.")
+    if recipe.packing and recipe.preference:
+        yield _conflict("packing", "preference pairs are not packed", "Remove it.")
 
 
 def _offload_issues(recipe: Recipe) -> Iterator[Issue]:

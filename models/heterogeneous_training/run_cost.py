@@ -19,7 +19,7 @@ HOUR = 3_600
 
 RUN_METRICS = {
     "duration": Measure(
-        meaning="Time for `training.tokens`, with `checkpoint_overhead` where that is known.",
+        meaning="Time of the whole run, with `checkpoint_overhead` where that is known.",
         unit=DURATION,
         is_main=True,
         is_predicted=True,
@@ -78,7 +78,7 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
     if not tokens_per_second:
         return metrics
     hourly_cost = _hourly_cost(rentals)
-    if (tokens := iteration.view.training.tokens) is not None:
+    if (tokens := iteration.view.run_tokens) is not None:
         duration = tokens / tokens_per_second
         metrics["duration"] = duration
         metrics["gpu_hours"] = sum(rental.gpus for rental in rentals) * duration / HOUR

@@ -12,7 +12,7 @@ from planner.models.heterogeneous_training.fields import Fields, Model, Training
 from planner.models.heterogeneous_training.graph_fields import MAX_CUTS, LayerGraph
 from planner.models.heterogeneous_training.graphs.costs import graph_bound
 from planner.models.heterogeneous_training.machines import Scattered
-from planner.models.heterogeneous_training.options import option_issues
+from planner.models.heterogeneous_training.options import data_issues, option_issues
 
 INPUT_ERRORS = {
     "profile-mismatch": (
@@ -154,6 +154,7 @@ def layout_issues(given: Fields) -> Iterator[Issue]:
     assert given.model is not None
     yield from (misshapen := list(_shape_issues(given.model)))
     if given.training is not None and not misshapen:
+        yield from data_issues(given.training, given.model.sequence)
         yield from option_issues(given.training, given.model.transformer())
     if given.search.sharding is not None and given.search.sharded_optimizer is not None:
         yield _unsupported(("search", "sharded_optimizer"), "search.sharding")

@@ -14,6 +14,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.costs.memory import state_bytes
+from planner.models.costs.samples import mean_length
 from planner.models.costs.setting import constants_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.corrections import Corrections
@@ -142,12 +143,30 @@ class View:
     def _default_micro_batches(self) -> list[int]:
         sizes = [profile.micro_batch for profile in self.given.profiles] or [*_DEFAULT_DEGREES]
         if self.model and self.training.uses_trainer:
-            largest = max(TRAINER_TOKENS // self.model.sequence, *sizes)
+            length = mean_length(self.training, self.model.sequence)
+            largest = max(TRAINER_TOKENS // length, *sizes)
             sizes += (x for x in range(1, largest + 1) if self.training.global_batch % x == 0)
         if self.model and (tokens := self.search.micro_batch_tokens):
             largest = min(tokens // self.model.sequence, self.training.global_batch)
             sizes += (2**power for power in range(largest.bit_length()))
         return sizes
+
+    @property
+    def sample_tokens(self) -> int:
+        """Mean tokens of one of the `global_batch` samples of a `model`, without padding."""
+        assert self.model is not None
+        return self.training.sequences_per_sample * mean_length(self.training, self.model.sequence)
+
+    @property
+    def run_tokens(self) -> float | None:
+        """Tokens of the whole run, if its length is known."""
+        job = self.training
+        if job.tokens or self.model is None:
+            return job.tokens
+        if job.steps:
+            return job.steps * job.global_batch * self.sample_tokens
+        length = job.mean_sequence if job.packing else self.sample_tokens
+        return job.samples * job.epochs * length if job.samples and length else None
 
     def with_fields(self, **changes: Any) -> "View":
         """Return the view of the instance with some fields replaced, under the same cost model."""

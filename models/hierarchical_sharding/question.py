@@ -33,7 +33,14 @@ _UNUSED = {
         "job.overlap_experts",
         "job.dispatcher",
     ),
-    "one training step is planned": ("job.tokens", "job.prompt", "job.output"),
+    "one training step is planned": (
+        "job.tokens",
+        "job.samples",
+        "job.epochs",
+        "job.steps",
+        "job.prompt",
+        "job.output",
+    ),
     "`training.collectives` chooses the algorithm": ("job.collectives",),
 }
 

@@ -80,7 +80,7 @@ def premises(result: Result) -> Iterator[tuple[str, str]]:
     from planner.api.training.summary.words import head_lines, short_count
 
     instance = cast("HeterogeneousTraining", instance_of(result))
-    tokens = short_count(instance.view.training.tokens or 0)
+    tokens = short_count(instance.view.run_tokens or 0)
     yield "job", f"{'; '.join(head_lines(instance))}; {tokens} tokens in all."
     if "checkpoint_overhead" in result.metrics:
         interval = shown.quantity(cast("float", result.metrics["checkpoint_interval"]), "s", 2)

@@ -19,6 +19,7 @@ from planner.models.costs.compute import Device
 from planner.models.costs.layout import FSDP, Layout
 from planner.models.costs.parts import Memory, ModelCosts
 from planner.models.costs.pricing import reserved_bytes, training_flop
+from planner.models.costs.samples import mean_length
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import host_bytes
 from planner.models.costs.traffic import boundary_bytes, stage_traffic
@@ -203,7 +204,7 @@ class LayoutCosts:
             for stage, place in zip(iteration.stages, iteration.places, strict=True)
             for part in place.parts
         )
-        tokens_per_second = samples_per_second * view.prices.sequence
+        tokens_per_second = samples_per_second * view.sample_tokens
         executed = tokens_per_second * self._token_flop(causal=True)
         return {
             "context": plan.context,
@@ -239,7 +240,8 @@ class LayoutCosts:
     def _token_flop(self, *, causal: bool) -> float:
         view = self.view
         frozen = view.training.adapter is not None
-        return training_flop(view.transformer, view.prices.sequence, causal=causal, frozen=frozen)
+        length = mean_length(view.training, view.prices.sequence)
+        return training_flop(view.transformer, length, causal=causal, frozen=frozen)
 
     def warnings(self, iteration: Iteration) -> Iterator[PlanWarning]:
         """Yield what makes the prediction for a plan less accurate."""

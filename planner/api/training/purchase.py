@@ -59,7 +59,7 @@ class Purchase:
         choose = {"minimise": cost, "at_most": {"duration": self.deadline}}
         if self.deadline is None:
             choose = {"minimise": "duration", "near_best": {cost: FLAT_COST}}
-        tokens = short_count(first.view.training.tokens or 0)
+        tokens = short_count(first.view.run_tokens or 0)
         within = f" within {spelt_out(self.deadline)}" if self.deadline else ""
         method = f" with {method_words(first.view)}" if first.view.training.adapter else ""
         axis = {name: {"cluster": for_change(each)["cluster"]} for name, each in instances.items()}
@@ -93,7 +93,6 @@ def purchase(
     ranges = [list(_doublings(entry)) for entry in gpus.strip(", ").split(",")]
     fields = job_fields(**job)
     check_precision([sizes[0] for sizes in ranges], fields["precision"])
-    fields = {"tokens": UNIT_TOKENS} | fields if deadline is None else fields
     posed = question(model, str(ranges[0][0]), cluster, fields, overrides, price)
     posed = posed.with_measurements(measurements)
     if site := posed.site:
@@ -103,9 +102,11 @@ def purchase(
     changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in posed.changes]
     posed = replace(posed, overrides=changes)
     posed = posed.simplest() if simplest else posed
-    tokens = posed.instance().view.training.tokens
+    tokens = posed.instance().view.run_tokens
     if deadline is not None:
         _check_deadline(deadline, tokens)
+    elif tokens is None:
+        posed = replace(posed, data={**posed.data, "job": {"tokens": UNIT_TOKENS} | fields})
     return Purchase(posed, ranges, deadline)
 
 

@@ -56,7 +56,7 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
         result=result,
         instance_text=text_of(free, is_assumed=False),
         assumptions=assumptions(free),
-        tokens=instance.view.training.tokens,
+        tokens=instance.view.run_tokens,
         launch_refusal=launch_refusal(result),
         **fields,
     )

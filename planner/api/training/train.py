@@ -177,7 +177,7 @@ def train(
             launch_refusal=launch_refusal(result),
             instance_text=text,
             assumptions=assumptions(instance),
-            tokens=instance.view.training.tokens,
+            tokens=instance.view.run_tokens,
         )
         if on_plan is not None and result.value is not None:
             on_plan(summary)

@@ -60,6 +60,14 @@ from planner.models.descriptions.job import Framework, Optimizer, Precision
     help="Sequence length, in tokens; required without --from.",
 )
 @click.option(
+    "--mean-sequence",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Mean tokens of a sample, for the time; memory is checked at --sequence, the longest.",
+)
+@click.option("--samples", metavar="N", help="Size of the data set, to estimate the duration.")
+@click.option("--epochs", type=float, metavar="N", help="Passes over these samples.")
+@click.option(
     "--precision",
     type=click.Choice(get_args(Precision), case_sensitive=False),
     default="bf16",
@@ -141,7 +149,10 @@ def command(
         files.check_output(save_instance, inputs)
         if not force:
             files.check_new(save_instance)
+    data = {name: options.pop(name) for name in ("mean_sequence", "samples", "epochs")}
+    changes = [f"job.{name}={value}" for name, value in data.items() if value is not None]
     options |= {
+        "overrides": (*changes, *options["overrides"]),
         "cluster": cluster,
         "price": ",".join(price) or None,
         "save_instance": save_instance,

@@ -79,7 +79,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         notes.append(f"It trains {model}; for another checkpoint, give --option model=NAME.")
     if config["attn_implementation"] == "flash_attention_2":
         notes.append(_KERNEL)
-    return job.write(path, config, [*notes, _PACKING])
+    return job.write(path, config, [*notes, _PACKING] if config["packing"] else notes)
 
 
 def _distribution(job: TrainerJob) -> dict[str, Any]:

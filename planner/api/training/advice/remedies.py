@@ -134,7 +134,7 @@ def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
 def _sequence_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     """Yield ever shorter sequences, first alone and then with QLoRA."""
     training, sequence, shorter = instance.view.training, instance.view.prices.sequence, []
-    while (sequence := sequence // 2) >= SHORTEST_SEQUENCE:
+    while (sequence := sequence // 2) >= max(SHORTEST_SEQUENCE, training.mean_sequence or 0):
         shorter.append(Change(f"{sequence:,} tokens per sequence", {"sequence": sequence}, True))
     if shorter:
         yield shorter

@@ -168,14 +168,24 @@ def _switches(instance: HeterogeneousTraining) -> Iterator[str]:
         yield f"Experts use the dispatcher {training.dispatcher}{others}."
 
 
+def _samples(instance: HeterogeneousTraining) -> str:
+    training = instance.view.training
+    if training.packing or not training.mean_sequence:
+        return "Full sequences"
+    spread = f"{100 * training.sequence_variation:g} % (job.sequence_variation)"
+    return f"Batches padded to their longest sample, lengths that vary by {spread}"
+
+
 def _software(instance: HeterogeneousTraining) -> Iterator[str]:
     training = instance.view.training
     if training.uses_trainer:
         place = " on the host" if training.offload == "optimizer" else ""
         yield (
-            f"Full sequences, {training.effective_loss} loss, {training.effective_kernels} "
+            f"{_samples(instance)}, {training.effective_loss} loss, {training.effective_kernels} "
             f"kernels, {training.optimizer}{place}."
         )
+        if size := training.frozen_encoder:
+            yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
         yield from _switches(instance)
     if training.effective_framework == "megatron" and (margin := training.megatron_fsdp_margin):

@@ -111,7 +111,7 @@ def run_metrics(result: Result) -> Iterator[KeyMetric]:
 
 def duration_words(result: Result, ratio: float = 1.0) -> tuple[str, str]:
     """Return the tokens of a result with a duration, and a multiple of how long they take."""
-    tokens = cast("HeterogeneousTraining", instance_of(result)).view.training.tokens
+    tokens = cast("HeterogeneousTraining", instance_of(result)).view.run_tokens
     assert tokens is not None
     days = figure(result, "duration") / 86_400
     lengths = {"days": days, "hours": 24 * days, "minutes": 24 * 60 * days}

@@ -206,9 +206,7 @@ def _remedy_details(remedy: Remedy) -> Iterator[str]:
     if likely := shown.time_range(result.metrics):
         least, most = (tokens_per_second(result, 1 / ratio) for ratio in reversed(likely))
         yield f"likely {least} to {most} tokens/s"
-    yield from (
-        f"{each.label} {each.value}" for each in run_metrics(result) if view.training.tokens
-    )
+    yield from (f"{each.label} {each.value}" for each in run_metrics(result) if view.run_tokens)
     if result.metrics.get("host_memory"):
         yield f"needs {host_memory(result)}"
     if remedy.job and remedy.command is None:

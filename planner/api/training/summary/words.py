@@ -89,9 +89,12 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
     yield f"{model_words(instance)} ({size}) on {gpu_words(view)}"
     framework = training.effective_framework
     precision = "fp16" if trains_in_fp16(view, step) else training.precision
+    mean = view.sample_tokens // training.sequences_per_sample
+    pairs = {"dpo": " DPO pairs x 2", "reference_free": " pairs x 2", None: ""}[training.preference]
+    longest = f" on average (at most {sequence:,})" * (mean < sequence)
     yield (
-        f"batch {training.global_batch:,} x {sequence:,} = "
-        f"{short_count(training.global_batch * sequence)} tokens per step, "
+        f"batch {training.global_batch:,}{pairs} x {mean:,}{longest} = "
+        f"{short_count(training.global_batch * view.sample_tokens)} tokens per step, "
         f"{precision}, {_FRAMEWORKS.get(framework, framework)}"
     )
     if adapter := training.adapter:

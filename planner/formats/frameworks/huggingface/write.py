@@ -45,6 +45,11 @@ class TrainerJob:
 
     def _obstacles(self) -> Iterator[Obstacle]:
         layout, recipe = self.layout, self.recipe
+        own_file = "plan your own configuration with `planner train --from FILE`"
+        if recipe.preference:
+            yield Obstacle("preference tuning in a file for supervised tuning", advice=own_file)
+        if recipe.frozen_encoder:
+            yield Obstacle("images with a frozen encoder in a file for text", advice=own_file)
         implied = recipe.implied_bytes
         if self.uses_deepspeed and recipe.gradient_bytes == 4:
             del implied["gradient_bytes"]  # The only width with a setting of its own.
@@ -79,7 +84,7 @@ class TrainerJob:
             "attn_implementation": attention,
             "use_liger_kernel": recipe.effective_kernels == "fused",
             "max_length": self.sequence,
-            "packing": True,
+            "packing": recipe.packing or not recipe.mean_sequence,
             "packing_strategy": "bfd",
             "per_device_train_batch_size": layout.micro_batch,
             "gradient_accumulation_steps": layout.micro_batches,
