@@ -15,6 +15,7 @@ Read in this order:
 5. `evaluate` and `evaluation/`: metrics and violations of one plan; `array_form`: of many.
 6. `proofs/`: bounds, and the verification of certificates.
 7. `explain`, `reasons/`, `report`, `table` and `timeline`: output.
+8. `reservations/`: the mode without a timetable, to which `kinds` dispatches.
 """
 
 from planner.models.entanglement_scheduling.evaluate import evaluate

@@ -11,7 +11,7 @@ MAX_ROUTED_LINKS = 200
 
 
 def _never(_: Fields) -> bool:
-    """Leave the warning to `fibre-loss-ignored`, `success-low` or a related default."""
+    """Leave the warning to `fibre-loss-ignored`, `success-low`, the headline or another default."""
     return False
 
 
@@ -24,6 +24,14 @@ def _has_alternative_routes(instance: Fields) -> bool:
 
 
 DEFAULTS = (
+    Default(
+        path="mode",
+        value=lambda instance: (
+            "timetable" if instance.limits.periods or instance.limits.wrap else "auto"
+        ),
+        meaning="the better of a timetable and standing reservations",
+        matters=_never,
+    ),
     Default(
         path="protocols.routes",
         value=lambda instance: "auto" if _has_alternative_routes(instance) else 1,

@@ -12,7 +12,10 @@ from planner.models.entanglement_scheduling.evaluation.allocation import (
     with_allocation,
 )
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
-from planner.models.entanglement_scheduling.evaluation.objective import objective_of
+from planner.models.entanglement_scheduling.evaluation.objective import (
+    mandatory_violations,
+    objective_of,
+)
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
 from planner.models.entanglement_scheduling.evaluation.rates import (
     lane_violations,
@@ -28,11 +31,16 @@ from planner.models.entanglement_scheduling.evaluation.shortfalls import (
 )
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.metrics import measure
 from planner.models.entanglement_scheduling.plan import Distil, EntanglementPlan, PreemptedPlan
 from planner.models.entanglement_scheduling.proofs.scope import scope_of
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality
+from planner.models.entanglement_scheduling.reservations.evaluate import (
+    evaluate_reservations,
+    in_other_mode,
+)
 from planner.models.entanglement_scheduling.view import View
 
 VIOLATIONS = {
@@ -52,6 +60,7 @@ VIOLATIONS = {
 }
 
 
+@by_kind(reservations=evaluate_reservations)
 def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evaluation:
     """Return the objective, metrics and violations of a schedule.
 
@@ -61,6 +70,8 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     `qubit-budget-exceeded`.
     """
     view = instance.view
+    if instance.mode == "reservations":
+        return in_other_mode(view)
     parsed = parse_plan(view, plan)
     if parsed.rows is None:
         objective = objective_of(view, None)
@@ -70,7 +81,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     violations = (
         *rate_violations(view, rows),
         *(lane_violations(view, rows, qualities) if view.counts_pairs else ()),
-        *_mandatory_violations(view, rows),
+        *mandatory_violations(view, rows.demand),
         *_length_violations(rows, view),
         *_fidelity_violations(view, rows, qualities),
         *_distillation_violations(view, plan),
@@ -90,13 +101,6 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         notes=(*period_notes(view), *shortfall_notes(served)),
         warnings=shortfall_warnings(view, served),
     )
-
-
-def _mandatory_violations(view: View, rows: Timetable) -> Iterator[Violation]:
-    admitted = set(rows.demand.tolist())
-    for index, demand in enumerate(view.demands):
-        if demand.mandatory and index not in admitted:
-            yield Violation(code="mandatory-missing", constraint=demand.field, where=demand.name)
 
 
 def _length_violations(rows: Timetable, view: View) -> Iterator[Violation]:

@@ -7,6 +7,7 @@ from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_f
 from planner.models.entanglement_scheduling.evaluation.rates import rate_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
     BranchingCertificate,
@@ -16,6 +17,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UtilisationCertificate,
 )
 from planner.models.entanglement_scheduling.reasons.rejected import rejection_reasons
+from planner.models.entanglement_scheduling.reservations.output import explain_reservations
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -36,6 +38,7 @@ REASONS = {
 _SHOWN = 8
 
 
+@by_kind(reservations=explain_reservations)
 def explain(
     instance: EntanglementScheduling,
     plan: EntanglementPlan,

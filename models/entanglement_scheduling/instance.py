@@ -85,6 +85,8 @@ class EntanglementScheduling(Fields):
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Choose `link_success` and `limits.periods`, so that no later search can change them."""
+        if self.mode == "reservations":
+            return self
         if "view" in vars(self) and self.hardware.link_success == "auto":  # Tuned for the view.
             return cast("Self", self.view.instance)
         tuned, trial_periods = self, None
@@ -101,6 +103,8 @@ class EntanglementScheduling(Fields):
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Reuse the choices of a stored result if they suit this instance, or make new ones."""
+        if self._allows_reservations and "reservations" in (self.mode, stored.get("mode")):
+            return self._with_fields(mode="reservations")
         if self.hardware.link_success == "auto":
             success = stored.get("hardware", {}).get("link_success") or tuned_link_success(self)[0]
             return self._with_chosen("hardware", link_success=success)._prepared_as(stored)

@@ -93,6 +93,7 @@ METRICS = {
         is_main=True,
         is_complete=True,
     ),
+    "memories": Measure(meaning="Communication qubits that reservations hold.", names=_nodes),
     "utilisation": Measure(meaning="Utilisation of each node's qubits.", names=_nodes),
     "busiest_pool": Measure(
         meaning="Node with the most utilised communication (C) or storage (S) qubits."

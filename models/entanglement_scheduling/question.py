@@ -35,7 +35,10 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     yield "noise", f"coherence time {coherence}; swap success {success}, error {error}"
     generation = f"link success {hardware.link_success or 'after the mean wait'}"
     generation = marked(generation, "hardware.link_success")
-    yield "timing", f"slot {duration('slot')}, swap {duration('swap')}, {generation}"
+    if instance.mode == "reservations":
+        yield "timing", f"standing reservations on communication qubits, swap {duration('swap')}"
+    else:
+        yield "timing", f"slot {duration('slot')}, swap {duration('swap')}, {generation}"
     rates = "delivered pairs" if instance.limits.rates == "delivered" else "attempts"
     pairs = marked(f"{rates} at their {instance.protocols.fidelity} fidelity", "protocols.fidelity")
     most = instance.protocols.routes

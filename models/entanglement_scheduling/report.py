@@ -9,17 +9,34 @@ from planner.models.entanglement_scheduling.evaluation.delivery import (
     delivered_qualities,
 )
 from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
-from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan, parse_plan
+from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.reasons.rejected import rejections
+from planner.models.entanglement_scheduling.reservations.evaluate import (
+    by_demand,
+    delivered,
+    route_violations,
+)
+from planner.models.entanglement_scheduling.reservations.output import rejected_demands
 from planner.models.entanglement_scheduling.view import View
 
 Cell = str | int | float | bool | None
 
 
+def _reservation_report(instance: EntanglementScheduling, plan: ReservationPlan) -> dict[str, Any]:
+    view = instance.view
+    rejected = [
+        {"demand": view.demands[demand].name, "message": reason.message}
+        for demand, reason in rejected_demands(view, plan).items()
+    ]
+    return {"quality": quality_table(view, plan), "rejected": rejected}
+
+
+@by_kind(reservations=_reservation_report)
 def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str, Any]:
     """Return the quality of service of every demand, and why demands were rejected.
 
@@ -38,7 +55,7 @@ def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str
     return {"quality": quality_table(view, plan), "rejected": rejected}
 
 
-def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
+def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[dict[str, Cell]]:
     """Return one record per demand of the instance, in its order.
 
     Keys are `demand`, `from`, `to`, `min_fidelity`, `rate` (pairs/s), `admitted`, and for admitted
@@ -49,8 +66,7 @@ def quality_table(view: View, plan: EntanglementPlan) -> list[dict[str, Cell]]:
     read no demand is admitted. `rate` is the request; `scheduled_rate` counts attempts, of which
     a repetition makes `lanes`. `confidence` is the probability that a `window` brings its pairs.
     """
-    parsed = parse_plan(view, plan)
-    rows = {} if parsed.rows is None else _admitted_records(view, plan, parsed)
+    rows = _admitted_records(view, plan)
     names = view.network.names
     return [
         {
@@ -76,10 +92,21 @@ _COLUMNS = (
 )  # fmt: skip
 
 
-def _admitted_records(
-    view: View, plan: EntanglementPlan, parsed: ParsedPlan
-) -> dict[int, dict[str, Cell]]:
-    assert parsed.rows is not None
+def _reserved_records(view: View, plan: ReservationPlan) -> dict[int, dict[str, Cell]]:
+    records: dict[int, dict[str, Cell]] = {}
+    for demand, own in () if any(route_violations(view, plan)) else by_demand(plan).items():
+        rate, fidelity = delivered(view, own)
+        margin = fidelity - view.demands[demand].ends_and_fidelity[2]
+        known = {"fidelity_decohered": fidelity, "margin": margin, "delivered_rate": rate}
+        records[demand] = dict.fromkeys(_COLUMNS) | known
+    return records
+
+
+@by_kind(reservations=_reserved_records)
+def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str, Cell]]:
+    parsed = parse_plan(view, plan)
+    if parsed.rows is None:
+        return {}
     rows, timing = parsed.rows, regularity(view, parsed.rows)
     qualities, unknown = delivered_qualities(view, plan, parsed), (None,) * len(rows.demand)
     confidence = confidences(view, rows, qualities) if qualities else unknown

@@ -7,7 +7,9 @@ from planner.models.base.table import Column, Table, pick
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, Link
+from planner.models.entanglement_scheduling.reservations.output import reservation_table
 from planner.models.entanglement_scheduling.view import View
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
@@ -23,6 +25,7 @@ def admitted_rates(view: View, plan: EntanglementPlan) -> FloatArray:
     return carried
 
 
+@by_kind(reservations=reservation_table)
 def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     """Return one row per repetition of an admitted demand, in the order of starts.
 
@@ -48,7 +51,11 @@ def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
         columns = [
             Column("start", rows.start[repetition], "slots"),
             Column("end", rows.end[repetition], "slots"),
-            Column("demand", pick([spec.name for spec in view.demands], demand)),
+            Column(
+                "demand",
+                pick([spec.name for spec in view.demands], demand),
+                is_shown=view.has_names,
+            ),
         ]
         for name, nodes in zip(("from", "to"), ends[demand].T, strict=True):
             if all(node is not None for node in nodes):

@@ -3,6 +3,7 @@
 import functools
 import math
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
@@ -122,6 +123,16 @@ class View:
     def known_candidates(self) -> dict[int, tuple[CandidateProtocol, ...]]:
         """The cache of `candidates_of`, by demand."""
         return {}
+
+    @functools.cached_property
+    def known_reservations(self) -> dict[int, list[Any]]:
+        """The cache of `reservations.candidates.candidates_of`, by demand."""
+        return {}
+
+    @property
+    def has_names(self) -> bool:
+        """Whether the user's names, rather than the end nodes, tell the demands apart."""
+        return any(each.name != f"demand{index}" for index, each in enumerate(self.demands))
 
     def with_known_candidates(self) -> "View":
         """Return a view in which demands whose protocol search has not run have no candidates."""

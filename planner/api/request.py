@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from planner.api.limits import read_gap, read_seconds
-from planner.catalog import Problem
+from planner.catalog import Problem, get
 from planner.loading.words import suggest
 from planner.models.base.errors import BackendError, CapabilityError, InputError, refuse
 from planner.models.base.instance import Instance
@@ -164,6 +164,15 @@ def check_backend(method: Method, options: Mapping[str, Any]) -> None:
         require_usable(backend)
     except BackendError as error:
         raise CapabilityError(f"the back end `{backend}` is missing: {error} {elsewhere}") from None
+
+
+def variants(instance: Instance, method: str) -> dict[str, Instance]:
+    """Return the instances to solve in turn, by name, if a problem has separate kinds of plan.
+
+    Of these, the hook `variants` puts the quickest first, and last one that allows all plans.
+    """
+    hook = getattr(get(instance.problem).solver_package(), "variants", None)
+    return (hook and hook(instance, method)) or {"": instance}
 
 
 def prepared(instance: Instance, time_limit: float | None, elapsed: float = 0.0) -> Instance:

@@ -2,13 +2,22 @@
 
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, overload
 
 from planner.api.anytime import OVERTIME, Runner, Stages, followers
 from planner.api.classes import Result_co, TypedInstance
 from planner.api.interrupts import held
 from planner.api.previous import prefer_previous, revisit
-from planner.api.request import AUTO, Request, check_options, choose_method, prepared, request
+from planner.api.request import (
+    AUTO,
+    Request,
+    check_options,
+    choose_method,
+    prepared,
+    request,
+    variants,
+)
 from planner.api.running import run_method
 from planner.api.sources import (
     InstanceSource,
@@ -16,6 +25,7 @@ from planner.api.sources import (
     problem_of,
     question_in,
 )
+from planner.api.variants import Search, best_variant
 from planner.loading.changes.overrides import Overrides
 from planner.models.base.evaluation import Metric
 from planner.models.base.instance import Instance
@@ -154,26 +164,33 @@ def solve_loaded(
     """
     start = time.perf_counter() - (load or 0.0)
     problem, limit = problem_of(instance), asked.budget.time_limit
-    given, begun = instance, time.perf_counter()
-    instance = prepared(given, limit, load or 0.0)
-    preparing = 0.0 if instance is given else time.perf_counter() - begun
-    chosen, choice = picked or choose_method(problem, instance, method)
-    check_options(problem, chosen, asked.options)
-    old = revisit(previous, problem, instance) if previous is not None else None
-    notes = [choice] if choice is not None else []
     continues = method == AUTO and may_continue
-    further = followers(problem.solver_package().METHODS, chosen, instance) if continues else []
-    stages = Stages(instance, asked, old, start=start, runner=runner, is_automatic=method == AUTO)
-    best = stages.run(chosen, further)
-    notes += best.notes
+
+    def search(given: Instance, asked: Request) -> Search:
+        begun = time.perf_counter()
+        instance = prepared(given, limit, begun - start)
+        preparing = 0.0 if instance is given else time.perf_counter() - begun
+        chosen, choice = picked or choose_method(problem, instance, method)
+        check_options(problem, chosen, asked.options)
+        old = revisit(previous, problem, instance) if previous is not None else None
+        further = followers(problem.solver_package().METHODS, chosen, instance) if continues else []
+        stages = Stages(
+            instance, asked, old, start=start, runner=runner, is_automatic=method == AUTO
+        )
+        best = stages.run(chosen, further)
+        notes = best.notes if choice is None else (choice, *best.notes)
+        return Search(instance, replace(best, notes=notes, solving=preparing + best.solving), old)
+
+    named = variants(instance, method) if may_continue else {"": instance}
+    instance, best, old = best_variant(named, search, asked)
+    notes = list(best.notes)
     last = None if limit is None else OVERTIME * limit
     rest = Run(Budget(time_limit=last), elapsed=time.perf_counter() - start)
     with held(rest.stop) as presses:
         answer, findings, metrics = best.answer, best.findings, dict[str, Metric]()
-        solving = preparing + best.solving
-        timing = Timing(load=load, build=best.build, solve=solving, evaluate=best.verifying)
+        timing = Timing(load=load, build=best.build, solve=best.solving, evaluate=best.verifying)
         if old is not None:
-            lists = limit is None or (chosen.replans and rest.stopping() is None)
+            lists = limit is None or (best.method.replans and rest.stopping() is None)
             revision = prefer_previous(
                 old, problem, answer, findings, asked.budget.gap, lists=lists
             )

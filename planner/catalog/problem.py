@@ -34,6 +34,8 @@ class Problem:
     task: Task = "other"
     """The group in which it is listed."""
     schema_version: int = 1
+    unversioned_data: Mapping[str, str] = field(default_factory=dict)
+    """Defaults for data without a file or a version, which keep the kind of plan of programs."""
     combinatorial: bool = True
     """Whether claimed and evaluated objective must agree to 1e-9 (else 1e-6)."""
     migrations: Mapping[int, str] = field(default_factory=dict)

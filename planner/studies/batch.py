@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from planner.api.request import AUTO, Request, choose_method, prepared
+from planner.api.request import AUTO, Request, choose_method, prepared, variants
 from planner.api.running import Finished, run_method
 from planner.api.solve import solve_loaded
 from planner.catalog import get
@@ -120,11 +120,14 @@ def _answer(
     base, begun = batch.bases[task.base], time.perf_counter()
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
-    instance = prepared(base.changed(task.changes), batch.budget.time_limit)
+    changed = base.changed(task.changes)
+    first, *others = variants(changed, task.method).values()
+    instance = prepared(first, batch.budget.time_limit)
     load = time.perf_counter() - begun
 
     def offered(donor: Donor | None) -> Result | None:
-        if donor is None or task.rescued is not None:
+        # A proof for one variant says nothing about the others.
+        if donor is None or task.rescued is not None or others:
             return None
         if donor.document not in offers:
             if (result := _opened(donor.document, batch.bases[donor.base])) is None:
@@ -156,9 +159,9 @@ def _answer(
     asked = Request(budget=batch.budget, seed=task.seed, options=options, progress=run.listener)
     earlier = _opened(task.previous, base)
     previous = None if earlier is None else earlier.plan
-    picked = method, note
+    picked = None if others else (method, note)
     return solve_loaded(
-        instance,
+        changed if others else instance,
         task.method,
         asked,
         previous=previous,

@@ -10,6 +10,7 @@ from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
 from planner.loading.documents.document import from_data, from_text, load_document
 from planner.loading.documents.paths import parse_path
+from planner.loading.validation.versions import with_default_head
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance
 from planner.results.instance import instance_of
@@ -62,7 +63,7 @@ def study(
         document, path = load_document(source), Path(source)
     if keys and isinstance(document.data, dict):
         if "problem" in document.data:
-            inner = document.data if path is None else str(path)
+            inner = with_default_head(document).data if path is None else str(path)
             document, path = from_data({"study": 1, "instance": inner}), None
         touched = tuple((key,) for key in keys)
         document = document.changed(document.data | given.data, touched=touched, touched_by="study")

@@ -16,6 +16,7 @@ from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.load import build_instance
 from planner.loading.validation.records import validate_record
+from planner.loading.validation.versions import with_default_head
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import CapabilityError, Finding, InputError
 from planner.models.base.field_errors import fix_of
@@ -259,6 +260,7 @@ class Study:
                 if isinstance(given, dict):
                     is_listed = isinstance(self._document.data["instance"], list)
                     document = self._document.part(("instance", at) if is_listed else ("instance",))
+                    document = with_default_head(document)  # Cases no longer know its file.
                     base = Base(document.data, None, sidecars or self._inputs.reader(folder))
                 elif sidecars is None:
                     file = folder / given.replace("\\", "/")

@@ -7,9 +7,10 @@ Read in this order:
 3. `search/`: greedy insertion, the exact search and large neighbourhood search.
 4. `bounds/` and `sequences/`: LP and Lagrangian bounds, with their certificates.
 5. `baselines/`: the published schedulers.
-6. `answers`, `headline` and `formulation`: output.
+6. `reservations/`: the mode without a timetable.
+7. `answers`, `headline` and `formulation`: output.
 """
 
-from planner.solvers.entanglement_scheduling.methods import METHODS
+from planner.solvers.entanglement_scheduling.methods import METHODS, variants
 
-__all__ = ["METHODS"]
+__all__ = ["METHODS", "variants"]

@@ -129,7 +129,7 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     return replace(answer, notes=(*answer.notes, note))
 
 
-def admits_mandatory(view: View, starts: Starts) -> bool:
+def admits_mandatory(view: View, starts: Starts | IntArray) -> bool:
     """Return whether every mandatory demand is admitted."""
     return all(index in starts for index, demand in enumerate(view.demands) if demand.mandatory)
 

@@ -57,4 +57,4 @@ def _refuses(instance: EntanglementScheduling) -> str | None:
     return sizes.refuses_windows(instance) or sizes.refuses_phases(instance)
 
 
-CP = Builder(build=_build, refuses=sizes.refusing_budget(_refuses))
+CP = Builder(build=_build, refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)))

@@ -1,18 +1,29 @@
-"""The headline of a result: admitted demands, compared with earliest deadline first."""
+"""The headline of a result: admitted demands, compared with plain reservations or EDF."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
+from planner.models.base.rounding import COMBINATORIAL
 from planner.models.entanglement_scheduling.evaluation.allocation import allocation_remark
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.kinds import by_kind
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.question import span
+from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
+from planner.models.entanglement_scheduling.reservations.evaluate import value_of
+from planner.models.entanglement_scheduling.reservations.physics import RATE_SHARE
 from planner.models.entanglement_scheduling.timing import slot_advice
 from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.baselines.schedulers import edf_plan, tuned_edf_plan
+from planner.solvers.entanglement_scheduling.reservations.greedy import (
+    EMPTY,
+    best_answer,
+    plain_plan,
+)
 from planner.solvers.entanglement_scheduling.sizes import estimate_intervals
 from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome, joined
 
@@ -26,6 +37,9 @@ LISTED = 8
 NOTABLE_GAP = 1.2
 """Ratio of the requested to the admitted value, above which the headline names the scope."""
 
+MAX_COMPARED = 1_000
+"""Demands up to which standing reservations are planned for comparison."""
+
 _OUTCOMES = {
     "throughput": "throughput {}",
     "goodput": "goodput {}",
@@ -35,6 +49,23 @@ _OUTCOMES = {
 }
 
 
+def _reservations(
+    instance: EntanglementScheduling, plan: ReservationPlan, outcome: Outcome
+) -> Headline:
+    view, admitted = instance.view, len(plan.demand)
+    demands = counted(len(view.demands), "demand")
+    parts = Headline(
+        decision=f"Admit {admitted:,} of {demands} with standing reservations",
+        outcome=_OUTCOMES[outcome.objective],
+        comparative=HIGHER,
+        remark=allocation_remark(outcome.metrics) if admitted else "",
+        overview=list(_overview(view, plan, outcome)),
+        exports=("sequence",) if admitted else (),
+    )
+    return replace(parts, refined=lambda: _compared(view, parts, outcome, other_mode="timetable"))
+
+
+@by_kind(reservations=_reservations)
 def headline(
     instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
 ) -> Headline:
@@ -62,7 +93,7 @@ def headline(
         name = "tuned earliest deadline first"
         baselines.append(Baseline(name=name, plan=lambda: tuned_edf_plan(instance)))
     if (even := outcome.baselines.get("even_allocation")) is not None:
-        baselines = [Baseline(name="an even allocation", value=even)]
+        baselines = [Baseline(name="a timetable on an even allocation", value=even)]
     decision = f"Admit {admitted:,} of {demands}"
     parts = Headline(
         decision=f"{decision} in a cycle of {cycle}" if admitted else decision,
@@ -75,21 +106,62 @@ def headline(
         exports=None if admitted else (),
     )
 
-    def with_slot_advice() -> Headline:
-        advice = slot_advice(instance, outcome.value)
-        return replace(parts, remark=f"{parts.remark} {advice}".strip())
+    def refined() -> Headline:
+        advice = slot_advice(instance, outcome.value) if admitted < len(view.demands) else ""
+        return _with_remarks(_compared(view, parts, outcome, other_mode="reservations"), advice)
 
-    return replace(parts, refined=with_slot_advice) if admitted < len(view.demands) else parts
+    return replace(parts, refined=refined)
 
 
-def _overview(view: View, plan: EntanglementPlan, outcome: Outcome) -> Iterator[tuple[str, str]]:
+def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) -> Headline:
+    """Return the parts with plain reservations as the baseline, and with the other mode's value."""
+    demands = range(len(view.demands))
+    if view.instance._against_reservations() or len(demands) > MAX_COMPARED:
+        return parts
+    plain, remarks = plain_plan(view, demands), []
+    unit = {"throughput": " ebit/s", "demands": " served", "weight": " in weight"}[
+        outcome.objective
+    ]
+    if not admits_mandatory(view, plain.demand):
+        remarks.append("Plain reservations reject a mandatory demand.")
+    elif plain.reservations:
+        schedulers = [each for each in parts.baselines if each.plan]
+        usual = Baseline(
+            name="plain reservations", method="plain_reservations", value=value_of(view, plain)
+        )
+        parts = replace(parts, baselines=[usual, *schedulers])
+    other = outcome.baselines.get(other_mode)
+    if other is None and other_mode == "reservations":
+        for demand in demands:
+            candidates_of(view, demand)
+        other = best_answer(view, EMPTY, plain).objective
+    if other and other > outcome.value * (1 + COMBINATORIAL):
+        remarks.append(f"`--set mode={other_mode}` does better, with at least {other:.4g}{unit}.")
+    elif other and other_mode in outcome.baselines:
+        remarks.append(f"The best plan found with `mode: {other_mode}` has {other:.4g}{unit}.")
+    tight = plain_plan(view, demands, RATE_SHARE)
+    is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
+    if is_better and admits_mandatory(view, tight.demand):
+        reached = f"{value_of(view, tight):.4g}{unit}"
+        remarks.append(f"With no margin on their rates, plain reservations may reach {reached}.")
+    return _with_remarks(parts, *remarks)
+
+
+def _with_remarks(parts: Headline, *remarks: str) -> Headline:
+    return replace(parts, remark=" ".join(filter(None, (parts.remark, *remarks))))
+
+
+def _overview(
+    view: View, plan: EntanglementPlan | ReservationPlan, outcome: Outcome
+) -> Iterator[tuple[str, str]]:
     admitted = set(plan.demand.tolist())
     rejected = set(range(len(view.demands))) - admitted
     for label, indices in (("admitted", sorted(admitted)), ("rejected", sorted(rejected))):
         more = [f"{len(indices) - LISTED:,} more"] if len(indices) > LISTED else []
         if indices:
             yield label, joined([*map(view.described, indices[:LISTED]), *more])
-    yield "cycle", readable(view.hyperperiod * view.slot, DURATION)
+    if not isinstance(plan, ReservationPlan):
+        yield "cycle", readable(view.hyperperiod * view.slot, DURATION)
     if admitted and not view.is_rigid:
         yield "fidelity", f"{span(outcome.metrics['fidelity_decohered'])} at delivery"
 

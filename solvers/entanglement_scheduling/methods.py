@@ -5,6 +5,7 @@ The published schedulers are those of Skrzypczyk and Wehner, arXiv 2111.13124.
 
 from dataclasses import replace
 
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.contract import Method
 from planner.solvers.entanglement_scheduling import sizes
 
@@ -155,6 +156,42 @@ _FIXED_POOL_METHODS = (
         options=_PREEMPTION_OPTIONS,
     ),
 )
-METHODS = _ALLOCATING_METHODS + tuple(
+_TIMETABLE_METHODS = _ALLOCATING_METHODS + tuple(
     replace(method, refuses=sizes.refusing_budget(method.refuses)) for method in _FIXED_POOL_METHODS
 )
+_RESERVATION_METHODS = (
+    Method(
+        name="reservations",
+        proves="bounded",
+        summary="Multiple-choice knapsack: an ILP over the routes and memories of reservations.",
+        entry=f"{_PACKAGE}.reservations.exact:solve",
+        isolated=True,
+        opening=f"{_PACKAGE}.reservations.greedy:initial_solution",
+        always_opens=True,
+        refuses=sizes.refuses_reservations,
+        fits=lambda instance: "demands hold standing reservations",
+        wins_on="dumbbell",
+    ),
+    Method(
+        name="plain_reservations",
+        proves="baseline",
+        summary="Plain reservations: an even allocation, shortest routes and arrival order.",
+        entry=f"{_PACKAGE}.reservations.greedy:plain_reservations",
+        is_quick=sizes.is_quick,
+        refuses=sizes.refuses_reservations,
+    ),
+)
+METHODS = (
+    *(replace(each, refuses=sizes.timetables_only(each.refuses)) for each in _TIMETABLE_METHODS),
+    *_RESERVATION_METHODS,
+)
+
+
+def variants(instance: EntanglementScheduling, method: str) -> dict[str, EntanglementScheduling]:
+    """Return the modes that a method plans under `mode: auto`; none if that is a timetable."""
+    if instance.mode != "auto" or not instance._allows_reservations:
+        return {}
+    reserved = {"reservations": instance._with_fields(mode="reservations")}
+    if method == "auto":
+        return reserved | {"timetable": instance}
+    return reserved if any(each.name == method for each in _RESERVATION_METHODS) else {}

@@ -50,6 +50,19 @@ def refusing_budget(refuses: Refusal) -> Refusal:
     return lambda instance: why if instance.topology.qubit_budget else refuses(instance)
 
 
+def refuses_reservations(instance: EntanglementScheduling) -> str | None:
+    """Return why the plan must be a timetable, if so."""
+    if obstacle := instance._against_reservations():
+        return f"standing reservations do not support {obstacle}"
+    return None if instance._allows_reservations else "it needs `mode: reservations` or `auto`"
+
+
+def timetables_only(refuses: Refusal) -> Refusal:
+    """Extend a refusal to instances that ask for standing reservations."""
+    why = "it plans a timetable, and `mode` is `reservations`"
+    return lambda instance: why if instance.mode == "reservations" else refuses(instance)
+
+
 def refuses_windows(instance: EntanglementScheduling) -> str | None:
     """Return why the model with one start per window would be too large, if so."""
     if estimate_intervals(instance) <= MAX_INTERVALS:

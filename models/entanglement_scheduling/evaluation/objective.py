@@ -1,11 +1,12 @@
 """The objective value of a schedule, and the objective coefficient of each alternative."""
 
 import math
+from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
-from planner.models.base.evaluation import Objective
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.evaluation import Objective, Violation
 from planner.models.entanglement_scheduling.evaluation.rates import credited_rates
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.protocols.quality import Quality
@@ -24,6 +25,14 @@ def objective_of(
         value = objective_value(view, rows, qualities)
     sense = "min" if name == "latency" else "max"
     return Objective(name=name, value=value, unit=UNITS.get(name, "1"), sense=sense)
+
+
+def mandatory_violations(view: View, demands: IntArray) -> Iterator[Violation]:
+    """Yield the mandatory demands that are not among the admitted ones."""
+    admitted = set(demands.tolist())
+    for index, demand in enumerate(view.demands):
+        if demand.mandatory and index not in admitted:
+            yield Violation(code="mandatory-missing", constraint=demand.field, where=demand.name)
 
 
 def objective_value(view: View, rows: Timetable, qualities: tuple[Quality, ...]) -> float:

@@ -15,6 +15,11 @@ from planner.models.entanglement_scheduling.input.topology import Topology
 from planner.models.entanglement_scheduling.input.workload import Periods, Workload
 
 INPUT_ERRORS = {
+    "mode-unsupported": (
+        "The instance asks for something that standing reservations cannot give.",
+        "`mode: reservations` with `jitter: zero`",
+        "Remove `mode`, or change the field that the message names.",
+    ),
     "jitter-value": (
         "The jitter limit is neither a known keyword nor a duration.",
         "`jitter: often`",
@@ -79,12 +84,34 @@ class Fields(Instance):
     limits: Limits = Limits()
     """Constraints on the schedule."""
 
+    def _against_reservations(self) -> str | None:
+        """Return the part of the input that standing reservations cannot honour, if any."""
+        workload, limits = self.workload, self.limits
+        listed = workload.demands if workload.kind == "demands" else ()
+        obstacles = {
+            f"`workload.kind: {workload.kind}`": workload.kind not in ("demands", "random"),
+            "`protocols.fidelity: ideal`": self.protocols.fidelity == "ideal",
+            "`limits.rates: scheduled`": limits.rates == "scheduled",
+            "`objective: latency`": self.objective == "latency",
+            "`limits.jitter`": limits.jitter != "windows",
+            "a demand's `max_jitter`": any(each.max_jitter is not None for each in listed),
+            "a demand's `window`": any(each.window is not None for each in listed),
+        }
+        return next((name for name, is_given in obstacles.items() if is_given), None)
+
+    @property
+    def _allows_reservations(self) -> bool:
+        return self.mode in ("auto", "reservations") and not self._against_reservations()
+
     def _with_periods(self, periods: Sequence[int]) -> Self:
         return self._with_chosen("limits", periods=tuple(periods))
 
     def _with_chosen(self, section: str, **values: object) -> Self:
         """Return a copy with the planner's choices that remembers the input as it was written."""
         part = getattr(self, section).model_copy(update=values)
-        changed = self.model_copy(update={section: part})
+        return self._with_fields(**{section: part})
+
+    def _with_fields(self, **values: object) -> Self:
+        changed = self.model_copy(update=values)
         changed._written = self._written or self.data()
         return changed

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from planner.models.entanglement_scheduling.proofs.certificate import (
     BranchingCertificate,
+    MemoryCertificate,
     SequencesCertificate,
 )
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of, dual_bound
@@ -36,7 +37,9 @@ def tree_bound(view: View, certificate: BranchingCertificate) -> float:
     )
 
 
-def leaf_fixings(certificate: BranchingCertificate | SequencesCertificate) -> list[Fixings] | None:
+def leaf_fixings(
+    certificate: BranchingCertificate | SequencesCertificate | MemoryCertificate,
+) -> list[Fixings] | None:
     """Return the branching decisions of each leaf, or `None` if a leaf contradicts itself."""
     leaves = []
     for admitted, left_out in zip(certificate.admitted, certificate.left_out, strict=True):

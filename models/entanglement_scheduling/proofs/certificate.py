@@ -139,6 +139,23 @@ class OverloadCertificate(Certificate):
     """(P,): not negative."""
 
 
+class MemoryCertificate(Certificate):
+    """Standing reservations: a branch-and-bound tree with dual variables of the nodes' memories.
+
+    Leaves fix columns: first the rejection of each demand, then the candidates of each demand. A
+    negative `value` proves that the mandatory demands do not fit.
+    """
+
+    kind: Literal["memories"] = "memories"
+    value: float
+    admitted: tuple[tuple[Index, ...], ...]
+    """Per leaf, the columns that are taken."""
+    left_out: tuple[tuple[Index, ...], ...]
+    """Per leaf, the columns that are not."""
+    price: FloatTable
+    """(leaves, nodes): in objective units per memory."""
+
+
 CERTIFICATES = (
     UtilisationCertificate,
     BranchingCertificate,
@@ -151,6 +168,7 @@ CERTIFICATES = (
     UnservedCertificate,
     ConflictCertificate,
     OverloadCertificate,
+    MemoryCertificate,
 )
 
 EntanglementCertificate = (

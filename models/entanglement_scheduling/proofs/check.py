@@ -5,6 +5,7 @@ from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import HUGE, TINY, keeps_digits
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.kinds import by_kind
 from planner.models.entanglement_scheduling.proofs.branching import (
     covers_all_admissions,
     leaf_fixings,
@@ -42,6 +43,7 @@ from planner.models.entanglement_scheduling.reasons.infeasible import (
     overload_reasons,
     unserved_reasons,
 )
+from planner.models.entanglement_scheduling.reservations.bound import check_memories
 from planner.models.entanglement_scheduling.view import View
 
 CLAIMS = {
@@ -62,6 +64,7 @@ CLAIMS = {
 Infeasible = UnservedCertificate | ConflictCertificate | OverloadCertificate
 
 
+@by_kind(memories=check_memories)
 def check_certificate(
     instance: EntanglementScheduling, certificate: EntanglementCertificate
 ) -> CheckedBound:
@@ -71,6 +74,8 @@ def check_certificate(
     `certificate-shape` (invalid indices or sizes), `certificate-price` (a dual variable is negative
     or numerically unsafe) and `certificate-value` (the recomputed bound differs).
     """
+    if instance.mode == "reservations":
+        return refused("certificate-kind", "the instance asks for reservations")
     view = instance.view
     refusal = _check_well_formed(view, certificate)
     if refusal is not None:

@@ -1,6 +1,7 @@
 """Scopes: the class to which a plan belongs, and the class of plans for which a bound is valid."""
 
 from planner.models.base.artefacts import Certificate
+from planner.models.base.rounding import agrees
 from planner.models.entanglement_scheduling.evaluation.read_plan import ParsedPlan
 from planner.models.entanglement_scheduling.proofs.certificate import (
     ChainCertificate,
@@ -10,6 +11,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     SequencesCertificate,
     UnservedCertificate,
 )
+from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.reasons.relaxations import is_linked
 from planner.models.entanglement_scheduling.view import View
 
@@ -51,6 +53,9 @@ def scope_of_bound(view: View, certificate: Certificate) -> str | None:
     Preempting a rigid task never reduces its qubit time. For tasks, therefore, only arguments about
     collisions (cliques, conflict sets, sequences and enumeration) exclude preemption.
     """
+    if isinstance(certificate, NodeUseCertificate) and view.instance._allows_reservations:
+        # Reservations round nothing to slots, so only the value of all demands bounds them too.
+        return None if agrees(certificate.value, demand_values(view).sum()) else search_scope(view)
     if isinstance(certificate, NodeUseCertificate | ChainCertificate):
         return None
     if isinstance(certificate, ConflictCertificate | EnumerationCertificate | SequencesCertificate):

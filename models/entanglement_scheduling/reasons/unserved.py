@@ -150,7 +150,7 @@ def _why_no_lanes(
     else:
         message = (
             f"Even without other demands, a timetable on these qubits delivers at most {rate:g} "
-            f"pairs per second {between} at this quality. Ask for no more, {more}"
+            f"pairs per second {between} at this quality, on one route. Ask for no more, {more}"
         )
     best = max(candidates, key=lambda candidate: candidate.quality.success / candidate.shape.length)
     return message + _settings_hint(view, demand) + _asynchronous_hint(view, demand, best)

@@ -28,6 +28,10 @@ def find_issues(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
     """
     issues = [*find_topology_issues(instance.topology), *find_slow_operations(instance)]
     issues += find_budget_issues(instance)
+    if instance.mode == "reservations" and (obstacle := instance._against_reservations()):
+        message = f"standing reservations do not support {obstacle}"
+        fix = "Change that field, or remove `mode`."
+        issues.append(Issue(code="mode-unsupported", loc=("mode",), message=message, fix=fix))
     if all(issue.code != "name-repeated" for issue in issues):
         issues += find_workload_issues(instance)
     if not issues and isinstance(instance.workload, Random):

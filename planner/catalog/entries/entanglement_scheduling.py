@@ -8,6 +8,7 @@ PROBLEM = Problem(
     summary="Admit demands in a quantum network and schedule their repeater protocols.",
     task="networks",
     schema_version=2,
+    unversioned_data={"mode": "timetable"},
     models="planner.models.entanglement_scheduling",
     solvers="planner.solvers.entanglement_scheduling",
     samples="planner.models.entanglement_scheduling.samples:draw",
@@ -17,7 +18,10 @@ PROBLEM = Problem(
     timeline="planner.models.entanglement_scheduling.timeline:timeline",
     array_form="planner.models.entanglement_scheduling.array_form:StartSlots",
     labelled="planner.formats.entanglement_scheduling.quantum.labelled",
-    formulations={"cp": "planner.solvers.entanglement_scheduling.formulation:CP"},
+    formulations={
+        "cp": "planner.solvers.entanglement_scheduling.formulation:CP",
+        "reservations": "planner.solvers.entanglement_scheduling.reservations.exact:ILP",
+    },
     main_exports={"sequence": "sequence.json", "node-timetable": "timetable.json"},
     instances="instances/entanglement_scheduling",
 )

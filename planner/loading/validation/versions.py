@@ -97,6 +97,8 @@ def with_default_head(document: Document, source: str | None = None) -> Document
         return document
     name = PurePath(source).stem if source else problem
     head = {"problem": problem, "schema_version": get(problem).schema_version, "name": name}
+    if "schema_version" not in document.data and not (source or document.file):
+        head |= get(problem).unversioned_data
     is_complete = head.keys() <= document.data.keys()
     return document if is_complete else document.changed(head | document.data)
 

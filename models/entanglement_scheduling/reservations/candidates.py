@@ -1,0 +1,173 @@
+"""Candidates: the sets of reservations with the fewest memories that serve a demand."""
+
+import bisect
+import functools
+import itertools
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.entanglement_scheduling.plan import Reservation
+from planner.models.entanglement_scheduling.protocols.physics import parameter
+from planner.models.entanglement_scheduling.protocols.routes import Path, routes_of
+from planner.models.entanglement_scheduling.reservations.physics import Delivery, Hop, predict
+from planner.models.entanglement_scheduling.view import View
+
+SCOPE = "standing reservations on the candidate routes"
+MAX_SETTINGS = 16
+"""Combinations of link settings on a route up to which all are tried."""
+MAX_SPLITS, SPLIT_STEPS, SPLIT_ROUTES = 40, 4, 5
+"""Most ways to split a demand, sizes tried on each route, and routes that take part."""
+
+
+class Candidate(NamedTuple):
+    """Reservations that together serve one demand, and the memories (nodes,) that they hold."""
+
+    reservations: tuple[Reservation, ...]
+    held: IntArray
+
+
+def nodes_of(view: View, reservation: Reservation) -> list[int]:
+    """Return the nodes from the requesting one on; none unless the links are a loopless route."""
+    source, target, _ = view.demands[reservation.demand].ends_and_fidelity
+    nodes, last = ([target], source) if reservation.reverse else ([source], target)
+    for a, b in view.network.ends[list(reservation.links)].tolist():
+        if nodes[-1] not in (a, b):
+            return []
+        nodes.append(b if nodes[-1] == a else a)
+    return nodes if nodes[-1] == last and len(set(nodes)) == len(nodes) else []
+
+
+def memories_held(view: View, reservations: Iterable[Reservation]) -> IntArray:
+    """Return the communication qubits that reservations hold at each node."""
+    held = np.zeros(len(view.network.names), dtype=np.int64)
+    for each in reservations:
+        np.add.at(held, view.network.ends[list(each.links)], each.memories)
+    return held
+
+
+def predicted(view: View, reservation: Reservation, memories: int | None = None) -> Delivery:
+    """Return the rate and mean fidelity of a reservation, with its own or other memories."""
+    network, hops = view.network, []
+    for link, index in zip(reservation.links, reservation.settings, strict=True):
+        setting = network.settings[link][index]
+        hops.append(Hop(setting.rate, setting.fidelity, float(network.length[link])))
+    return predict(hops, memories or reservation.memories, view.instance.hardware)
+
+
+class Route:
+    """A route of a demand, with the best link settings and direction for each size."""
+
+    def __init__(self, view: View, demand: int, links: Path) -> None:
+        self.view, self.links = view, links
+        self.min_fidelity = view.demands[demand].ends_and_fidelity[2]
+        # The nesting of swaps depends on the direction from three links on.
+        self.variants = [
+            Reservation(
+                demand=demand,
+                links=links[::step],
+                settings=settings[::step],
+                memories=1,
+                reverse=step < 0,
+            )
+            for settings in _settings_to_try(view, links, self.min_fidelity)
+            for step in ((1, -1) if len(links) > 2 else (1,))
+        ]
+        held, network = memories_held(view, self.variants[:1]), view.network
+        self.most = _first(lambda m: not network.affords(m * held), network.communication.max()) - 1
+        """Most memories that the qubits allow without other reservations."""
+        self.rates = functools.cache(self._rates)
+
+    def _rates(self, memories: int) -> list[float]:
+        promises = (predicted(self.view, each, memories).promised() for each in self.variants)
+        return [rate if fidelity >= self.min_fidelity else 0.0 for rate, fidelity in promises]
+
+    def rate(self, memories: int) -> float:
+        """Return the highest promised rate at the demand's fidelity, or zero."""
+        return max(self.rates(memories)) if memories else 0.0
+
+    def fewest(self, rate: float, limit: int) -> int:
+        """Return the fewest memories that promise a rate; `limit` + 1 if it takes more."""
+        return _first(lambda memories: self.rate(memories) >= rate, limit)
+
+    def reserve(self, memories: int) -> Reservation:
+        """Return the fastest reservation of a size."""
+        best = self.variants[int(np.argmax(self.rates(memories)))]
+        return best.model_copy(update={"memories": memories})
+
+
+def _first(holds: Callable[[int], bool], limit: int) -> int:
+    """Return the least of 1 to `limit` + 1 from which a condition holds, by exponential search."""
+    high = 1
+    while high <= limit and not holds(high):
+        high *= 2
+    return bisect.bisect_left(range(min(high, limit + 1)), True, lo=high // 2 + 1, key=holds)
+
+
+def _settings_to_try(view: View, links: Path, min_fidelity: float) -> Iterator[tuple[int, ...]]:
+    """Yield all settings if they are few; else speed up the slowest link, from the cleanest on."""
+    offered = [view.network.settings[link] for link in links]
+    if math.prod(map(len, offered)) <= MAX_SETTINGS:
+        yield from itertools.product(*(range(len(own)) for own in offered))
+        return
+    cleanest_first = [sorted(own, key=lambda each: (-each.fidelity, -each.rate)) for own in offered]
+    chosen = [own[0] for own in cleanest_first]
+    while True:
+        yield tuple(own.index(each) for own, each in zip(offered, chosen, strict=True))
+        faster = [
+            (chosen[hop].rate, hop, each)
+            for hop, own in enumerate(cleanest_first)
+            for each in own
+            if each.rate > chosen[hop].rate
+        ]
+        if not faster:
+            return
+        _, hop, chosen[hop] = min(faster, key=lambda step: step[0])
+        if math.prod(parameter(each.fidelity) for each in chosen) < parameter(min_fidelity):
+            return
+
+
+def routes_for(view: View, demand: int) -> list[Route]:
+    """Return the routes that `protocols.routes` selects, the shortest first."""
+    source, target, _ = view.demands[demand].ends_and_fidelity
+    paths = routes_of(view.network, source, target, view.instance.protocols.routes)
+    return [Route(view, demand, links) for links in paths]
+
+
+def candidates_of(view: View, demand: int) -> list[Candidate]:
+    """Return the undominated candidates that fit on their own, the smallest first."""
+    if demand not in view.known_reservations:
+        rate = view.demands[demand].requested_rate
+        routes = [route for route in routes_for(view, demand) if route.rate(route.most)]
+        groups = (
+            group
+            for count in range(1, SPLIT_ROUTES + 1)
+            for group in itertools.combinations(
+                routes[:SPLIT_ROUTES] if count > 1 else routes, count
+            )
+        )
+        covers = (cover for group in groups for cover in _covers(group, rate))
+        found = (Candidate(cover, memories_held(view, cover)) for cover in covers)
+        fitting = (each for each in found if view.network.affords(each.held))
+        kept: list[Candidate] = []
+        first = itertools.islice(fitting, len(routes) + MAX_SPLITS)
+        for each in sorted(first, key=lambda each: each.held.sum()):
+            if not any((other.held <= each.held).all() for other in kept):
+                kept.append(each)
+        view.known_reservations[demand] = kept
+    return view.known_reservations[demand]
+
+
+def _covers(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation, ...]]:
+    """Yield one reservation on each route, such that the last just completes the rate."""
+    route, *others = routes
+    alone = route.fewest(rate, route.most)
+    if not others:
+        yield from [(route.reserve(alone),)] if alone <= route.most else []
+        return
+    for memories in range(alone - 1, 0, -max(1, alone // SPLIT_STEPS)):
+        if share := route.rate(memories):
+            yield from ((route.reserve(memories), *rest) for rest in _covers(others, rate - share))

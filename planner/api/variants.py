@@ -1,0 +1,67 @@
+"""The choice between kinds of plan that have separate methods and proofs."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from planner.api.anytime import FIRST_SHARE
+from planner.api.previous import Previous, improves
+from planner.api.request import Request
+from planner.api.stages import ALIKE, Stage
+from planner.models.base.instance import Instance
+
+
+class Search(NamedTuple):
+    """A prepared instance, its best answer, and the user's previous plan on it."""
+
+    instance: Instance
+    stage: Stage
+    previous: Previous | None
+
+    def beats(self, other: "Search") -> bool:
+        """Return whether it has a better plan, or the other has none of any value."""
+        if (theirs := other.stage.feasible) is None:
+            return True
+        ours = (self.stage.feasible, self.previous and self.previous.evaluation)
+        is_better = any(improves(each, theirs, ALIKE) for each in ours if each)
+        return is_better or bool(self.stage.feasible and not theirs.objective.value)
+
+
+def best_variant(
+    named: Mapping[str, Instance], search: Callable[[Instance, Request], Search], asked: Request
+) -> Search:
+    """Search one or two variants; the first wins a tie, and the loser becomes a baseline."""
+    (first_name, instance), *others = named.items()
+    if not others:
+        return search(instance, asked)
+    ((second_name, other),) = others
+    limit = asked.budget.time_limit
+    budget = replace(asked.budget, time_limit=limit and FIRST_SHARE * limit)
+    first = search(instance, replace(asked, budget=budget))
+    figures = first.stage.figures(asked.tolerance)
+    is_unbeatable = figures.status == "optimal" and figures.bound_scope is None
+    if is_unbeatable or first.stage.is_defective or first.stage.stopped_by == "interrupt":
+        return first
+    try:
+        second = search(other, asked)
+    except KeyboardInterrupt:
+        answer = replace(first.stage.answer, stopped_by="interrupt")
+        return first._replace(stage=replace(first.stage, answer=answer))
+    if second.stage.is_defective or second.beats(first):
+        return _beside(second, first.stage, first_name)
+    return _beside(first, second.stage, second_name)
+
+
+def _beside(winner: Search, loser: Stage, name: str) -> Search:
+    """Return the winner with the value, the time and any early stop of the other variant."""
+    stage, value = winner.stage, None if loser.feasible is None else loser.feasible.objective.value
+    answer = replace(
+        stage.answer,
+        baselines={**stage.answer.baselines, **({} if value is None else {name: value})},
+        stopped_by=loser.stopped_by or stage.stopped_by,
+        failures=stage.answer.failures + loser.answer.failures,
+    )
+    found = "no plan" if value is None else "no better plan"
+    notes = (*stage.notes, f"auto also tried `{name}`, and found {found}.")
+    stage = replace(stage, answer=answer, notes=notes, solving=stage.solving + loser.solving)
+    return winner._replace(stage=stage)

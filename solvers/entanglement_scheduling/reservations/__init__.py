@@ -1,0 +1,1 @@
+"""Standing reservations: `greedy` plans and the baseline, then the `exact` search."""

@@ -1,0 +1,149 @@
+"""The ILP of standing reservations, and the LP-based branch and bound that certifies its bound."""
+
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.rounding import COMBINATORIAL
+from planner.models.entanglement_scheduling.evaluation.objective import UNITS
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.plan import ReservationPlan
+from planner.models.entanglement_scheduling.proofs.branching import Fixings
+from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
+from planner.models.entanglement_scheduling.proofs.node_use import demand_values
+from planner.models.entanglement_scheduling.reservations.bound import Knapsack
+from planner.models.entanglement_scheduling.reservations.candidates import SCOPE, candidates_of
+from planner.models.entanglement_scheduling.reservations.evaluate import evaluate_reservations
+from planner.models.entanglement_scheduling.reservations.output import mandatory_reasons
+from planner.solvers.by_formulation import solve_model
+from planner.solvers.contract import Answer, Run
+from planner.solvers.engines.highs import solve_lp
+from planner.solvers.engines.names import name_variables
+from planner.solvers.engines.pulp_arrays import put_values
+from planner.solvers.entanglement_scheduling.bounds.branching import (
+    INTEGRALITY_TOLERANCE,
+    MAX_LEAVES,
+)
+from planner.solvers.entanglement_scheduling.reservations.greedy import (
+    best_answer,
+    initial_solution,
+)
+from planner.solvers.entanglement_scheduling.sizes import refuses_reservations
+from planner.solvers.formulation import Builder, Formulation
+
+ILP_SHARE, ILP_SECONDS = 0.7, 20.0
+"""The ILP's share of a time limit, and its time without one."""
+MAX_TREE_COLUMNS = 60_000
+"""Most leaves times columns of a tree, which bounds the effort independently of the clock."""
+
+
+def _build(instance: EntanglementScheduling) -> Formulation:
+    import pulp
+
+    view, model = instance.view, pulp.LpProblem("reservations", pulp.LpMaximize)
+    network, value = view.network, demand_values(view)
+    admitted, chosen, candidates = {}, {}, {}
+    for j, spec in enumerate(view.demands):
+        own = {(spec.name, k): each for k, each in enumerate(candidates_of(view, j))}
+        candidates |= own
+        chosen |= {key: model.add_variable(f"x{j}_{key[1]}", cat="Binary") for key in own}
+        admitted[spec.name] = model.add_variable(f"a{j}", int(spec.mandatory), 1, "Integer")
+        model += pulp.lpSum(chosen[key] for key in own) == admitted[spec.name], f"admission_{j}"
+    qubits = {}
+    for node, name in enumerate(network.names):
+        qubits[name] = model.add_variable(f"q{node}", int(network.minimum[node]), cat="Integer")
+        held = (int(x.held[node]) * chosen[key] for key, x in candidates.items() if x.held[node])
+        model += pulp.lpSum(held) <= qubits[name], f"memories_{node}"
+    model += pulp.lpSum(qubits.values()) <= int(network.minimum.sum()) + network.spare, "budget"
+    scale = float(value.max()) or 1.0
+    model += pulp.lpDot((value / scale).tolist(), list(admitted.values()))
+
+    def decode(values: FloatArray) -> ReservationPlan:
+        put_values(model, values)
+        taken = (each for key, each in candidates.items() if chosen[key].value() > 0.5)
+        return ReservationPlan(reservations=tuple(x for each in taken for x in each.reservations))
+
+    return Formulation(
+        library="pulp",
+        model=model,
+        variables=name_variables({"admitted": admitted, "candidate": chosen, "qubits": qubits}),
+        objective=instance.objective,
+        unit=UNITS.get(instance.objective, "1"),
+        scale=scale,
+        accuracy="restriction",
+        scope=SCOPE,
+        bound_scope=SCOPE,
+        decode=decode,
+    )
+
+
+ILP = Builder(build=_build, refuses=refuses_reservations)
+
+
+def solve(instance: EntanglementScheduling, run: Run) -> Answer:
+    """Improve the greedy plan by the ILP, and certify as much of its bound as a small tree can."""
+    if (final := initial_solution(instance, run)) is not None:
+        return final
+    view, greedy = instance.view, run.incumbent or Answer()
+    part = run.part(ILP_SHARE, ILP_SECONDS if run.remaining() is None else None)
+    solved = solve_model(_build(instance), partial(evaluate_reservations, instance), part)
+    best = best_answer(view, greedy.plan, solved.plan)
+    reasons = mandatory_reasons(view) if solved.infeasible else ()
+    answer = replace(solved, plan=best.plan, objective=best.objective, reasons=reasons, notes=())
+    run.report("solve", answer=answer, bound=answer.solver_bound)
+    return replace(answer, certificate=_certify(Knapsack(view), best.objective, run.part(0.5)))
+
+
+class _Leaf(NamedTuple):
+    bound: float
+    fixings: Fixings
+    duals: FloatArray
+    branch: int | None
+    """A column that is fractional in the leaf's LP."""
+
+
+def _certify(knapsack: Knapsack, value: float | None, run: Run) -> MemoryCertificate:
+    """Branch on the weakest leaf until none exceeds a plan's value, or all are infeasible."""
+    from scipy import sparse
+
+    network, (columns, nodes) = knapsack.network, knapsack.held.shape
+    choice = sparse.coo_array((np.ones(columns), (knapsack.demand, np.arange(columns))))
+    # Further variables: each node's spare qubits, and a penalised excess that keeps LPs feasible.
+    blocks = [
+        [knapsack.held.T, -sparse.eye_array(nodes), None],
+        [None, np.ones((1, nodes)), -np.ones((1, 1))],
+        [choice, None, None],
+    ]
+    matrix, once = sparse.block_array(blocks, format="csc"), np.ones(choice.shape[0])
+    cost = np.r_[-knapsack.value, np.zeros(nodes), knapsack.penalty]
+    unlimited = np.full(nodes + 1, np.inf)
+    rows = np.r_[-unlimited, once], np.r_[network.minimum, network.spare, once]
+
+    def relax(fixings: Fixings, duals: FloatArray) -> _Leaf:
+        most, branch = np.r_[knapsack.allowed(fixings), unlimited], None
+        lp = solve_lp(cost, matrix, *rows, np.zeros(len(cost)), most, run=run)
+        if lp.duals is not None and lp.values is not None:
+            duals, taken = np.maximum(0.0, -lp.duals[:nodes]), lp.values[:columns]
+            fractional = np.flatnonzero(np.minimum(taken, 1 - taken) > INTEGRALITY_TOLERANCE)
+            branch = next(iter(fractional.tolist()), None)  # Admissions come before routes.
+        return _Leaf(knapsack.bound(fixings, duals), fixings, duals, branch)
+
+    target = -knapsack.penalty if value is None else value * (1 + COMBINATORIAL)
+    root = relax({}, np.zeros(nodes))
+    leaves, most_leaves = [root], min(MAX_LEAVES, MAX_TREE_COLUMNS // columns)
+    while leaves[-1].bound > target and len(leaves) < most_leaves and not run.stopping():
+        _, fixings, duals, branch = leaves[-1]
+        if branch is None:
+            break
+        leaves[-1:] = (relax(fixings | {branch: side}, duals) for side in (True, False))
+        leaves.sort(key=lambda leaf: leaf.bound)
+    leaves = leaves if leaves[-1].bound < root.bound else [root]
+    return MemoryCertificate(
+        value=leaves[-1].bound,
+        admitted=tuple(tuple(k for k in leaf.fixings if leaf.fixings[k]) for leaf in leaves),
+        left_out=tuple(tuple(k for k in leaf.fixings if not leaf.fixings[k]) for leaf in leaves),
+        price=np.stack([leaf.duals for leaf in leaves]),
+    )
