@@ -22,11 +22,11 @@ hardware: {communication_time: 2 s, swap_success: 0.8}
 objective: demands
 workload:
   demands:
-    - {from: a, to: x, min_fidelity: 0.75, rate: 20 Hz}
-    - {from: b, to: y, min_fidelity: 0.75, rate: 20 Hz}
-    - {from: c, to: z, min_fidelity: 0.75, rate: 20 Hz}
-    - {from: a, to: b, min_fidelity: 0.75, rate: 30 Hz}
-    - {from: x, to: y, min_fidelity: 0.75, rate: 30 Hz}
-    - {from: b, to: c, min_fidelity: 0.75, rate: 30 Hz}
-    - {from: y, to: z, min_fidelity: 0.75, rate: 30 Hz}
-    - {from: a, to: z, min_fidelity: 0.75, rate: 20 Hz}
+    - {from: a, to: x, min_fidelity: 0.75, rate: 10 Hz}
+    - {from: b, to: y, min_fidelity: 0.75, rate: 10 Hz}
+    - {from: c, to: z, min_fidelity: 0.75, rate: 10 Hz}
+    - {from: a, to: b, min_fidelity: 0.75, rate: 20 Hz}
+    - {from: x, to: y, min_fidelity: 0.75, rate: 20 Hz}
+    - {from: b, to: c, min_fidelity: 0.75, rate: 20 Hz}
+    - {from: y, to: z, min_fidelity: 0.75, rate: 20 Hz}
+    - {from: a, to: z, min_fidelity: 0.75, rate: 10 Hz}

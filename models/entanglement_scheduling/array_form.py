@@ -15,7 +15,13 @@ from planner.models.entanglement_scheduling.evaluation.read_plan import parse_pl
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.evaluation.timetable import Reservations, Timetable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol, SchedulePlan
+from planner.models.entanglement_scheduling.plan import (
+    EntanglementPlan,
+    Protocol,
+    ReservationPlan,
+    SchedulePlan,
+)
+from planner.models.entanglement_scheduling.reservations.array_form import RouteMemories
 
 
 class StartSlots(ArrayForm):
@@ -26,6 +32,12 @@ class StartSlots(ArrayForm):
 
     quantity = "first slot of each repetition; -1 leaves it out, and so rejects its demand"
     is_integer = needs_plan = True
+
+    def __new__(cls, instance: EntanglementScheduling, around: object) -> Any:
+        """Return the form of standing reservations if the plan is of that kind."""
+        if isinstance(around, ReservationPlan):
+            return RouteMemories(instance, around)
+        return super().__new__(cls)
 
     def __init__(self, instance: EntanglementScheduling, around: EntanglementPlan) -> None:
         self._view = view = instance.view

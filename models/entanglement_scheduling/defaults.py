@@ -71,7 +71,7 @@ DEFAULTS = (
         path="hardware.slot",
         value=derived_slot,
         meaning="a slot that resolves generations and swaps",
-        matters=lambda old: derived_slot(old) < old.hardware.slot,
+        matters=lambda old: old.mode != "reservations" and derived_slot(old) < old.hardware.slot,
     ),
     Default(
         path="hardware.link_success",

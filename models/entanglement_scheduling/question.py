@@ -79,9 +79,11 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
             yield path, "rigid tasks state their own use of qubits"
         return
     if all(link.capabilities or hardware.capabilities for link in graph.links):
-        paths = ["topology.length", "hardware.links", "hardware.single_click"]
-        # Where links form a cycle, their own lengths still select the routes.
-        paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []
+        paths = ["hardware.links", "hardware.single_click"]
+        if not instance._allows_reservations:  # Their messages take time.
+            paths.insert(0, "topology.length")
+            # Where links form a cycle, their own lengths still select the routes.
+            paths += ["topology.links[*].length"] if len(graph.links) < len(graph.nodes) else []
         for path in paths:
             yield path, "the links have given rates (`capabilities`), whatever their length"
     else:

@@ -6,10 +6,16 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from planner.models.base.arrays import IntArray
+from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Violation
 from planner.models.entanglement_scheduling.evaluation.preemption import preempted_timetable
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable, build_timetable
-from planner.models.entanglement_scheduling.plan import EntanglementPlan, PreemptedPlan, Protocol
+from planner.models.entanglement_scheduling.plan import (
+    EntanglementPlan,
+    PreemptedPlan,
+    Protocol,
+    ReservationPlan,
+)
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
 from planner.models.entanglement_scheduling.shape import Shape
@@ -37,8 +43,13 @@ def parse_plan(view: View, plan: EntanglementPlan) -> ParsedPlan:
     """Return the timetable of a plan, with the protocol and quality of each admitted demand.
 
     Violations have the codes `plan-shape`, `demand-unknown`, `demand-repeated`, `start-range`,
-    `pieces-missing`, `pieces-overlapping` and those of `protocols.validity`.
+    `pieces-missing`, `pieces-overlapping` and those of `protocols.validity`. Raises
+    `CapabilityError` for standing reservations.
     """
+    if isinstance(plan, ReservationPlan):
+        raise CapabilityError(
+            "standing reservations have no timetable; solve with `--set mode=timetable`"
+        )
     violations = tuple(_column_violations(view, plan))
     if violations:
         return ParsedPlan(None, violations=violations)

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.entanglement_scheduling.evaluation.objective import mandatory_violations
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
@@ -62,9 +63,8 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
 
 def best_answer(view: View, *plans: object) -> Answer:
     """Return the best of the reservation plans that admit all mandatory demands after first fit."""
-    mandatory = [j for j, spec in enumerate(view.demands) if spec.mandatory]
     filled = (first_fit(view, plan) for plan in plans if isinstance(plan, ReservationPlan))
-    feasible = (plan for plan in filled if np.isin(mandatory, plan.demand).all())
+    feasible = (plan for plan in filled if not any(mandatory_violations(view, plan.demand)))
     best = max(feasible, key=lambda plan: (value_of(view, plan), len(plan.demand)), default=None)
     return Answer() if best is None else Answer(plan=best, objective=value_of(view, best))
 

@@ -1,0 +1,113 @@
+"""The choice between a timetable and standing reservations, from every entry point."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+import planner as pl
+from planner.models.entanglement_scheduling import instance as instance_module
+
+pytestmark = pytest.mark.usefixtures("in_process")
+DUMBBELL = Path(__file__).parents[2] / "instances/entanglement_scheduling/dumbbell.yaml"
+
+
+def one_link(*rates, **fields):
+    """Return demands on one qubit of 100 Hz, of which a timetable delivers at most 45 Hz."""
+    demands = [
+        {"from": "a", "to": "b", "rate": f"{rate} Hz", "min_fidelity": 0.8} for rate in rates
+    ]
+    return {
+        "problem": "entanglement_scheduling",
+        "topology": {"links": [{"a": "a", "b": "b", "fidelity": 0.95, "rate": "100 Hz"}]},
+        "hardware": {"link_success": 0.85},
+        "workload": {"demands": demands},
+    } | fields
+
+
+def test_reservations_that_serve_everything_need_no_timetable(monkeypatch):
+    monkeypatch.delattr(instance_module, "search_periods")
+    result = pl.solve(DUMBBELL)
+    assert (result.value, result.status, result.bound_scope) == (8, "optimal", None)
+    assert "4.0x higher than plain reservations (2)" in result.headline
+    assert pl.verify(result)
+    assert pl.evaluate(DUMBBELL, result).value == 8
+
+
+def test_a_larger_budget_is_never_worse():
+    # The four short routes hold 16 qubits, and each long one 6.
+    for budget, served in {16: 4, 21: 4, 22: 5, 28: 6, 39: 7, 40: 8, 100_000: 8}.items():
+        result = pl.solve(DUMBBELL, "reservations", overrides={"topology.qubit_budget": budget})
+        assert result.value == served
+
+
+@pytest.mark.parametrize(
+    ("rates", "kind", "value", "other"),
+    [
+        ((10, 10), "schedule", 20, {"reservations": 10}),
+        ((10, 10, 500), "schedule", 20, {"reservations": 10}),
+        ((10, 80), "reservations", 80, {"timetable": 10}),
+        ((10, 500), "reservations", 10, {"timetable": 10}),
+    ],
+)
+def test_the_better_mode_wins_and_its_bound_has_a_scope(rates, kind, value, other, tmp_path):
+    result = pl.solve(one_link(*rates, schema_version=2))
+    assert (result.plan.kind, result.value) == (kind, value)
+    assert {name: each.objective.value for name, each in result.baselines.items()} == other
+    assert (result.bound_scope is None) == (value == sum(rates))
+    result.save(tmp_path / "result.json")
+    assert pl.verify(tmp_path / "result.json")
+
+
+def test_a_changed_result_and_a_warm_start_choose_again():
+    reserved = pl.solve(one_link(10, 80, schema_version=2))
+    timed = pl.solve(reserved, overrides={"workload.demands[1].rate": "10 Hz"}, previous=reserved)
+    assert (timed.plan.kind, timed.value) == ("schedule", 20)
+    again = pl.solve(timed, overrides={"workload.demands[1].rate": "80 Hz"}, previous=timed)
+    assert again.plan == reserved.plan
+
+
+@pytest.mark.parametrize(
+    "fields", [{}, {"schema_version": 1, "protocols": {"fidelity": "decohered"}}]
+)
+def test_programs_keep_their_timetable_and_learn_of_the_better_mode(fields):
+    result = pl.solve(one_link(10, 80, **fields))
+    assert result.plan.kind == pl.solve(result).plan.kind == "schedule"
+    assert "lower than plain" not in result.headline  # Arrival order serves the first demand too.
+    assert "`--set mode=reservations` does better, with at least 80 ebit/s" in result.headline
+    assert pl.solve(result, overrides=["mode=reservations"]).value == 80
+
+
+def test_a_file_without_a_version_gets_the_better_mode_in_studies_too(tmp_path):
+    data, axes = one_link(10, 80), {"workload.demands[1].rate": ["10 Hz", "80 Hz"]}
+    (tmp_path / "link.json").write_text(json.dumps(data))
+    assert pl.solve(tmp_path / "link.json").value == 80
+    for name, instance in (("named", "link.json"), ("inline", data)):
+        path = tmp_path / f"{name}.json"
+        path.write_text(json.dumps({"study": 1, "instance": instance, "axes": axes}))
+        assert pl.study(path).run(workers=1).to_frame()["objective"].tolist() == [20, 80]
+
+
+@pytest.mark.parametrize(
+    "need",
+    [
+        "limits.jitter=zero",
+        "objective=latency",
+        "protocols.fidelity=ideal",
+        "workload.demands[0].max_jitter=0 s",
+        "workload.demands[0].window=10 s",
+    ],
+)
+def test_some_requests_need_a_timetable(need):
+    data = one_link(10, schema_version=2)
+    assert pl.solve(data, overrides=[need]).plan.kind == "schedule"
+    with pytest.raises(pl.InputError, match="standing reservations do not support"):
+        pl.load(data, overrides=[need, "mode=reservations"])
+
+
+def test_a_timetable_method_proves_nothing_about_reservations():
+    data = pl.load(one_link(80, schema_version=2), overrides=["workload.demands[0].mandatory=true"])
+    timed = pl.solve(data, "windows")
+    assert timed.status == "infeasible"
+    assert timed.bound_scope is not None
+    assert pl.solve(data).value == 80

@@ -1,0 +1,214 @@
+"""Standing reservations: the optimum and its bound against brute force, and the evaluator."""
+
+import itertools
+
+import networkx as nx
+import numpy as np
+import pytest
+
+import planner as pl
+from planner.models.entanglement_scheduling import check_certificate, evaluate
+from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
+from planner.models.entanglement_scheduling.reservations.candidates import SCOPE
+from planner.models.entanglement_scheduling.reservations.physics import Hop, predict
+from tests.support.repeats import repeated
+
+pytestmark = pytest.mark.usefixtures("in_process")
+HEAD = {"problem": "entanglement_scheduling", "mode": "reservations"}
+
+
+def tiny(seed):
+    """Return a ring of four or five nodes, with one or two settings on each link."""
+    rng = np.random.default_rng(seed)
+    names = list("abcde"[: 4 + seed % 2])
+    links = []
+    for a, b in nx.cycle_graph(names).edges:
+        rate = int(rng.integers(40, 120))
+        both = [
+            {"fidelity": 0.98, "rate": f"{rate} Hz"},
+            {"fidelity": 0.9, "rate": f"{2 * rate} Hz"},
+        ]
+        links.append({"a": a, "b": b, "capabilities": both[: rng.integers(1, 3)]})
+    demands = [
+        dict(zip(("from", "to"), rng.choice(names, 2, replace=False).tolist(), strict=True))
+        | {"rate": f"{rng.integers(10, 150)} Hz", "min_fidelity": round(rng.uniform(0.7, 0.92), 2)}
+        | {"weight": int(rng.integers(1, 9)), "mandatory": bool(rng.random() < 0.15)}
+        for _ in range(5)
+    ]
+    has_budget = seed % 5 < 2
+    nodes = [
+        {"name": name, "communication_qubits": 1 if has_budget else int(rng.integers(2, 6))}
+        for name in names
+    ]
+    budget = int(rng.integers(8, 15)) if has_budget else None
+    fields = {
+        "topology": {"nodes": nodes, "links": links, "qubit_budget": budget},
+        "hardware": {"swap_success": 0.8},
+        "protocols": {"routes": 2},
+        "workload": {"demands": demands},
+        "objective": ("throughput", "demands", "weight")[seed % 3],
+    }
+    return pl.load(HEAD | fields)
+
+
+def brute_force(instance):
+    """Return the optimum over all routes, directions, settings and sizes; `None` if infeasible."""
+    topology = instance.topology
+    graph = nx.Graph((link.a, link.b, {"own": link.capabilities}) for link in topology.links)
+    names = [node.name for node in topology.nodes]
+    qubits = np.array([node.communication_qubits for node in topology.nodes])
+
+    def fits(held):
+        return np.maximum(held, qubits).sum() <= (topology.qubit_budget or qubits.sum())
+
+    def sizes(path, fidelity):
+        edges = list(itertools.pairwise(path))
+        held = np.array([sum(name in edge for edge in edges) for name in names])
+        yield 0, 0 * held
+        for m in itertools.takewhile(lambda m: fits(m * held), itertools.count(1)):
+            rates = [0]
+            for settings in itertools.product(*(graph.edges[edge]["own"] for edge in edges)):
+                hops = [Hop(each.rate, each.fidelity, topology.length) for each in settings]
+                both = (predict(each, m, instance.hardware) for each in (hops, hops[::-1]))
+                rates += [0.95 * each.rate for each in both if each.fidelity - 0.005 >= fidelity]
+            yield max(rates), m * held
+
+    best = {(0,) * len(names): 0}
+    for demand in instance.workload.demands:
+        value = {"throughput": demand.rate, "demands": 1, "weight": demand.weight}[
+            instance.objective
+        ]
+        paths = nx.all_simple_paths(graph, demand.source, demand.target)
+        after = {} if demand.mandatory else dict(best)
+        for (rate, held), (more, also) in itertools.product(
+            *(sizes(path, demand.min_fidelity) for path in paths)
+        ):
+            for before in best if rate + more >= demand.rate else ():
+                if fits(total := tuple(held + also + before)):
+                    after[total] = max(after.get(total, 0), best[before] + value)
+        best = after
+    return max(best.values(), default=None)
+
+
+@repeated("seed", range(100), quick=15)
+def test_optimum_and_bound_agree_with_brute_force(seed):
+    instance = tiny(seed)
+    result, optimum = pl.solve(instance), brute_force(instance)
+    assert result.verified
+    assert pl.verify(result)
+    assert result.value == result.bound == optimum
+    assert pl.solve(instance, "formulation").value == optimum
+    if optimum is None:
+        assert (result.status, result.bound_scope) == ("infeasible", SCOPE)
+        assert result.why
+    else:
+        assert result.bound_source == "certificate"
+        assert result.bound_scope == (None if result.metrics["admitted"] == 5 else SCOPE)
+        plain = pl.solve(instance, "plain_reservations")
+        assert {each.code for each in plain.violations} <= {"mandatory-missing"}
+        assert plain.violations or plain.value <= optimum
+
+
+def triangle(*demands, **topology):
+    """Return links of 100 Hz per memory: a-b, b-c and a-c."""
+    listed = [
+        {"from": a, "to": b, "rate": f"{rate} Hz", "min_fidelity": 0.8} for a, b, rate in demands
+    ]
+    fields = {
+        "topology": {"links": [["a", "b"], ["b", "c"], ["a", "c"]], **topology},
+        "hardware": {"capabilities": [{"fidelity": 0.95, "rate": "100 Hz"}]},
+        "workload": {"demands": listed},
+    }
+    return pl.load(HEAD | fields)
+
+
+@pytest.mark.parametrize(("rate", "memories"), [(94, 1), (96, 2), (660, 7), (670, 8)])
+def test_a_reservation_has_the_fewest_memories_that_keep_the_margin(rate, memories):
+    result = pl.solve(triangle(("a", "b", rate), communication_qubits=50))
+    assert result.metrics["memories"] == [memories, memories, 0]
+    assert result.metrics["goodput"] == pytest.approx(100 * memories, rel=0.005)
+
+
+def test_a_loss_to_the_margin_is_reported():
+    result = pl.solve(triangle(("a", "b", 98)))
+    assert result.value == 0
+    assert "plain reservations may reach 98 ebit/s" in result.headline
+    assert "1 at a, 1 at b" in str(pl.explain(result))
+
+
+@pytest.mark.parametrize(
+    ("fields", "overrides", "codes"),
+    [
+        ({}, {}, set()),
+        ({"memories": 2}, {}, {"pool-exceeded"}),
+        ({"memories": 2}, {"topology.qubit_budget": 4}, {"qubit-budget-exceeded"}),
+        ({}, {"workload.demands[0].rate": "96 Hz"}, {"rate-missed"}),
+        ({}, {"workload.demands[0].min_fidelity": 0.947}, {"fidelity-too-low"}),
+        ({}, {"workload.demands[1].mandatory": True}, {"mandatory-missing"}),
+        ({}, {"mode": "timetable"}, {"mode-mismatch"}),
+        ({"demand": 2}, {}, {"reservation-route"}),
+        ({"links": (2,)}, {}, {"reservation-route"}),
+        ({"links": (3,)}, {}, {"reservation-route"}),
+        ({"settings": (1,)}, {}, {"reservation-route"}),
+        ({"links": (0, 0, 0), "settings": (0, 0, 0)}, {}, {"reservation-route"}),
+    ],
+)
+def test_violations(fields, overrides, codes):
+    instance = pl.load(triangle(("a", "b", 50), ("b", "c", 50)), overrides=overrides)
+    one = Reservation(**{"demand": 0, "links": (0,), "settings": (0,), "memories": 1} | fields)
+    found = evaluate(instance, ReservationPlan(reservations=(one,)))
+    assert {each.code for each in found.violations} == codes
+
+
+def test_a_route_beyond_the_candidates_is_outside_the_bound():
+    instance = triangle(("a", "b", 20), communication_qubits=2)
+    slow = {"a": "a", "b": "b", "fidelity": 0.95, "rate": "1 Hz"}
+    instance = pl.load(instance, overrides={"topology.links[0]": slow, "protocols.routes": 1})
+    detour = Reservation(demand=0, links=(2, 1), settings=(0, 0), memories=1)
+    result = pl.solve(instance, previous=ReservationPlan(reservations=(detour,)))
+    assert (result.value, result.status, result.bound) == (20, "feasible", None)
+
+
+def test_a_forged_tree_is_refused():
+    instance = triangle(("a", "b", 50), ("b", "c", 51), ("a", "c", 52))
+    proof = pl.solve(instance).certificate
+    assert proof.value == 52  # The LP takes half of each, so the proof must branch.
+    forgeries = {
+        "certificate-value": {"value": 51.0},
+        "certificate-price": {"price": proof.price - 100},
+        "certificate-shape": {"price": proof.price[:, 1:]},
+        "certificate-cases": {
+            key: getattr(proof, key)[1:] for key in ("admitted", "left_out", "price")
+        },
+    }
+    for code, update in forgeries.items():
+        checked = check_certificate(instance, proof.model_copy(update=update))
+        assert [each.code for each in checked.violations] == [code]
+
+
+def test_a_demand_is_split_over_three_routes():
+    links = [[end, middle] for end in "ab" for middle in "xyz"]
+    result = pl.solve(triangle(("a", "b", 150), links=links, communication_qubits=3))
+    assert sorted(result.to_frame()["route"]) == ["a > x > b", "a > y > b", "a > z > b"]
+
+
+def test_many_settings_trade_fidelity_for_rate():
+    settings = [{"fidelity": 1 - 0.02 * k, "rate": f"{100 * k} Hz"} for k in (9, 1, 5, 3, 7)]
+    instance = triangle(("a", "c", 10), links=[["a", "b"], ["b", "c"]], communication_qubits=2)
+    plan = pl.solve(instance, overrides={"hardware.capabilities": settings}).plan
+    assert plan.reservations[0].settings == (2, 2)  # Two pairs of 0.9 swap to 0.813.
+
+
+@repeated("seed", range(10), quick=3)
+def test_arrays_score_as_plans_do(seed):
+    instance = pl.replace(tiny(seed), "workload.demands[*].mandatory", False)
+    result = pl.solve(instance)
+    score = pl.evaluator(instance, around=result)
+    best = score.array(result)
+    steps = np.eye(len(best), dtype=int)
+    stack = np.maximum(0, [best, *(best + steps), *(best - steps)])
+    found = [evaluate(instance, score.plan(array)) for array in stack]
+    value, feasible = score(stack)
+    assert (value[0], feasible[0]) == (result.value, True)
+    assert value.tolist() == [each.objective.value for each in found]
+    assert feasible.tolist() == [not each.violations for each in found]
