@@ -85,7 +85,8 @@ def test_a_file_without_a_version_gets_the_better_mode_in_studies_too(tmp_path):
     for name, instance in (("named", "link.json"), ("inline", data)):
         path = tmp_path / f"{name}.json"
         path.write_text(json.dumps({"study": 1, "instance": instance, "axes": axes}))
-        assert pl.study(path).run(workers=1).to_frame()["objective"].tolist() == [20, 80]
+        frame = pl.study(path).run(workers=1).to_frame()
+        assert frame.filter(regex="^throughput").iloc[:, 0].tolist() == [20, 80]
 
 
 @pytest.mark.parametrize(
