@@ -74,7 +74,7 @@ def test_cards_have_other_nodes_than_modules():
     assert pool_of("GH200:2").nodes == 2
 
 
-@pytest.mark.parametrize("name", ["H20-3e", "A4000", "RTX 6000", "L20"])
+@pytest.mark.parametrize("name", ["H30", "A4000", "RTX 6000", "L2"])
 def test_an_unknown_gpu_gets_the_whole_catalog_and_a_specification(name):
     in_file = refusal(pl.Cluster, pools=[{"name": "a", "nodes": 1, "gpu": name}])
     for finding in (refusal(read_gpus, f"{name}:8"), in_file):

@@ -83,7 +83,8 @@ def test_an_unknown_value_is_asked_for(read, lines, name):
     with pytest.raises(pl.InputError) as raised:
         read(script)
     (error,) = raised.value.findings
-    assert (error.line, error.fix) == (2, f"Give `--define {name}=VALUE`.")
+    assert error.line == 2
+    assert error.fix.startswith(f"Give `--define {name}=VALUE")
     assert read(script, **{name: "4"}).layout.tensor == 4
 
 

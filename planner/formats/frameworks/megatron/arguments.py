@@ -11,7 +11,7 @@ from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
-from planner.formats.frameworks.shell.syntax import ShellError
+from planner.formats.frameworks.shell.script import TRACE, follow_script
 from planner.formats.frameworks.shell.values import MARK, merged
 from planner.formats.source import Source, whole
 from planner.loading.words import choices, quote
@@ -30,10 +30,6 @@ _OWN_VALUE = re.compile(
     r"|[\w.]+?(?=\s*(?:NCCL |INFO|WARNING|[IWE]\d{4} |\[|\d{4}-\d\d-\d\d))"
 )
 """The value of a row, where another process may have written directly behind it."""
-_SBATCH = {
-    "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
-    "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": r"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+)(?:\S+:)?",
-}
 
 
 class Arguments(NamedValues):
@@ -76,7 +72,7 @@ class Arguments(NamedValues):
                 for cause in MARK.findall(self.written[key].value)
             )
             options = " ".join(f"--define {each}=VALUE" for each in names)
-            self.stop(name, "is only known when the script runs", f"Give `{options}`.")
+            self.stop(name, "is only known when the script runs", f"Give `{options}`, {TRACE}.")
         return value
 
     def has(self, *names: str) -> bool:
@@ -191,28 +187,8 @@ class Arguments(NamedValues):
         self.source.stop("import-unsupported", message, fix, line=line)
 
     def _read_script(self, supplied: Supplied) -> None:
-        text = self.source.text
-        environment = {
-            name: match[1]
-            for names, option in _SBATCH.items()
-            for match in re.finditer(rf"(?m)^\s*#SBATCH[^#\n]*?\s(?:{option})(\d+)(?!\S)", text)
-            for name in names.split()
-        }
-        if not re.search(r"(?m)\\\s*$|^\s*#!|=\(", text):  # Pasted without its backslashes.
-            text = re.sub(r"\n(?=\s*--)", " \\\\\n", text)
-        text = re.sub(r"\b(sbatch|bash)\b.*<<.*", "", text)  # This here-document is a script.
-        shell = Shell(self.path, supplied, environment)
-        try:
-            shell.follow(re.sub(r"(?m)^.*elapsed time per iteration.*", "", text))
-        except ShellError as error:
-            cause, line = error.args
-            message, fix = f"cannot follow the script: {cause}", "Correct it, or give its log."
-            self.source.stop("import-syntax", message, fix, line=line)
-        if re.search(r"\$\{\w+:?[-=]", self._run):
-            self.remark("assumed", "the script's defaults apply, as in ${NAME:-default}")
+        text, shell = self.source.text, follow_script(self.source, supplied, self)
         self._names = {*re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", text), *shell.places}
-        for place in shell.unread:
-            self.remark("unresolved", f"the included file {place.value} is missing", place)
         self._read_command(self._command(shell), shell)
 
     def _command(self, shell: Shell) -> Written:
@@ -220,9 +196,11 @@ class Arguments(NamedValues):
         found = [(each, cause) for each, cause in shell.commands if _TRAINING.search(each.value)]
         found = [each for each in found if not each[0].value.lstrip().startswith("--")] or found
         if not found:
-            fix = "Give the script that runs `pretrain_gpt.py`, the command itself, or its log."
+            fix = "Give the script that starts the training, the command itself, or its log."
             self.source.stop(
-                "import-syntax", self.explained("no command has arguments of Megatron-LM"), fix
+                "import-syntax",
+                self.explained("no command has arguments of Megatron-LM or Trainer"),
+                fix,
             )
         command = found[0][0]
         for name, value in shell.environments[command].items():

@@ -1,7 +1,7 @@
 """Abstract interpretation of a shell script: the commands that it would run, without running any.
 
 A branch with a known condition is decided. Otherwise both arms are followed, and the variables in
-which they differ become unknown.
+which they differ become unknown. So do those of a statement that may assign and is not understood.
 """
 
 import re
@@ -14,7 +14,7 @@ from pathlib import Path
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.shell import syntax
 from planner.formats.frameworks.shell.syntax import Block, ShellError, Word
-from planner.formats.frameworks.shell.values import MARK, Status, Variables, merged, unknown
+from planner.formats.frameworks.shell.values import MARK, NAME, Status, Variables, merged, unknown
 from planner.formats.source import Source
 
 MOST_STEPS = 20_000
@@ -23,16 +23,29 @@ _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
 _CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")
 _SUCCEEDING = ("true", ":", "cd", "mkdir", "echo", "printf", "set")
+_ASSIGNING = re.compile(
+    rf"(?:builtin |command )?(?:(?:printf -v|wait .*-p) ?(\S+)"
+    rf"|(?:read|mapfile|readarray|getopts|{'|'.join(_DECLARATIONS)})( .*|$))",
+    re.DOTALL,
+)
+"""Commands that assign to their arguments."""
+_EVALUATING = re.compile(r"(eval|alias|builtin|let|source|unset|command(?! -v)) |trap .*DEBUG")
+_REPOSITIONING = re.compile(r"shift\b|set (?:[-+]\w*o \w+ ?|[-+]\w+ ?)*+.")
+_WRITING = re.compile(r"(sed|yq) .*-i|(tee|cp|mv) ")
+_SET_UP = re.compile(r"eval \W*(\$\(|`)[^)]*(conda|mamba|pyenv|module|spack|brew|ssh-agent)")
+"""These set up the software, not the job."""
+_TRAINS = re.compile(r"\.py | (sft|train|rlhf|dpo) ")
 
 
 class Shell:
-    """Follows a script, and collects the commands that have options; raises `ShellError`."""
+    """Follows a script, and collects the commands that have settings; raises `ShellError`."""
 
     def __init__(self, path: Path, supplied: Supplied, environment: Mapping[str, str]) -> None:
         self.path, self.supplied = path, supplied
-        count = sum(name.isdecimal() for name in supplied.values)
-        initial = {"@": "", "*": "", "#": str(count), **environment}
-        self.variables = Variables(initial, supplied.values)
+        fixed = dict(supplied.values)
+        arguments = {name: fixed.pop(name) for name in sorted(fixed) if name.isdecimal()}
+        initial = dict.fromkeys("@*", " ".join(arguments.values())) | {"#": str(len(arguments))}
+        self.variables = Variables({**initial, **arguments, **environment}, fixed)
         self.commands: list[tuple[Written, str]] = []
         """Each with the marks of the conditions under which it runs."""
         self.environments: dict[Written, dict[str, str]] = {}
@@ -41,6 +54,10 @@ class Shell:
         """Where each option and variable was last written, with `_` for `-` in its name."""
         self.unread: list[Written] = []
         """Included files that are not at hand."""
+        self.outputs: set[str] = set()
+        """The names of the files that the script writes: what they hold now does not count."""
+        self._guarded: set[str] = set()
+        """Variables with attributes that change what an assignment does."""
         self._functions: dict[str, Block] = {}
         self._file: str | None = None
         self._conditions = ""
@@ -64,7 +81,8 @@ class Shell:
             if self._steps > MOST_STEPS:
                 raise ShellError(f"it has over {MOST_STEPS:,} steps", None)
             match node if self._is_reachable else None:
-                case syntax.Command(words):
+                case syntax.Command(words, outputs):
+                    self.outputs |= {Path(self.variables.expand(x.text)).name for x in outputs}
                     status = self._command(words)
                 case syntax.Branch(condition, then, otherwise):
                     status = self._branch(self._block(condition), then, otherwise)
@@ -122,66 +140,111 @@ class Shell:
                 self._until("continue", partial(self._branch, runs, loop.body, []))
 
     def _command(self, words: list[Word]) -> Status:
-        is_declaration = bool(words) and words[0].text in _DECLARATIONS
-        if is_declaration and words[0].text == "local":
-            for name in (word.text.partition("=")[0] for word in words[1:]):
-                self._shadowed[-1].setdefault(name, self.variables[name])
-        prefix = list(takewhile(lambda x: is_declaration or _ASSIGNMENT.fullmatch(x.text), words))
-        values = [self._expand(word) for word in words[len(prefix) :] if word.text != "\n"]
+        if words and words[0].text in _DECLARATIONS:
+            self._declare(words[0].text, words[1:])
+            return True
+        prefix = list(takewhile(lambda word: _ASSIGNMENT.fullmatch(word.text), words))
+        rest = [word for word in words[len(prefix) :] if word.text != "\n"]
+        values = list(map(self._expand, rest))
         names = (word.text.partition("=")[0] for word in prefix)
         before = {name: self.variables[name] for name in names}
         for word in prefix:
             self._assign(word)
-        if not values:
+        if not values or _SET_UP.match(" ".join(word.text for word in rest)):
             return True
-        status = values[0] in _SUCCEEDING or self._invoke(values, words[len(prefix)].line)
+        status = self._invoke(values, rest[0].line)
         self.variables.values |= before  # `NAME=1 command` sets it for that command only.
         return status
 
+    def _declare(self, keyword: str, words: list[Word]) -> None:
+        options = "".join(word.text for word in words if word.text.startswith("-"))
+        is_local = keyword not in ("export", "readonly") and "g" not in options
+        for word in words:
+            name = word.text.partition("=")[0]
+            if is_local and len(self._shadowed) > 1 and name not in self._shadowed[-1]:
+                self._shadowed[-1][name] = self.variables[name]
+                if name == word.text:
+                    self.variables[name] = ""
+            if _ASSIGNMENT.fullmatch(word.text):
+                self._assign(word)
+            elif not name.isidentifier():
+                self._forget_assigned([self._expand(word)])
+            if keyword == "readonly" or set(options) & set("rilu"):
+                self._guarded.add(name)
+            if "n" in options and keyword != "export":  # Either name now changes the other.
+                raise ShellError("a variable refers to another", word.line)
+
+    def _forget_assigned(self, arguments: list[str]) -> None:
+        """Make unknown the variables that arguments name; all, if a name is itself unknown."""
+        targets = re.sub(r"=\S*|(?<!\S)-\w+", "", " ".join(arguments))
+        self.variables.forget(None if MARK.search(targets) else NAME.findall(targets))
+
     def _invoke(self, values: list[str], line: int) -> Status:
         name, *arguments = values
+        text = " ".join(values)
         if name in ("[", "[[", "test"):
+            self.variables.forget(["BASH_REMATCH"])
             return self.variables.test(arguments if name == "test" else arguments[:-1])
-        if calculation := _CALCULATION.fullmatch(" ".join(values)):
+        if name == "false" or (name == "getopts" and not (self.variables["@"] or arguments[2:])):
+            return False
+        if calculation := _CALCULATION.fullmatch(text):
             target, sign, operand = calculation.groups("")
             formula = f"{target} {sign} ({operand})" if sign else operand
             self.variables[target] = self.variables.arithmetic(formula)
+        elif name == "let" or name.startswith("(("):
+            self.variables.arithmetic(text)
         elif name in self._functions:
             self._call(self._functions[name], arguments)
+        elif assigning := _ASSIGNING.match(text):
+            self._forget_assigned([assigning[1] or assigning[2], "REPLY OPTARG MAPFILE"])
+        elif _REPOSITIONING.match(text):
+            self.variables.forget("123456789@*#" if name == "set" or self.variables["@"] else "")
+        elif name in _SUCCEEDING:
+            return True
         else:
             self._effect(name, arguments, line)
-        return False if name in ("false", "getopts") else unknown(name)
+        return unknown(name)
 
     def _effect(self, name: str, arguments: list[str], line: int) -> None:
         text = " ".join([name, *arguments])
         if name in ("return", "break", "continue"):
+            if name != "return" and arguments:
+                raise ShellError(f"`{name}` leaves several loops", line)
             state = dict(self.variables.values), self._conditions
             self._jumps.setdefault(name, []).append(state)
             self._is_reachable = False
         elif name == "exit":
             # A certain exit before the training is a check for arguments that we were not given.
-            has_trained = any(".py " in command.value for command, _ in self.commands)
+            has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
             self._is_reachable = not (self._conditions or has_trained)
         elif name in ("source", ".") and arguments:
             self._include(arguments[0], line)
-        elif name in ("unset", "read", "mapfile", "readarray"):
-            for each in filter(str.isidentifier, arguments):
-                self.variables[each] = "" if name == "unset" else unknown()
-        elif name == "shift":
-            self.variables.values |= dict.fromkeys("123456789", unknown())
+        elif name == "unset" and all(map(str.isidentifier, arguments)):
+            self.variables.values |= dict.fromkeys(arguments, "")
+            self.variables.removed.update(arguments)
+        elif name == "unset":
+            self._forget_assigned(arguments)
+        elif _WRITING.match(text):
+            self.outputs.add(Path(text.split()[-1]).name)
         elif script := next((b for a, b in pairwise(arguments) if a == "-c" and "$" in b), None):
             known = dict(self.places)
             with self._subshell():
                 self.follow("\n" * (line - 1) + script)
             self.places |= known
-        elif name == "eval" and arguments and "--" not in text:
+        elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):
             self._assign(Word(arguments[0], line))
-        elif "--" in text:
+        elif re.search(r"--|\.(ya?ml|json)\b| train ", text):
+            if name == "eval":
+                self.variables.forget(re.findall(r"(?<![\w-])(\w+)\+?=", text))
             # `eval` and remote shells expand their arguments once more.
             text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda each: self.variables.expand(each[0]), text)
             command = Written(text, line, self._file)
             self.commands.append((command, self._conditions))
             self.environments[command] = {**self.variables.values, **self.variables.fixed}
+        elif _EVALUATING.match(text) or text == unknown():
+            names = set(NAME.findall(text))
+            is_open = MARK.search(text) or names & {*self._functions, "source"} or "$" in text
+            self.variables.forget(None if is_open or " . " in text else names)
 
     def _assign(self, word: Word) -> None:
         if not (match := _ASSIGNMENT.fullmatch(word.text)):
@@ -195,7 +258,7 @@ class Shell:
         else:
             value = self._expand(Word(text, word.line))
         before = self.variables.values.get(name, "") if appends else ""
-        self.variables[name] = unknown() if index else before + value
+        self.variables[name] = unknown() if index or name in self._guarded else before + value
         self.places[name] = Written(value, word.line, self._file)
 
     def _expand(self, word: Word) -> str:
@@ -217,6 +280,9 @@ class Shell:
         relative = MARK.split(name)[-1].lstrip("/")
         if re.search(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/", name):
             return  # These set up the software, not the job.
+        if relative in ("", "dev/stdin") or Path(name).name in self.outputs:
+            self.variables.forget()
+            return
         if not (path := self.supplied.locate(Path(relative), self.path)):
             self.unread.append(Written(MARK.sub(r"$\1", name), line, self._file))
             return

@@ -2,7 +2,8 @@
 
 import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 PLACEHOLDER = re.compile(r"<[A-Za-z][\w /.,-]*(?<=\S)>")
@@ -11,9 +12,9 @@ PLACEHOLDER = re.compile(r"<[A-Za-z][\w /.,-]*(?<=\S)>")
 _BLANK = re.compile(r"(?:[^\S\n]|\\\n|#.*)*")
 _HERE_DOCUMENT = re.compile(r"""<<-?[ \t]*['"\\]?(\w+)['"]?""")
 _REDIRECTION = re.compile(r"[\d&]?[<>]{1,3}&?")
-_OPERATOR = re.compile(rf"{_REDIRECTION.pattern}|;;|&&|\|[|&]|\(\s*\)|\((?!\()|[\n;&|)]")
+_OPERATOR = re.compile(rf"{_REDIRECTION.pattern}|;;?&|;;|&&|\|[|&]|\(\s*\)|\((?!\()|[\n;&|)]")
 _CLOSERS = {"$(": ")", "${": "}", "$[": "]", '"': '"', "`": "`", "'": "'", "(": ")"}
-_ENDS = ("", "\n", ";", "&", "|", "|&", ";;", "&&", "||", ")")
+_ENDS = ("", "\n", ";", "&", "|", "|&", ";;", ";&", ";;&", "&&", "||", ")")
 
 
 class ShellError(Exception):
@@ -31,6 +32,8 @@ class Command(NamedTuple):
     """A simple command, with its assignments and without redirections."""
 
     words: list[Word]
+    outputs: Sequence[Word] = ()
+    """The files to which it is redirected."""
 
 
 class Branch(NamedTuple):
@@ -57,7 +60,7 @@ class Function(NamedTuple):
 
 
 class Subshell(NamedTuple):
-    """Commands in parentheses, whose assignments end with them."""
+    """Commands in parentheses, a pipeline or the background, whose assignments end with them."""
 
     body: "Block"
 
@@ -149,15 +152,19 @@ class Parser:
         return block
 
     def _chain(self) -> Block:
-        left = self._statement()
+        left = self._pipeline()
         while operator := self._accept("&&", "||"):
-            right = self._statement()
+            right = self._pipeline()
             arms = (right, _command("false")) if operator == "&&" else (_command("true"), right)
             left = [Branch(left, *arms)]
-        return left
+        return [Subshell(left)] if self._accept("&") else left
+
+    def _pipeline(self) -> Block:
+        first = self._statement()
+        return [Subshell(first), Subshell(self._pipeline())] if self._accept("|", "|&") else first
 
     def _statement(self) -> Block:
-        while self._accept("\n"):
+        while self._accept("\n", "time"):
             pass
         if self._accept("!"):
             return [Branch(self._statement(), _command("false"), _command("true"))]
@@ -165,7 +172,7 @@ class Parser:
             return self._if()
         if self._accept("case"):
             return self._case("".join(word.text for word in self._before("in", "\n")))
-        if keyword := self._accept("for", "while", "until"):
+        if keyword := self._accept("for", "select", "while", "until"):
             return self._loop(keyword)
         if opener := self._accept("{", "("):
             return self._through("}") if opener == "{" else [Subshell(self._through(")"))]
@@ -180,8 +187,11 @@ class Parser:
             return [Function(words[0].text, self._statement())]
         if any(word.text == "(" for word in words):  # A process substitution.
             self._through(")")
+            at = [word.text for word in words].index("(")
+            words[at + 1 :] = [Word("/dev/stdin")]
         redirected = {at for at, word in enumerate(words) if _REDIRECTION.fullmatch(word.text)}
-        return [Command([word for at, word in enumerate(words) if not {at, at - 1} & redirected])]
+        kept = [word for at, word in enumerate(words) if not {at, at - 1} & redirected]
+        return [Command(kept, [file for sign, file in pairwise(words) if sign.text in (">", ">>")])]
 
     def _if(self) -> Block:
         condition, then = self._through("then"), self.block("elif", "else", "fi")
@@ -196,13 +206,17 @@ class Parser:
         patterns = [word.text for word in self._before(")") if word.text != "|"]
         tests = [word for pattern in patterns for word in ("||", subject, "==", pattern)]
         condition = _command("true") if "*" in patterns else _command("[[", *tests[1:], "]]")
-        return [Branch(condition, self.block(";;", "esac"), self._case(subject))]
+        body = self.block(";;", ";&", ";;&", "esac")
+        if "&" in self._next:
+            raise ShellError("a `case` falls through", self.words[0].line)
+        return [Branch(condition, body, self._case(subject))]
 
     def _loop(self, keyword: str) -> Block:
-        header = self._before(*_ENDS, "do") if keyword == "for" else []
+        header = self._before(*_ENDS, "do") if keyword in ("for", "select") else []
         condition, body = self._through("do"), self._through("done")
         if header and header[0].text.isidentifier():
-            return [Loop(header[0].text, header[2:], body)]
+            is_listed = keyword == "for" and len(header) > 1
+            return [Loop(header[0].text, header[2:] if is_listed else [Word("$(choice)")], body)]
         # The number of rounds is not worked out, so whatever the body changes becomes unknown.
-        rounds: Block = [Loop("_", [Word("$(rounds)")], body)]
-        return [Branch(condition, rounds, [])] if keyword == "while" else rounds
+        rounds: Block = [Command(header), Loop("_", [Word("$(rounds)")] * 2, body + condition)]
+        return [Branch(condition, rounds, [])] if keyword == "while" else condition + rounds

@@ -7,7 +7,7 @@ script is a mark in that text, which names the variable that would settle it.
 import ast
 import operator
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from planner.formats.frameworks.shell.syntax import PLACEHOLDER, ShellError, end_of, words_of
@@ -19,6 +19,10 @@ _UNSET, _UNKNOWN, _END = "\ue000", "\ue001", "\ue002"  # Private-use characters.
 MARK = re.compile(rf"[{_UNSET}{_UNKNOWN}](\w*){_END}")
 LONGEST_VALUE = 200_000
 
+NAME = re.compile(r"\b[A-Za-z_]\w*")
+_ANY = "<any>"
+"""A key among the variables once a statement may have assigned any of them."""
+_SIDE_EFFECT = re.compile(r"(?<![=!<>])=(?!=)|<<=|>>=|\+\+|--")
 _VARIABLE = re.compile(r"\$([A-Za-z_]\w*|[\d@*#?])")
 _PARAMETER = re.compile(r"(\w+|[@*#])(?:\[[@*]\])?(?:(:?)([-=+?])(.*))?", re.DOTALL)
 _OPERATIONS: dict[str, Callable[[int, int], int]] = {
@@ -26,7 +30,7 @@ _OPERATIONS: dict[str, Callable[[int, int], int]] = {
     "Sub": operator.sub,
     "Mult": operator.mul,
     "Div": lambda left, right: int(left / right),
-    "Mod": operator.mod,
+    "Mod": lambda left, right: left - right * int(left / right),
     "Pow": lambda left, right: int(float(left) ** right),
 }
 
@@ -60,15 +64,23 @@ class Variables:
 
     def __init__(self, values: Mapping[str, str], fixed: Mapping[str, str]) -> None:
         self.values, self.fixed = dict(values), fixed
+        self.removed: set[str] = set()
+        """Those whose empty value may stand for none."""
 
     def __getitem__(self, name: str) -> str:
-        return self.fixed.get(name, self.values.get(name, f"{_UNSET}{name}{_END}"))
+        kind = _UNKNOWN if _ANY in self.values and name.isidentifier() else _UNSET
+        return self.fixed.get(name, self.values.get(name, f"{kind}{name}{_END}"))
 
     def __setitem__(self, name: str, value: str) -> None:
         mark = MARK.fullmatch(value)
         if mark and not mark[1].isidentifier():  # After `TP=$3`, ask for `TP`.
             value = f"{value[0]}{name}{_END}"
         self.values[name] = value
+
+    def forget(self, names: Iterable[str] | None = None) -> None:
+        """Make variables unknown; by default all, including those that nothing has set."""
+        for name in [_ANY, *filter(str.isidentifier, self.values)] if names is None else names:
+            self[name] = unknown()
 
     def expand(self, text: str, *, is_quoted: bool = False) -> str:
         """Return a word with its substitutions made and its quotes removed."""
@@ -107,6 +119,8 @@ class Variables:
         value = self[name]
         if action in (None, "?"):
             return value
+        if not (value or colon) and name in self.removed:
+            return unknown()
         is_set = _is_filled(value) if value else not colon
         if action == "+":
             added = self.expand(alternative) if is_set else ""
@@ -118,6 +132,8 @@ class Variables:
 
     def arithmetic(self, text: str) -> str:
         """Return the value of an expanded integer expression."""
+        if _SIDE_EFFECT.search(text):
+            self.forget(NAME.findall(text))
         text = re.sub(rf"\b[A-Za-z_]\w*\b(?!{_END})", lambda name: f"({self[name[0]]})", text)
         try:
             return str(_integer(ast.parse(" ".join(text.split()), mode="eval").body))
@@ -140,6 +156,8 @@ class Variables:
                 status = status if isinstance(status, str) else not status
             case [value] | ["-n", value]:
                 status = _is_filled(value)
+            case [value, "=" | "==" | "!=" as sign, ""]:
+                status = self.test(["-n" if sign == "!=" else "-z", value])
             case [left, "=" | "==" | "!=" as sign, right] if not MARK.search(left + right):
                 status = fnmatchcase(left, right) == (sign != "!=")
             case [left, "-eq" | "-ne" | "-lt" | "-le" | "-gt" | "-ge" as sign, right]:
