@@ -51,6 +51,7 @@ nav:
       - Entanglement:
           - docs/problems/entanglement_scheduling.md
           - docs/sequence.md
+          - docs/quantum-memories.md
   - Other problems:
       - docs/problems/operator_sharding.md
       - docs/problems/rank_placement.md

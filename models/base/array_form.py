@@ -38,6 +38,11 @@ class ArrayForm(ABC):
     needs_plan: bool = False
     """Whether the choices that the array leaves out are taken from a plan."""
 
+    @classmethod
+    def for_instance(cls, instance: Any) -> type["ArrayForm"]:
+        """Return the form of an instance's plans, where a problem has several."""
+        return cls
+
     @abstractmethod
     def score(self, plans: NDArray[Any]) -> Scores:
         """Evaluate `plans[plan, *axes]` as `evaluate` does each one."""

@@ -35,6 +35,8 @@ class Measure:
     """Whether the metric `expected_error` applies to it."""
     is_complete: bool = False
     """Whether a list is shown in full, because it is part of the decision."""
+    extends: str | None = None
+    """Another main metric, which is shown alone if both are equal."""
 
     def unit_in(self, instance: Any | None) -> Unit:
         """Return the unit on an instance; on an unknown one none is claimed that may be wrong."""

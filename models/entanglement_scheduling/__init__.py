@@ -16,6 +16,7 @@ Read in this order:
 6. `proofs/`: bounds, and the verification of certificates.
 7. `explain`, `reasons/`, `report`, `table` and `timeline`: output.
 8. `reservations/`: the mode without a timetable, to which `kinds` dispatches.
+9. `requests/`: memories for random requests; `footprint`: memories and routes of any plan.
 """
 
 from planner.models.entanglement_scheduling.evaluate import evaluate

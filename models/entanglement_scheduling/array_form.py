@@ -21,6 +21,7 @@ from planner.models.entanglement_scheduling.plan import (
     ReservationPlan,
     SchedulePlan,
 )
+from planner.models.entanglement_scheduling.requests.evaluate import Memories
 from planner.models.entanglement_scheduling.reservations.array_form import RouteMemories
 
 
@@ -38,6 +39,11 @@ class StartSlots(ArrayForm):
         if isinstance(around, ReservationPlan):
             return RouteMemories(instance, around)
         return super().__new__(cls)
+
+    @classmethod
+    def for_instance(cls, instance: EntanglementScheduling) -> type[ArrayForm]:
+        """Return the form of allocations for random requests, which have no timetable."""
+        return Memories if instance.workload.kind == "requests" else cls
 
     def __init__(self, instance: EntanglementScheduling, around: EntanglementPlan) -> None:
         self._view = view = instance.view

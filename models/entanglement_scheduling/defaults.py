@@ -42,6 +42,7 @@ DEFAULTS = (
         path="protocols.fidelity",
         value=lambda instance: "ideal" if instance.workload.kind == "tasks" else "decohered",
         meaning="the rates and fidelities of delivered pairs",
+        matters=lambda old: old.workload.kind != "requests",
     ),
     Default(
         path="hardware.links",

@@ -37,6 +37,7 @@ from planner.models.entanglement_scheduling.plan import Distil, EntanglementPlan
 from planner.models.entanglement_scheduling.proofs.scope import scope_of
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality
+from planner.models.entanglement_scheduling.requests.evaluate import evaluate_allocation
 from planner.models.entanglement_scheduling.reservations.evaluate import (
     evaluate_reservations,
     in_other_mode,
@@ -60,7 +61,7 @@ VIOLATIONS = {
 }
 
 
-@by_kind(reservations=evaluate_reservations)
+@by_kind(reservations=evaluate_reservations, allocation=evaluate_allocation)
 def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evaluation:
     """Return the objective, metrics and violations of a schedule.
 
@@ -70,7 +71,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     `qubit-budget-exceeded`.
     """
     view = instance.view
-    if instance.mode == "reservations":
+    if instance.mode == "reservations" or instance.workload.kind == "requests":
         return in_other_mode(view)
     parsed = parse_plan(view, plan)
     if parsed.rows is None:

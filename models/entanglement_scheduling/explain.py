@@ -17,6 +17,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UtilisationCertificate,
 )
 from planner.models.entanglement_scheduling.reasons.rejected import rejection_reasons
+from planner.models.entanglement_scheduling.requests.evaluate import explain_allocation
 from planner.models.entanglement_scheduling.reservations.output import explain_reservations
 from planner.models.entanglement_scheduling.view import View
 
@@ -38,7 +39,7 @@ REASONS = {
 _SHOWN = 8
 
 
-@by_kind(reservations=explain_reservations)
+@by_kind(reservations=explain_reservations, allocation=explain_allocation)
 def explain(
     instance: EntanglementScheduling,
     plan: EntanglementPlan,

@@ -14,9 +14,8 @@ from planner.models.entanglement_scheduling.demands import (
     has_fractional_periods,
 )
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.workload import Tasks
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.models.entanglement_scheduling.question import question, unused
+from planner.models.entanglement_scheduling.question import question, unused, unused_by_requests
 from planner.models.entanglement_scheduling.rates.period_search import search_periods
 from planner.models.entanglement_scheduling.timing import tuned_link_success
 from planner.models.entanglement_scheduling.validation import find_issues
@@ -49,7 +48,8 @@ class EntanglementScheduling(Fields):
         """Return one line that counts nodes, links and demands."""
         graph = self.topology.graph()
         nouns = {"demands": "demands", "tasks": "tasks", "random": "random demands"}
-        workload = f"{count_demands(self)} {nouns[self.workload.kind]}"
+        noun = nouns.get(self.workload.kind)
+        workload = f"{count_demands(self)} {noun}" if noun else "random requests"
         return f"{len(graph.nodes)} nodes, {len(graph.links)} links, {workload}"
 
     def corrected(self) -> Self:
@@ -58,7 +58,7 @@ class EntanglementScheduling(Fields):
         Under `decohered` rates count delivered pairs. Otherwise periods are rounded down, with no
         opting out: a period that is rounded up misses its rate.
         """
-        has_protocols = not isinstance(self.workload, Tasks)
+        has_protocols = self.workload.kind in ("demands", "random")
         update: dict[str, Any] = {}
         if has_protocols and self.hardware.herald_wait is None:
             update["hardware"] = self.hardware.model_copy(update={"herald_wait": True})
@@ -81,11 +81,12 @@ class EntanglementScheduling(Fields):
         return question(self.view)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
-        return unused(self)
+        workload = self.workload
+        return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Choose `link_success` and `limits.periods`, so that no later search can change them."""
-        if self.mode == "reservations":
+        if self.mode == "reservations" or self.workload.kind == "requests":
             return self
         if "view" in vars(self) and self.hardware.link_success == "auto":  # Tuned for the view.
             return cast("Self", self.view.instance)

@@ -37,6 +37,12 @@ METRICS = {
         unit="ebit/s",
         is_main=True,
     ),
+    "grants": Measure(
+        meaning="Predicted grants of random requests.", sense="max", unit="requests/h"
+    ),
+    "grants_without_refusals": Measure(
+        meaning="Grants with unlimited memories.", sense="max", unit="requests/h", is_main=True
+    ),
     "latency": Measure(meaning="Slots until the last demand is served.", unit="slots"),
     "admitted": Measure(meaning="Number of admitted demands.", sense="max", is_main=True),
     "offered": Measure(
@@ -89,6 +95,7 @@ METRICS = {
     "qubits_needed": Measure(meaning="The sum of `allocation`.", is_main=True),
     "full_allocation": Measure(
         meaning="`allocation`, plus the rest of the budget in proportion to each node's use.",
+        extends="allocation",
         names=_nodes,
         is_main=True,
         is_complete=True,

@@ -129,8 +129,18 @@ class ReservationPlan(Plan):
         return np.array(sorted({each.demand for each in self.reservations}), dtype=np.int64)
 
 
+class AllocationPlan(Plan):
+    """The memories of each router, for requests that arrive at random."""
+
+    kind: Literal["allocation"] = "allocation"
+    routers: tuple[str, ...]
+    """All nodes, in the order of the topology."""
+    memories: Integers
+    """(routers,): communication qubits."""
+
+
 EntanglementPlan = SchedulePlan | PreemptedPlan
-PLANS = (SchedulePlan, PreemptedPlan, ReservationPlan)
+PLANS = (SchedulePlan, PreemptedPlan, ReservationPlan, AllocationPlan)
 
 
 def changes(old: Plan, new: Plan) -> int | None:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.workload import Callers, Requests
 from planner.models.entanglement_scheduling.network import Network, qubit_counts
 from planner.models.entanglement_scheduling.view import View
 
@@ -21,9 +22,14 @@ def question(view: View) -> Iterator[tuple[str, str]]:
         paths = f"topology.{kind}_qubits", f"topology.nodes[*].{kind}_qubits"
         return marked(f"{span(counts)} {kind}", *paths)
 
-    pools = f"{qubits('communication', network.minimum)} and {qubits('storage', network.storage)}"
+    pools = qubits("communication", network.minimum)
+    if instance.workload.kind != "requests":
+        pools += f" and {qubits('storage', network.storage)}"
     spare = f", and {network.spare:,} more to allocate" if network.spare else ""
     yield "nodes", f"{len(network.names):,} with {pools} qubits each{spare}"
+    if instance.workload.kind == "requests":
+        yield from (("callers", _callers(group)) for group in instance.workload.callers)
+        return
     count, goal = len(view.demands), marked(f"objective {instance.objective}", "objective")
     if instance.workload.kind == "tasks":
         yield "tasks", f"{count:,} in slots of {duration('slot')}; {goal}"
@@ -44,6 +50,15 @@ def question(view: View) -> Iterator[tuple[str, str]]:
     most = instance.protocols.routes
     routes = "alternative routes" if most == "auto" else f"{counted(most, 'route')} each"
     yield "demands", f"{count:,} for {pairs}, {marked(routes, 'protocols.routes')}; {goal}"
+
+
+def _callers(group: Callers) -> str:
+    lead, held, retry = (readable(s, DURATION) for s in (group.lead, group.duration, group.retry))
+    timing = f"{lead} ahead, retried after {retry}"
+    if group.arrival_rate:
+        timing = f"arriving at {group.arrival_rate:g} Hz, lost if refused"
+    sources, targets = (", ".join(own or ["all"]) for own in (group.sources, group.targets))
+    return f"{sources} to {targets}: {span(group.size)} memories for {held}, {timing}"
 
 
 def span(values: Iterable[float]) -> str:
@@ -95,3 +110,13 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
         yield "hardware.capabilities", "every link has its own"
     if not qubit_counts(graph, "storage_qubits").any():
         yield "hardware.storage_time", "no node has storage qubits; see `communication_time`"
+
+
+def unused_by_requests(workload: Requests) -> Iterator[tuple[str, str]]:
+    """Yield the fields that do not affect which random requests are granted."""
+    topology = "topology.storage_qubits", "topology.links[*].capabilities"
+    for path in (*topology, "hardware", "protocols", "limits", "objective"):
+        yield path, "a request is granted if its shortest route has free communication qubits"
+    for index, group in enumerate(workload.callers):
+        for name in ("lead", "retry") if group.arrival_rate else ():
+            yield f"workload.callers[{index}].{name}", "requests have an `arrival_rate`"

@@ -36,7 +36,7 @@ def _reservation_report(instance: EntanglementScheduling, plan: ReservationPlan)
     return {"quality": quality_table(view, plan), "rejected": rejected}
 
 
-@by_kind(reservations=_reservation_report)
+@by_kind(reservations=_reservation_report, allocation=lambda *_: {})
 def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str, Any]:
     """Return the quality of service of every demand, and why demands were rejected.
 

@@ -2,30 +2,21 @@
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import IntArray
 from planner.models.base.table import Column, Table, pick
 from planner.models.entanglement_scheduling.evaluation.delivery import delivered_qualities
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import EntanglementPlan, Link
+from planner.models.entanglement_scheduling.plan import EntanglementPlan
+from planner.models.entanglement_scheduling.requests.evaluate import allocation_table
 from planner.models.entanglement_scheduling.reservations.output import reservation_table
-from planner.models.entanglement_scheduling.view import View
 
 _QUALITIES = {"fidelity": "fidelity", "after waiting": "decohered", "success": "success"}
 _HEADINGS = {"fidelity": "ideal fidelity", "after waiting": "at delivery"}
 
 
-def admitted_rates(view: View, plan: EntanglementPlan) -> FloatArray:
-    """Return for each link the requested pairs per second of the admitted demands on it."""
-    carried = np.zeros(len(view.network.ends))
-    for demand, protocol in zip(plan.demand, parse_plan(view, plan).protocols, strict=False):
-        route = {step.link for step in protocol.operations if isinstance(step, Link)}
-        carried[list(route)] += view.demands[demand].requested_rate
-    return carried
-
-
-@by_kind(reservations=reservation_table)
+@by_kind(reservations=reservation_table, allocation=allocation_table)
 def table(instance: EntanglementScheduling, plan: EntanglementPlan) -> Table:
     """Return one row per repetition of an admitted demand, in the order of starts.
 

@@ -11,12 +11,13 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.demands import DemandSpec, compile_demands
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.input.workload import Tasks
+from planner.models.entanglement_scheduling.input.workload import Requests, Tasks
 from planner.models.entanglement_scheduling.network import Network, compile_network
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     find_candidates,
 )
+from planner.models.entanglement_scheduling.requests.traffic import Traffic
 from planner.models.entanglement_scheduling.shape import Shape
 
 
@@ -33,6 +34,12 @@ class View:
     pool_node: IntArray
     """(P,): node of each pool."""
     demands: tuple[DemandSpec, ...]
+
+    @functools.cached_property
+    def traffic(self) -> Traffic:
+        """The random requests of a workload of that kind, which has no demands."""
+        assert isinstance(self.instance.workload, Requests)
+        return Traffic(self.network, self.instance.workload)
 
     @functools.cached_property
     def period(self) -> IntArray:

@@ -1,4 +1,4 @@
-"""Pictures of an entanglement schedule: what demands get, and when qubits are held."""
+"""Pictures of a quantum plan: the network, what demands get, and when qubits are held."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -8,6 +8,7 @@ import numpy as np
 from matplotlib.axes import Axes
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.artefacts import Plan
 from planner.models.base.errors import CapabilityError
 from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline
@@ -15,10 +16,10 @@ from planner.models.entanglement_scheduling.evaluation.allocation import with_al
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.shortfalls import link_name
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable, occupation
+from planner.models.entanglement_scheduling.footprint import footprint
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan
 from planner.models.entanglement_scheduling.report import quality_table
-from planner.models.entanglement_scheduling.table import admitted_rates
 from planner.models.entanglement_scheduling.timeline import timeline
 from planner.models.entanglement_scheduling.view import View
 from planner.pictures import charts, network
@@ -46,30 +47,39 @@ WINDOW = 200
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `schedule` where a demand is admitted, `demands`, and `map` unless it is large."""
+    """Return a timetable's `schedule`, `demands` if there are any, and `map` unless it is large."""
     instance = cast("EntanglementScheduling", instance_of(result))
-    plan = cast("EntanglementPlan", result.plan)
-    view = instance.view
-    rows, found = parse_plan(view, plan).rows, [_demands(view, plan)]
-    if rows is not None and len(rows.held.pool):
+    view, plan = instance.view, cast("EntanglementPlan", result.plan)
+    found = [_demands(view, plan)] if view.demands else []
+    is_timetable = isinstance(plan, EntanglementPlan)
+    if is_timetable and (rows := parse_plan(view, plan).rows) is not None and len(rows.held.pool):
         found.insert(0, _schedule(instance, plan, rows))
     if not view.is_rigid and network.has_map(len(view.network.names), len(view.network.ends)):
-        found.append(_map(view, plan))
+        found.insert(len(found) if is_timetable else 0, _map(view, plan))
     return tuple(found)
 
 
 @guarded
-def _map(view: View, plan: EntanglementPlan) -> Picture:
-    names, ends = view.network.names, view.network.ends
-    carried = admitted_rates(view, plan)
-    place, label = network.layout(len(names), ends), "admitted pairs/s"
-    figure, (axes,) = canvas(3.8 if len(names) > 10 else 2.7)
-    network.links(axes, place[ends], carried, carried, (label, "1"))
-    network.nodes(axes, place, names, np.array(view.network.is_end, float))
+def _map(view: View, plan: Plan) -> Picture:
+    names, ends, used = view.network.names, view.network.ends, footprint(view, plan)
+    carried, place = used.carried(len(ends)), network.layout(len(names), ends)
+    label = "admitted pairs/s" if view.demands else "granted requests/h"
+    figure, (axes,) = canvas(3.8 if len(names) > 6 else 2.7)
+    if len(used.routes) <= network.MOST_ROUTES:
+        network.routes(axes, place, ends, [(route.name, route.links) for route in used.routes])
+    else:
+        network.links(axes, place[ends], carried, carried, (label, "1"))
+    network.nodes(
+        axes, place, names, used.memories + np.array(view.network.is_end) / 2, used.memories
+    )
     busiest = np.argsort(-carried, kind="stable")[:MOST_ROWS]
     table = [{"link": link_name(view, link), label: text(carried[link])} for link in busiest]
-    caption = f"Admitted demands use {np.count_nonzero(carried):,} of {counted(len(ends), 'link')}."
-    return Picture("map", "Network and admitted rates", caption, figure, table)
+    caption = (
+        f"The plan has {counted(len(used.routes), 'route')} on {np.count_nonzero(carried):,} of "
+        f"{counted(len(ends), 'link')}; the numbers are each node's memories (communication "
+        f"qubits), {used.memories.sum():,} in all."
+    )
+    return Picture("map", "Network, memories and routes", caption, figure, table)
 
 
 @guarded
@@ -155,6 +165,9 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         [[r[k] for r in records] for k in keys], float
     )
     attempts = np.array([each["scheduled_rate"] for each in records], float)
+    scheduled = (
+        f" and schedules {text(np.nansum(attempts))} attempts/s" if np.nansum(attempts) else ""
+    )
     is_known = bool(np.isfinite(achieved).any())
     count, at = len(records), np.arange(len(records))
     figure, panels = canvas(rows=min(count, MOST_LANES), columns=1 + is_known, sharey=True)
@@ -176,21 +189,21 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     right = 1.08 * np.nanmax(both)
     rates.set(**({"xscale": "log"} if charts.is_wide(both) else {"xlim": (0, right)}))
     rates.set_ylim(count - 0.5 + count / 100, -0.5 - count / 100)
-    measure_axis(rates.xaxis, "attempts or pairs per second", "1", both)
+    measure_axis(rates.xaxis, f"{'attempts or ' if scheduled else ''}pairs per second", "1", both)
     if count <= MOST_LANES:
         name_axis(rates.yaxis, [_with_lanes(each) for each in records])
     else:
         measure_axis(rates.yaxis, "demands", "1", at)
     caption = (
-        f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')} and schedules "
-        f"{text(np.nansum(attempts))} attempts/s, with {text(asked.sum())} pairs/s requested in all"
+        f"The plan admits {int(admitted.sum()):,} of {counted(count, 'demand')}{scheduled}, "
+        f"with {text(asked.sum())} pairs/s requested in all"
     )
     table = [
         {
             "demand": _with_lanes(r),
             "admitted": "yes" if r["admitted"] else "no",
             "requested pairs/s": text(r["rate"]),
-            "attempts/s": text(r["scheduled_rate"]),
+            **({"attempts/s": text(r["scheduled_rate"])} if scheduled else {}),
         }
         for r in records[:MOST_ROWS]
     ]

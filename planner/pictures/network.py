@@ -11,11 +11,13 @@ from scipy.sparse.csgraph import shortest_path
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.pictures import charts
-from planner.pictures.style import AMOUNTS, GREY, GROUND, INK, short
+from planner.pictures.style import AMOUNTS, COLOURS, GREY, GROUND, INK, short
 
 MOST_NODES, MOST_LINKS = 500, 3_000
 """A map of more is a hairball."""
 MOST_NAMES = 40
+MOST_ROUTES = 2 * len(COLOURS)
+"""Routes that colours and dashes tell apart."""
 
 
 def has_map(nodes: int, links: int) -> bool:
@@ -61,14 +63,39 @@ def links(
     charts.colour_key([axes], used, amount)
 
 
+def routes(
+    axes: Axes, place: FloatArray, ends: IntArray, named: Sequence[tuple[str, list[int]]]
+) -> None:
+    """Draw routes, each a name and its links, as strands side by side; unused links are dotted."""
+    segments, drawn = place[ends], np.zeros(len(ends))
+    strands = np.bincount([link for _, own in named for link in own], minlength=len(ends))
+    mark(axes, segments[strands == 0], color=GREY, linewidth=0.8, linestyle=":", label="unused")
+    inches = axes.figure.bbox.size / axes.figure.dpi
+    normal = 1j * np.sign((segments[:, 1] - segments[:, 0]) * inches @ [1, 1j])
+    spacing = 0.036 * np.c_[normal.real, normal.imag] / inches
+    names = list(dict(named))
+    for name, own in named:
+        shifted = segments + ((drawn - (strands - 1) / 2)[:, None] * spacing)[:, None]
+        is_dashed, colour = divmod(names.index(name), len(COLOURS))
+        style = "--" if is_dashed else "-"
+        mark(axes, shifted[own], color=COLOURS[colour], lw=1.6, linestyle=style, label=name)
+        drawn[own] += 1
+
+
 def mark(axes: Axes, segments: FloatArray, **look: Any) -> None:
     """Draw links (m, 2, 2) that all look alike, if there are any."""
     if len(segments):
         axes.add_collection(LineCollection(list(segments), **look))
 
 
-def nodes(axes: Axes, place: FloatArray, names: Sequence[str], weight: FloatArray) -> None:
-    """Draw nodes, and names where they cover no other: those of most `weight` first."""
+def nodes(
+    axes: Axes,
+    place: FloatArray,
+    names: Sequence[str],
+    weight: FloatArray,
+    counts: IntArray | None = None,
+) -> None:
+    """Draw nodes, and names with any `counts` where they cover no other; most `weight` first."""
     axes.plot(*place.T, "o", color=INK, markersize=np.clip(25 / np.sqrt(len(place)), 1, 6))
     axes.set(xlim=(-0.09, 1.09), ylim=(-0.08, 1.08))
     axes.set_axis_off()
@@ -76,7 +103,7 @@ def nodes(axes: Axes, place: FloatArray, names: Sequence[str], weight: FloatArra
     # Boxes as centre and half size, in shares of the map.
     taken = np.c_[place, np.full_like(place, 0.008)]
     for node in np.argsort(-weight, kind="stable")[: MOST_NAMES if len(place) <= 100 else 0]:
-        name = short(names[int(node)], 14)
+        name = short(names[int(node)], 14) + ("" if counts is None else f": {counts[node]}")
         half = np.array([0.0095 * len(name) + 0.004, 0.023])
         out = np.where(place[node] < 0.5, -1, 1)
         for side in ((0, 1), (0, -1), (1, 0), (-1, 0)):

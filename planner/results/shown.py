@@ -235,6 +235,8 @@ def metrics(result: ResultRecord, *, every: bool = False) -> Iterator[tuple[str,
     for name, value in result.metrics.items():
         measure = measures.get(name)
         is_main = value is not None and (measure is None or measure.is_main)
+        if measure is not None and measure.extends:
+            is_main &= value != result.metrics.get(measure.extends)
         if name not in objectives and (every or is_main):
             yield label(name, measure), metric(value, measure, instance)
 

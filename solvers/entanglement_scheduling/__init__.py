@@ -7,7 +7,7 @@ Read in this order:
 3. `search/`: greedy insertion, the exact search and large neighbourhood search.
 4. `bounds/` and `sequences/`: LP and Lagrangian bounds, with their certificates.
 5. `baselines/`: the published schedulers.
-6. `reservations/`: the mode without a timetable.
+6. `reservations/`: the mode without a timetable; `exchange`: memories for random requests.
 7. `answers`, `headline` and `formulation`: output.
 """
 

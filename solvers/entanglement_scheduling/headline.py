@@ -9,7 +9,11 @@ from planner.models.base.rounding import COMBINATORIAL
 from planner.models.entanglement_scheduling.evaluation.allocation import allocation_remark
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.kinds import by_kind
-from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
+from planner.models.entanglement_scheduling.plan import (
+    AllocationPlan,
+    EntanglementPlan,
+    ReservationPlan,
+)
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.question import span
 from planner.models.entanglement_scheduling.reservations.candidates import candidates_of
@@ -65,7 +69,25 @@ def _reservations(
     return replace(parts, refined=lambda: _compared(view, parts, outcome, other_mode="timetable"))
 
 
-@by_kind(reservations=_reservations)
+def _allocation(
+    instance: EntanglementScheduling, plan: AllocationPlan, outcome: Outcome
+) -> Headline:
+    has_choice = instance.view.network.spare > 0
+    memories = f"{plan.memories.sum():,} memories"
+    routers = f"{len(plan.routers):,} routers, {span(plan.memories)} each"
+    return Headline(
+        decision=f"Share {memories} among {routers}"
+        if has_choice
+        else f"With {memories} at {routers}",
+        outcome="about {} granted",
+        baselines=[Baseline(name="an even allocation", method="even")] if has_choice else [],
+        comparative=HIGHER,
+        remark=allocation_remark(outcome.metrics),
+        exports=("sequence",),
+    )
+
+
+@by_kind(reservations=_reservations, allocation=_allocation)
 def headline(
     instance: EntanglementScheduling, plan: EntanglementPlan, outcome: Outcome
 ) -> Headline:

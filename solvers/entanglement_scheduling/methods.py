@@ -184,6 +184,23 @@ _RESERVATION_METHODS = (
 METHODS = (
     *(replace(each, refuses=sizes.timetables_only(each.refuses)) for each in _TIMETABLE_METHODS),
     *_RESERVATION_METHODS,
+    Method(
+        name="exchange",
+        proves="heuristic",
+        summary="Exchange search on a Kaufman-Roberts fixed point: memories for random requests.",
+        entry=f"{_PACKAGE}.exchange:solve",
+        is_quick=lambda instance: instance.view.network.communication.max() <= 2_000,
+        refuses=sizes.requests_only,
+        fits=lambda instance: "requests arrive at random",
+        wins_on="random_requests",
+    ),
+    Method(
+        name="even",
+        proves="baseline",
+        summary="Even allocation: the same memories at every router, for random requests.",
+        entry=f"{_PACKAGE}.exchange:even",
+        refuses=sizes.requests_only,
+    ),
 )
 
 

@@ -58,9 +58,20 @@ def refuses_reservations(instance: EntanglementScheduling) -> str | None:
 
 
 def timetables_only(refuses: Refusal) -> Refusal:
-    """Extend a refusal to instances that ask for standing reservations."""
-    why = "it plans a timetable, and `mode` is `reservations`"
-    return lambda instance: why if instance.mode == "reservations" else refuses(instance)
+    """Extend a refusal to instances that ask for another kind of plan."""
+
+    def extended(instance: EntanglementScheduling) -> str | None:
+        if instance.workload.kind == "requests":
+            return "random requests have no timetable; use the method `exchange`"
+        why = "it plans a timetable, and `mode` is `reservations`"
+        return why if instance.mode == "reservations" else refuses(instance)
+
+    return extended
+
+
+def requests_only(instance: EntanglementScheduling) -> str | None:
+    """Refuse every workload but random requests."""
+    return None if instance.workload.kind == "requests" else "it needs `workload.kind: requests`"
 
 
 def refuses_windows(instance: EntanglementScheduling) -> str | None:

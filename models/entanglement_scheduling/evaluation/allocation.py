@@ -55,7 +55,7 @@ def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:
 def allocation_remark(metrics: Mapping[str, Any]) -> str:
     """Return a sentence on the part of the budget that the plan does not need, if any."""
     needed, budget = metrics.get("qubits_needed", 0), sum(metrics.get("full_allocation", ()))
-    rest = "the full allocation shares out the rest in proportion to use"
+    rest = "the full allocation says where the rest goes"
     return f"The plan needs {needed:,} of {budget:,} qubits; {rest}." if needed < budget else ""
 
 

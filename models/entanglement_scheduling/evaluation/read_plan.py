@@ -11,6 +11,7 @@ from planner.models.base.evaluation import Violation
 from planner.models.entanglement_scheduling.evaluation.preemption import preempted_timetable
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable, build_timetable
 from planner.models.entanglement_scheduling.plan import (
+    AllocationPlan,
     EntanglementPlan,
     PreemptedPlan,
     Protocol,
@@ -44,8 +45,10 @@ def parse_plan(view: View, plan: EntanglementPlan) -> ParsedPlan:
 
     Violations have the codes `plan-shape`, `demand-unknown`, `demand-repeated`, `start-range`,
     `pieces-missing`, `pieces-overlapping` and those of `protocols.validity`. Raises
-    `CapabilityError` for standing reservations.
+    `CapabilityError` for other kinds of plan.
     """
+    if isinstance(plan, AllocationPlan):
+        raise CapabilityError("random requests have no demands or timetable; export `sequence`")
     if isinstance(plan, ReservationPlan):
         raise CapabilityError(
             "standing reservations have no timetable; solve with `--set mode=timetable`"

@@ -1,9 +1,9 @@
-"""Input schema of the workload: listed demands, random demands, or rigid tasks."""
+"""Input schema of the workload: listed or random demands, rigid tasks or random requests."""
 
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from planner.models.base.numbers import SHARE, WHOLE
 from planner.models.base.quantities import Duration, Frequency
@@ -102,4 +102,48 @@ class Tasks(Record):
     tasks: Annotated[tuple[Task, ...], Field(min_length=1, max_length=100_000)]
 
 
-Workload = Annotated[Demands | Random | Tasks, Field(discriminator="kind")]
+Size = Annotated[int, Field(strict=True, ge=1, le=500), WHOLE]
+Seconds = Annotated[Duration, Field(le=1e7)]
+_RANGE = BeforeValidator(
+    lambda size: size if isinstance(size, list | tuple) else (size, size),
+    json_schema_input_type=int | tuple[int, int],
+)
+_LISTED = BeforeValidator(
+    lambda names: [names] if isinstance(names, str | int) else names,
+    json_schema_input_type=str | list[str | int],
+)
+NodeNames = Annotated[tuple[NodeName, ...], Field(min_length=1, max_length=1_000), _LISTED]
+
+
+class Callers(Record):
+    """Applications that behave alike; the defaults follow arXiv 2009.12000.
+
+    Each has one request at a time. If refused, it tries the same destination again with a new size.
+    """
+
+    sources: NodeNames | None = Field(alias="from", default=None)
+    """The end node of each caller; by default there is one at every end node."""
+    targets: NodeNames | None = Field(alias="to", default=None)
+    """Equally likely destinations; by default all other end nodes."""
+    size: Annotated[tuple[Size, Size], _RANGE] = (10, 24)
+    """Memories at each end, as a number or an inclusive range. A swap needs twice as many."""
+    duration: Annotated[Seconds, Field(ge=1e-6)] = 15.0
+    """Mean time for which a granted request holds its memories."""
+    lead: Seconds = 1.45
+    """Mean time from the end of a reservation to the start of the next, if granted at once."""
+    retry: Annotated[Seconds, Field(ge=1e-6)] = 1.0
+    """Pause after a refusal."""
+    arrival_rate: Annotated[Frequency, Field(ge=1e-9, le=1e6)] | None = None
+    """If given, each caller's requests are a Poisson process instead, and leave if refused."""
+
+
+class Requests(Record):
+    """Requests for memories that arrive at random; the plan is each router's number of memories."""
+
+    kind: Literal["requests"]
+    callers: Annotated[tuple[Callers, ...], Field(min_length=1, max_length=1_000)] = (Callers(),)
+    """Groups of callers."""
+    demands: ClassVar[tuple[Demand, ...]] = ()
+
+
+Workload = Annotated[Demands | Random | Tasks | Requests, Field(discriminator="kind")]

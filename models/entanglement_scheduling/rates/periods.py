@@ -45,7 +45,7 @@ def fit_periods(periods: Sequence[int], limit: int) -> list[int]:
     Stored schedules are verified against these periods: the rule must not change.
     """
     demands_with = Counter(periods)
-    if max(periods) > limit or math.lcm(*demands_with) <= limit:
+    if max(periods, default=1) > limit or math.lcm(*demands_with) <= limit:
         return list(periods)
     # Entry h - 1 of both arrays belongs to the hyperperiod h.
     largest_divisor = np.ones(limit, dtype=np.int64)

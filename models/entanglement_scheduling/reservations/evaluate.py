@@ -79,6 +79,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
 def in_other_mode(view: View) -> Evaluation:
     """Return the evaluation of a kind of plan that the instance does not allow."""
     wanted = "reservations" if view.instance.mode == "reservations" else "a timetable"
+    wanted = "an allocation" if view.instance.workload.kind == "requests" else wanted
     wrong = Violation(code="mode-mismatch", constraint="mode", where=f"it asks for {wanted}")
     return Evaluation(objectives=(objective_of(view, None),), metrics={}, violations=(wrong,))
 

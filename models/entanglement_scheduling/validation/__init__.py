@@ -4,7 +4,9 @@ from collections.abc import Callable, Iterator
 
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.workload import Random
+from planner.models.entanglement_scheduling.input.workload import Random, Requests
+from planner.models.entanglement_scheduling.network import compile_network
+from planner.models.entanglement_scheduling.requests.traffic import find_request_issues
 from planner.models.entanglement_scheduling.validation.operations import find_slow_operations
 from planner.models.entanglement_scheduling.validation.periods import (
     find_period_issues,
@@ -32,6 +34,9 @@ def find_issues(instance: Fields, view: Callable[[], View]) -> Iterator[Issue]:
         message = f"standing reservations do not support {obstacle}"
         fix = "Change that field, or remove `mode`."
         issues.append(Issue(code="mode-unsupported", loc=("mode",), message=message, fix=fix))
+    if isinstance(instance.workload, Requests):
+        yield from issues or find_request_issues(compile_network(instance), instance.workload)
+        return
     if all(issue.code != "name-repeated" for issue in issues):
         issues += find_workload_issues(instance)
     if not issues and isinstance(instance.workload, Random):

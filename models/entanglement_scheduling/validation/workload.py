@@ -15,7 +15,6 @@ from planner.models.entanglement_scheduling.input.workload import (
     MAX_PERIOD,
     Demand,
     Demands,
-    Random,
     Task,
     Tasks,
 )
@@ -98,7 +97,7 @@ Loc = tuple[str | int, ...]
 def find_workload_issues(instance: Fields) -> Iterator[Issue]:
     """Yield the errors of listed demands or tasks."""
     graph, workload = instance.topology.graph(), instance.workload
-    if isinstance(workload, Random):
+    if not isinstance(workload, Demands | Tasks):
         return
     kind, entries = _entries(workload)
     yield from _name_issues(entries, kind)

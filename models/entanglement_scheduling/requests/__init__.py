@@ -1,0 +1,1 @@
+"""Random requests for memories as a loss network: read `traffic`, `loss_network`, `evaluate`."""

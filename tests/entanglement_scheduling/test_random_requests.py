@@ -1,0 +1,139 @@
+"""Memories for random requests, against closed forms, brute force and a simulation."""
+
+import itertools
+import math
+import random
+
+import numpy as np
+import pytest
+from random_requests import requests, simulate
+from repeats import repeated
+
+import planner as pl
+from planner.models.entanglement_scheduling.plan import AllocationPlan
+from planner.models.entanglement_scheduling.requests.loss_network import kaufman_roberts
+
+LINE = ["ab", "bc"]
+ACROSS = {"from": "a", "to": "c", "size": 3}
+RING = [(f"r{i}", f"r{(i + 1) % 7}", 10 + 1.3**i) for i in range(7)] + [("r0", "x", 3)]
+TREE = [(f"r{i}", f"r{(i - 1) // 3}", 5) for i in range(1, 11)]
+
+
+def test_the_recursion_equals_the_product_form():
+    need, erlangs = np.array([[1, 2], [2, 4]]), np.array([[0.7, 1.1], [0.4, 0.9]])
+    weight = np.zeros(100)
+    for counts in itertools.product(range(10), range(5), range(5), range(3)):
+        terms = (a**k / math.factorial(k) for a, k in zip(erlangs.flat, counts, strict=True))
+        weight[need.ravel() @ counts] += math.prod(terms)
+    memories, below = np.array([5, 9, 7]), weight.cumsum()
+    found = kaufman_roberts(np.tile(erlangs, (1, 3, 1, 1)), need, memories[None])[0]
+    assert np.exp(found) == pytest.approx(np.array([below[c - need] / below[c] for c in memories]))
+
+
+@pytest.mark.parametrize(("servers", "erlangs"), [(4, 3), (900, 1000)])
+def test_one_bottleneck_follows_erlang_b_without_overflow(servers, erlangs):
+    blocking = 1.0
+    for k in range(1, servers + 1):
+        blocking = erlangs * blocking / (k + erlangs * blocking)
+    caller = ACROSS | {"size": 1, "arrival_rate": "1 Hz", "duration": f"{erlangs} s"}
+    memories = {"a": 5000, "b": 2 * servers, "c": 5000}
+    result = pl.solve(requests(LINE, caller, communication_qubits=memories))
+    assert result.value == pytest.approx(3600 * (1 - blocking))
+    assert result.to_frame().iloc[:, 2].tolist() == pytest.approx([0, blocking, 0], abs=5e-4)
+
+
+def test_a_refusal_costs_one_pause():
+    # Only size 1 fits, so a grant takes four tries; a lone caller does not compete with itself.
+    caller = {"from": "a", "to": "b", "size": [1, 4], "duration": "5 s", "retry": "2 s"}
+    assert pl.solve(requests(LINE, caller)).value == pytest.approx(3600 / (1.45 + 5 + 6))
+
+
+@pytest.mark.parametrize(
+    ("links", "size", "budget", "rate"),
+    [(RING, (3, 9), 150, None), (TREE, (1, 4), 120, None), (TREE, (1, 4), 200, 0.1)],
+)
+def test_a_simulation_confirms_the_prediction_and_the_gain(links, size, budget, rate):
+    data = requests(
+        links, {"size": size, "arrival_rate": rate and f"{rate} Hz"}, qubit_budget=budget
+    )
+    granted = []
+    for method in ("auto", "even"):
+        result = pl.solve(data, method=method)
+        memories = zip(result.plan.routers, result.plan.memories.tolist(), strict=True)
+        granted.append(simulate(links, memories, size, 2, rate))
+        assert result.value == pytest.approx(granted[-1], rel=0.08)
+    assert granted[0] > 1.05 * granted[1]
+
+
+@repeated("seed", range(100, 124), quick=3)
+def test_the_search_is_within_a_hundredth_of_brute_force(seed):
+    rng = random.Random(seed)
+    links = [(f"r{i}", f"r{rng.randrange(i)}") for i in (1, 2, 3)]
+    low, budget = rng.randint(1, 3), rng.randint(15, 24)
+    caller = {"size": [low, low + seed % 3], "arrival_rate": rng.choice([None, "0.1 Hz"])}
+    data = requests(links, caller, qubit_budget=budget)
+    cuts = itertools.combinations(range(1, budget), 3)
+    values, feasible = pl.evaluator(data)(np.diff([[0, *cut, budget] for cut in cuts]))
+    result = pl.solve(data)
+    assert feasible.all()
+    assert result.plan.memories.sum() == budget
+    assert 0.99 * values.max() <= result.value <= values.max() + 1e-6
+
+
+def test_a_small_budget_serves_the_caller_that_it_can():
+    data = requests(LINE, ACROSS | {"size": 9}, ACROSS | {"to": "b", "size": 10}, qubit_budget=21)
+    result = pl.solve(data)
+    assert result.plan.memories.tolist() == [10, 10, 1]
+    assert [each.code for each in result.warnings] == ["requests-never-fit"]
+    assert pl.solve(data, method="even").value == 0 < result.value
+
+
+def test_an_ample_budget_says_what_is_needed():
+    result = pl.solve(requests(LINE, ACROSS, qubit_budget=40))
+    assert result.value == pytest.approx(3600 / 16.45)
+    assert result.metrics["allocation"] == [3, 6, 3]
+    assert dict(result.to_networkx().nodes("communication_qubits")) == {"a": 10, "b": 20, "c": 10}
+    assert "needs 12 of 40 qubits" in result.headline
+
+
+@pytest.mark.parametrize("mode", ["timetable", "reservations"])
+def test_plans_for_demands_share_out_the_rest_by_use(mode):
+    demand = {"from": "a", "to": "c", "rate": "40 Hz", "min_fidelity": 0.7}
+    data = requests([*LINE, "cd"], qubit_budget=41, storage_qubits=0) | {
+        "mode": mode,
+        "hardware": {"capabilities": [{"fidelity": 0.97, "rate": "400 Hz"}]},
+        "workload": {"demands": [demand]},
+    }
+    result = pl.solve(data)
+    named = dict(zip(result.metrics["routers"], result.metrics["full_allocation"], strict=True))
+    assert named == {"a": 10, "b": 20, "c": 10, "d": 1}
+    assert "needs 5 of 41 qubits" in result.headline
+
+
+@pytest.mark.parametrize(
+    ("routers", "memories", "code"),
+    [
+        ("abc", [4, 6, 3], "qubit-budget-exceeded"),
+        ("abc", [0, 6, 3], "allocation-mismatch"),
+        ("bac", [6, 3, 3], "allocation-mismatch"),
+        ("abc", [3, 6], "allocation-mismatch"),
+    ],
+)
+def test_invalid_allocations(routers, memories, code):
+    plan = AllocationPlan(routers=tuple(routers), memories=memories)
+    found = pl.evaluate(requests(LINE, ACROSS, qubit_budget=12), plan)
+    assert [each.code for each in found.violations] == [code]
+
+
+@pytest.mark.parametrize(
+    ("caller", "message"),
+    [
+        (ACROSS | {"size": [5, 2]}, "range is empty"),
+        ({"from": "z"}, "no end node `z`"),
+        ({"from": "a", "to": "a"}, "no caller has a destination"),
+        ({}, "no route joins `a` to `x`"),
+    ],
+)
+def test_invalid_callers(caller, message):
+    with pytest.raises(pl.InputError, match=message):
+        pl.load(requests([*LINE, "xy"], caller))
