@@ -62,7 +62,9 @@ class Change(Record):
     def setting(self) -> str:
         """The new setting as the file would hold it: a flag, a variable or a key."""
         if self.name.startswith("--"):
-            return shlex.join([self.name, *(self.new or "").split()])
+            return shlex.join([self.name, *shlex.split(self.new or "")])
+        if self.name.endswith("="):
+            return f"{self.name}{self.new}"
         form = "export {}={}" if self.name.isupper() else "{}: {}"
         return form.format(self.name, self.new)
 
@@ -153,6 +155,8 @@ class Configuration:
     """Returns a setup as settings of the program, with values as in `Change`."""
     written: Mapping[str, Written]
     """The settings in the file, named as by `spell`."""
+    restyle: Callable[[str, Change, Mapping[str, str]], Change] = lambda _, change, __: change
+    """Returns the change of a setting as a script writes it, given all settings after the edits."""
     groups: Sequence[Sequence[str]] = ()
     """Settings that decide one thing together: if one changes, all are set as by `spell`."""
     files: Mapping[str, str | None] = field(default_factory=dict)
@@ -188,8 +192,9 @@ class Configuration:
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
         names = sorted(dict.fromkeys([*differing, *related, *required]), key=_importance)
-        changes = (self._change(name, after.get(name)) for name in names)
-        return tuple(each for each in changes if each.old != each.new)
+        changes = {name: self._change(name, after.get(name)) for name in names}
+        styled = (self.restyle(name, x, after) for name, x in changes.items() if x.old != x.new)
+        return tuple({str(each): each for each in styled}.values())
 
     def _change(self, name: str, new: str | None) -> Change:
         old, line, file = self.written.get(name, (None, None, self.files.get(name.split(".")[0])))

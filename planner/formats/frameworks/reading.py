@@ -11,10 +11,13 @@ from planner.formats.frameworks.configuration import Configuration, Remark, Supp
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.frameworks.huggingface import read as trainer
 from planner.formats.frameworks.huggingface import signature as trainer_signature
+from planner.formats.frameworks.huggingface.command import COMMANDS
 from planner.formats.frameworks.huggingface.model import with_checkpoint
 from planner.formats.frameworks.huggingface.settings import KEYS
 from planner.formats.frameworks.megatron import read as megatron
+from planner.formats.frameworks.shell.script import NO_COMMAND
 from planner.formats.sample import Sample
+from planner.formats.source import Source
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
@@ -37,10 +40,7 @@ class Placed(NamedTuple):
 
 def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, Transformer]:
     """Return what a file says, completed by the user's values; raises `InputError`."""
-    sample = Sample(path)
-    is_yaml = sample.suffix in (".yaml", ".yml") and not sample.has("--micro-batch-size")
-    read = trainer.read if is_yaml or trainer_signature.signature(sample) else megatron.read
-    found = read(path, supplied)
+    found = _read(path, supplied)
     code, fix = "import-unsupported", "Remove it, or change it with `--define NAME=VALUE`."
     if errors := [
         Finding(code=code, message=each.text, fix=fix, file=each.file or str(path), line=each.line)
@@ -64,6 +64,29 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         remarks.append(Remark(kind="assumed", text=text))
     model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
     return replace(found, job=job, remarks=remarks), model
+
+
+def _read(path: Path, supplied: Supplied) -> Configuration:
+    sample = Sample(path)
+    if sample.has(r"--micro-batch-size|_batch_size\s+\.{3}") and not sample.has("axolotl"):
+        return megatron.read(path, supplied)
+    is_script = trainer_signature.is_script(sample) and sample.suffix != ".py"
+    is_yaml = sample.suffix in (".yaml", ".yml") or trainer_signature.signature(sample)
+    if is_script or (is_yaml and sample.suffix not in (".py", ".sh")):
+        return trainer.read(path, supplied, is_script=is_script)
+    for refusal in COMMANDS["refusals"]:
+        if sample.has(refusal["text"]):
+            Source(path).stop("import-unsupported", f"this is {refusal['job']}", refusal["fix"])
+    if sample.suffix == ".py":
+        fix = "Give the command that starts it, or its settings as YAML."
+        Source(path).stop("import-unsupported", "Python code is not read", fix)
+    try:
+        return megatron.read(path, supplied)
+    except InputError as error:
+        if not error.findings[0].message.startswith(NO_COMMAND):
+            raise
+    # Variables and included files may hide the arguments of Trainer from the signature.
+    return trainer.read(path, supplied, is_script=True)
 
 
 def _parent_model(checkpoint: str) -> str | None:

@@ -103,7 +103,7 @@ def test_settings_and_defaults(read, tmp_path, text, expected):
         (AXOLOTL + "context_parallel_size: 2", "unsupported"),
         (AXOLOTL + "fsdp_config:\n  offload_params: true", "unsupported"),
         (FACTORY + "quantization_bit: 8", "unsupported"),
-        (FACTORY + "use_unsloth: true", "unsupported"),
+        (FACTORY + "use_dora: true", "unsupported"),
         (FACTORY + "new_kernel: true", "unpriced"),
         (FACTORY + "freeze_multi_modal_projector: true\nfreeze_vision_tower: true", "unpriced"),
         (FACTORY + "mix_strategy: concat\ntorch_empty_cache_steps: 1", "unpriced"),
@@ -129,7 +129,7 @@ def test_only_the_last_line_is_reported(read, text, kind):
         (AXOLOTL + "grad_accum: 4", "import-unresolved"),
         (TRL + "block_size: 2048", "import-unresolved"),
         (TRL + "use_peft: true\nlora:\n  r: 64", "import-unresolved"),
-        (TRL + "deepspeed: own_zero3.json", "import-missing"),
+        (TRL + "deepspeed: own.json", "import-missing"),
         (TRL + "max_length: 1\nmax_length: x", "import-syntax"),
     ],
 )

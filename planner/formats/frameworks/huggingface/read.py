@@ -1,6 +1,7 @@
-"""Reads the YAML of TRL, Axolotl and LLaMA-Factory, which all configure Hugging Face's Trainer."""
+"""Reads the YAML files and command lines of the programs that configure Hugging Face's Trainer."""
 
 import re
+from functools import partial
 from pathlib import Path
 from typing import Any, get_args
 
@@ -11,6 +12,7 @@ from planner.formats.frameworks.configuration import (
     RemarkKind,
     Supplied,
 )
+from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
 from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
@@ -22,9 +24,9 @@ _TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 
 
-def read(path: Path, supplied: Supplied) -> Configuration:
+def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configuration:
     """Return the job and layout of a file; raises `InputError`."""
-    settings = Settings(path, supplied)
+    settings = Settings(path, supplied, is_script=is_script)
     _remark_on_keys(settings)
     checkpoint = settings.text("model") or ""
     model, is_quantised = _PREQUANTISED.subn("", checkpoint)
@@ -45,6 +47,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     }
     sharding = _sharding(settings, job)
     job["master_weights"] = _has_master_weights(settings, job, sharding)
+    _remark_on_program(settings, job, sharding)
     micro_batch = settings.count("micro_batch") or 1
     implied_accumulation = (settings.count("replica_batch") or 0) // micro_batch
     recomputes = "no_checkpointing" in settings.roles and not settings.is_on("no_checkpointing")
@@ -72,6 +75,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         job=job,
         layout=layout,
         spell=Speller(settings, layout),
+        restyle=partial(restyled, settings),
         written=settings.written,
         files=settings.files,
         required=[*required, *priced_settings(settings, layout)],
@@ -177,6 +181,21 @@ def _targets(settings: Settings, model: Transformer | None) -> list[str]:
     return targets or ["q"]
 
 
+def _remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
+    """Name what a command line leaves to the code that it starts."""
+    if settings.program == "Trainer":
+        text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
+        settings.remark("assumed", text)
+        is_plain = job["framework"] == "transformers" and sharding == "none"
+        matters = (is_plain and not job["master_weights"]) or not settings.is_on("autocast")
+        if matters and "torch_dtype" in settings.defaults:
+            text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
+            settings.remark("unresolved", text, affects=("memory",))
+    if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
+        text = "the command starts one process, but is priced with one for each GPU"
+        settings.remark("unpriced", text, settings.command.place, affects=("memory", "time"))
+
+
 def _optimizer(settings: Settings) -> dict[str, Any]:
     role = "deepspeed_optimizer" if settings.text("deepspeed_optimizer") else "optimizer"
     name = (settings.text(role) or "adamw_torch_fused").lower()
@@ -208,7 +227,7 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
     if settings.supplied.has_one_gpu:
         return "none"
     if not settings.is_on("fsdp"):
-        if not (settings.names("launcher") or settings.names("gpus_per_node")):
+        if not (settings.names("launcher") or settings.knows_launcher):
             hint = "if you launch with an Accelerate file, add `--define accelerate_config=FILE`"
             settings.remark("assumed", f"no sharding (DDP); {hint}")
         return "none"

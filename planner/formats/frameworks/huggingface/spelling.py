@@ -164,7 +164,9 @@ class Speller:
         if any(name.startswith("liger_") for name in edits) and _LIGER_PLUGIN not in str(plugins):
             edits["plugins"] = [*plugins, _LIGER_PLUGIN]
         if recipe.adapter and not own.adapter:
-            edits |= switch_on["lora"]
+            edits |= {
+                settings.name(x[1:-1]) if "{" in x else x: y for x, y in switch_on["lora"].items()
+            }
         is_newly_sharded = _backend(setup.layout) == "fsdp" != _backend(self.own)
         if recipe.frozen_precision == "nf4" and (own.frozen_precision != "nf4" or is_newly_sharded):
             edits |= switch_on["nf4"]

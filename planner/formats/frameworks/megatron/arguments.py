@@ -11,7 +11,7 @@ from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
-from planner.formats.frameworks.shell.script import TRACE, follow_script
+from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
 from planner.formats.frameworks.shell.values import MARK, merged
 from planner.formats.source import Source, whole
 from planner.loading.words import choices, quote
@@ -197,11 +197,7 @@ class Arguments(NamedValues):
         found = [each for each in found if not each[0].value.lstrip().startswith("--")] or found
         if not found:
             fix = "Give the script that starts the training, the command itself, or its log."
-            self.source.stop(
-                "import-syntax",
-                self.explained("no command has arguments of Megatron-LM or Trainer"),
-                fix,
-            )
+            self.source.stop("import-syntax", self.explained(NO_COMMAND), fix)
         command = found[0][0]
         for name, value in shell.environments[command].items():
             if name.isupper() and name in shell.places:

@@ -52,6 +52,8 @@ class Shell:
         """The variables at each of the commands."""
         self.places: dict[str, Written] = {}
         """Where each option and variable was last written, with `_` for `-` in its name."""
+        self.command_places: dict[Written, dict[str, Written]] = {}
+        """The same at each of the commands."""
         self.unread: list[Written] = []
         """Included files that are not at hand."""
         self.outputs: set[str] = set()
@@ -206,7 +208,6 @@ class Shell:
         return unknown(name)
 
     def _effect(self, name: str, arguments: list[str], line: int) -> None:
-        text = " ".join([name, *arguments])
         if name in ("return", "break", "continue"):
             if name != "return" and arguments:
                 raise ShellError(f"`{name}` leaves several loops", line)
@@ -224,7 +225,13 @@ class Shell:
             self.variables.removed.update(arguments)
         elif name == "unset":
             self._forget_assigned(arguments)
-        elif _WRITING.match(text):
+        else:
+            self._run(name, arguments, line)
+
+    def _run(self, name: str, arguments: list[str], line: int) -> None:
+        """Follow another program, or `eval`."""
+        text = " ".join([name, *arguments])
+        if _WRITING.match(text):
             self.outputs.add(Path(text.split()[-1]).name)
         elif script := next((b for a, b in pairwise(arguments) if a == "-c" and "$" in b), None):
             known = dict(self.places)
@@ -240,6 +247,7 @@ class Shell:
             text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda each: self.variables.expand(each[0]), text)
             command = Written(text, line, self._file)
             self.commands.append((command, self._conditions))
+            self.command_places[command] = dict(self.places)
             self.environments[command] = {**self.variables.values, **self.variables.fixed}
         elif _EVALUATING.match(text) or text == unknown():
             names = set(NAME.findall(text))

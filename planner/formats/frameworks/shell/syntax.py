@@ -188,7 +188,7 @@ class Parser:
         if any(word.text == "(" for word in words):  # A process substitution.
             self._through(")")
             at = [word.text for word in words].index("(")
-            words[at + 1 :] = [Word("/dev/stdin")]
+            words[at - 1 :] = [Word("/dev/stdin")]
         redirected = {at for at, word in enumerate(words) if _REDIRECTION.fullmatch(word.text)}
         kept = [word for at, word in enumerate(words) if not {at, at - 1} & redirected]
         return [Command(kept, [file for sign, file in pairwise(words) if sign.text in (">", ">>")])]

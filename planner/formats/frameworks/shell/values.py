@@ -64,10 +64,12 @@ class Variables:
 
     def __init__(self, values: Mapping[str, str], fixed: Mapping[str, str]) -> None:
         self.values, self.fixed = dict(values), fixed
+        self.used: set[str] = set()
         self.removed: set[str] = set()
         """Those whose empty value may stand for none."""
 
     def __getitem__(self, name: str) -> str:
+        self.used.add(name)
         kind = _UNKNOWN if _ANY in self.values and name.isidentifier() else _UNSET
         return self.fixed.get(name, self.values.get(name, f"{kind}{name}{_END}"))
 
