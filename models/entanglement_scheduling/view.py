@@ -136,6 +136,11 @@ class View:
         """The cache of `reservations.candidates.candidates_of`, by demand."""
         return {}
 
+    @functools.cached_property
+    def known_routes(self) -> dict[int, list[Any]]:
+        """The cache of `reservations.candidates.routes_for`, by demand."""
+        return {}
+
     @property
     def has_names(self) -> bool:
         """Whether the user's names, rather than the end nodes, tell the demands apart."""

@@ -169,7 +169,7 @@ def check_backend(method: Method, options: Mapping[str, Any]) -> None:
 def variants(instance: Instance, method: str) -> dict[str, Instance]:
     """Return the instances to solve in turn, by name, if a problem has separate kinds of plan.
 
-    Of these, the hook `variants` puts the quickest first, and last one that allows all plans.
+    The hook `variants` names the first after the `kind` of its plans; a second allows all kinds.
     """
     hook = getattr(get(instance.problem).solver_package(), "variants", None)
     return (hook and hook(instance, method)) or {"": instance}

@@ -9,6 +9,8 @@ from planner.api.previous import Previous, improves
 from planner.api.request import Request
 from planner.api.stages import ALIKE, Stage
 from planner.models.base.instance import Instance
+from planner.results.assessment import is_better
+from planner.solvers.contract import Answer, Progress
 
 
 class Search(NamedTuple):
@@ -42,8 +44,16 @@ def best_variant(
     is_unbeatable = figures.status == "optimal" and figures.bound_scope is None
     if is_unbeatable or first.stage.is_defective or first.stage.stopped_by == "interrupt":
         return first
+
+    def relay(progress: Progress, answer: Answer | None) -> None:
+        # A listener keeps the last plan in case the worker is lost, so it gets no worse one.
+        known = first.stage.feasible and first.stage.feasible.objective
+        is_new = not known or is_better(known, progress.objective, known.value or 0.0)
+        if asked.progress and is_new:
+            asked.progress(progress, answer)
+
     try:
-        second = search(other, asked)
+        second = search(other, replace(asked, progress=relay))
     except KeyboardInterrupt:
         answer = replace(first.stage.answer, stopped_by="interrupt")
         return first._replace(stage=replace(first.stage, answer=answer))

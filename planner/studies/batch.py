@@ -121,7 +121,10 @@ def _answer(
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
     changed = base.changed(task.changes)
-    first, *others = variants(changed, task.method).values()
+    named = variants(changed, task.method)
+    first, *others = named.values()
+    if others and task.rescued is not None:
+        first, others = named.get(getattr(task.rescued.answer.plan, "kind", ""), changed), []
     instance = prepared(first, batch.budget.time_limit)
     load = time.perf_counter() - begun
 

@@ -44,6 +44,7 @@ NOTABLE_GAP = 1.2
 MAX_COMPARED = 1_000
 """Demands up to which standing reservations are planned for comparison."""
 
+_UNITS = {"throughput": " ebit/s", "demands": " served", "weight": " in weight"}
 _OUTCOMES = {
     "throughput": "throughput {}",
     "goodput": "goodput {}",
@@ -141,9 +142,7 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
     if view.instance._against_reservations() or len(demands) > MAX_COMPARED:
         return parts
     plain, remarks = plain_plan(view, demands), []
-    unit = {"throughput": " ebit/s", "demands": " served", "weight": " in weight"}[
-        outcome.objective
-    ]
+    unit = _UNITS[outcome.objective]
     if not admits_mandatory(view, plain.demand):
         remarks.append("Plain reservations reject a mandatory demand.")
     elif plain.reservations:
@@ -158,13 +157,13 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
             candidates_of(view, demand)
         other = best_answer(view, EMPTY, plain).objective
     if other and other > outcome.value * (1 + COMBINATORIAL):
-        remarks.append(f"`--set mode={other_mode}` does better, with at least {other:.4g}{unit}.")
+        remarks.append(f"`--set mode={other_mode}` does better, with at least {other:,g}{unit}.")
     elif other and other_mode in outcome.baselines:
-        remarks.append(f"The best plan found with `mode: {other_mode}` has {other:.4g}{unit}.")
+        remarks.append(f"The best plan found with `mode: {other_mode}` has {other:,g}{unit}.")
     tight = plain_plan(view, demands, RATE_SHARE)
     is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
     if is_better and admits_mandatory(view, tight.demand):
-        reached = f"{value_of(view, tight):.4g}{unit}"
+        reached = f"{value_of(view, tight):,g}{unit}"
         remarks.append(f"With no margin on their rates, plain reservations may reach {reached}.")
     return _with_remarks(parts, *remarks)
 

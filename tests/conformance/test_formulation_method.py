@@ -53,6 +53,8 @@ def sample(problem: str, seed: int) -> pl.Instance:
 def test_it_agrees_with_auto(problem, kind, count):
     for seed in range(100 * count):
         instance = sample(problem, seed)
+        if kind == "reservations":
+            instance = pl.replace(instance, "mode", "auto")
         try:
             result = pl.solve(instance, "formulation", options={"kind": kind})
         except pl.CapabilityError:

@@ -7,8 +7,11 @@ from small_instances import small_file
 from suite import PROBLEMS
 
 import planner as pl
+from planner.catalog import get
 from planner.catalog.problem import resolve
+from planner.solvers.contract import Run
 from planner.solvers.engines.cp_model import load_cp_model
+from planner.solvers.engines.pulp_engine import solve_pulp
 
 KINDS = [(problem, kind) for problem in PROBLEMS for kind in problem.formulations]
 kinds = pytest.mark.parametrize(
@@ -39,6 +42,9 @@ def solved_from_file(result: pl.Result, format: str, folder) -> tuple[float, dic
 
 def solutions(formulation: pl.Formulation, result: pl.Result, folder) -> list:
     """Return the objective in the result's unit and the solution, by each way to solve it."""
+    if formulation.library == "pulp" and "linear" not in get(result.problem).formulations:
+        found = solve_pulp(formulation.model, run=Run())
+        return [(found.objective * formulation.scale, None) if found.has_solution else None]
     if formulation.library == "pulp":
         return [solved_from_file(result, format, folder) for format in ("mps", "lp")]
     if formulation.library == "cvxpy":
@@ -74,6 +80,8 @@ def check(instance: pl.Instance, formulation: pl.Formulation, folder) -> None:
 def check_samples(problem: pl.Problem, kind: str, count: int, folder) -> None:
     for seed in range(100 * count):
         instance = pl.load(resolve(problem.samples)(np.random.default_rng(seed)))
+        if kind == "reservations":
+            instance = pl.replace(instance, "mode", "auto")
         try:
             formulation = pl.formulate(instance, kind)
         except pl.CapabilityError:

@@ -6,7 +6,11 @@ from pathlib import Path
 import pytest
 
 import planner as pl
+from planner.api.running import Finished
 from planner.models.entanglement_scheduling import instance as instance_module
+from planner.solvers.contract import Budget, Run
+from planner.studies.batch import Batch, Task, unpack, work
+from planner.studies.cases import Base
 
 pytestmark = pytest.mark.usefixtures("in_process")
 DUMBBELL = Path(__file__).parents[2] / "instances/entanglement_scheduling/dumbbell.yaml"
@@ -112,3 +116,14 @@ def test_a_timetable_method_proves_nothing_about_reservations():
     assert timed.status == "infeasible"
     assert timed.bound_scope is not None
     assert pl.solve(data).value == 80
+
+
+def test_a_stopped_solve_keeps_its_reservations():
+    data, seen = one_link(10, 80, schema_version=2), []
+    pl.solve(data, progress=lambda _, answer: seen.append(answer))
+    last = [answer for answer in seen if answer is not None][-1]
+    task = Task(id="lost", changes=(), method="auto", seed=0, rescued=Finished(last, 0.0, None))
+    base = Base(data, None, None)
+    (row,) = work(Batch(data["problem"], (base,), Budget(), {}, (task,)), Run())
+    result = unpack(row.document, base.read)
+    assert (result.method, result.value) == ("reservations", 80)

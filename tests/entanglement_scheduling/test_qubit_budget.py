@@ -37,7 +37,7 @@ def test_the_allocation_is_the_peak_use(solved):
     assert solved.metrics["allocation"] == [3, 4, 1]
     assert solved.metrics["utilisation"] == [1.0, 1.0, 1.0]
     assert solved.baselines["even_allocation"].objective.value == 150
-    assert "33 % higher than an even allocation (150 ebit/s)" in solved.headline
+    assert "the same as plain reservations" in solved.headline  # They need 2 + 1 qubits.
     assert pl.verify(solved).ok
 
 
@@ -127,6 +127,9 @@ def test_every_method_allocates_or_refuses(method):
     if method.name in ("strict", "windows", "lns"):
         answer = getattr(allocation, method.name)(instance, Run())
         assert evaluate(instance, answer.plan).metrics["allocation"] == [3, 3, 1]
+    elif method.name.endswith("reservations"):
+        result = pl.solve(instance, method.name, overrides=["mode=reservations"])
+        assert 0 < sum(result.metrics["memories"]) <= 7
     else:
         with pytest.raises(pl.CapabilityError, match="qubit_budget"):
             pl.solve(instance, method.name)

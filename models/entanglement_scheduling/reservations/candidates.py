@@ -1,7 +1,6 @@
 """Candidates: the sets of reservations with the fewest memories that serve a demand."""
 
 import bisect
-import functools
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -62,7 +61,7 @@ class Route:
     """A route of a demand, with the best link settings and direction for each size."""
 
     def __init__(self, view: View, demand: int, links: Path) -> None:
-        self.view, self.links = view, links
+        self.view = view
         self.min_fidelity = view.demands[demand].ends_and_fidelity[2]
         # The nesting of swaps depends on the direction from three links on.
         self.variants = [
@@ -79,15 +78,17 @@ class Route:
         held, network = memories_held(view, self.variants[:1]), view.network
         self.most = _first(lambda m: not network.affords(m * held), network.communication.max()) - 1
         """Most memories that the qubits allow without other reservations."""
-        self.rates = functools.cache(self._rates)
+        self._known: dict[int, list[float]] = {}
 
     def _rates(self, memories: int) -> list[float]:
-        promises = (predicted(self.view, each, memories).promised() for each in self.variants)
-        return [rate if fidelity >= self.min_fidelity else 0.0 for rate, fidelity in promises]
+        if memories not in self._known:
+            promises = (predicted(self.view, each, memories).promised() for each in self.variants)
+            self._known[memories] = [x.rate * (x.fidelity >= self.min_fidelity) for x in promises]
+        return self._known[memories]
 
     def rate(self, memories: int) -> float:
         """Return the highest promised rate at the demand's fidelity, or zero."""
-        return max(self.rates(memories)) if memories else 0.0
+        return max(self._rates(memories)) if memories else 0.0
 
     def fewest(self, rate: float, limit: int) -> int:
         """Return the fewest memories that promise a rate; `limit` + 1 if it takes more."""
@@ -95,7 +96,7 @@ class Route:
 
     def reserve(self, memories: int) -> Reservation:
         """Return the fastest reservation of a size."""
-        best = self.variants[int(np.argmax(self.rates(memories)))]
+        best = self.variants[int(np.argmax(self._rates(memories)))]
         return best.model_copy(update={"memories": memories})
 
 
@@ -132,9 +133,11 @@ def _settings_to_try(view: View, links: Path, min_fidelity: float) -> Iterator[t
 
 def routes_for(view: View, demand: int) -> list[Route]:
     """Return the routes that `protocols.routes` selects, the shortest first."""
-    source, target, _ = view.demands[demand].ends_and_fidelity
-    paths = routes_of(view.network, source, target, view.instance.protocols.routes)
-    return [Route(view, demand, links) for links in paths]
+    if demand not in view.known_routes:
+        source, target, _ = view.demands[demand].ends_and_fidelity
+        paths = routes_of(view.network, source, target, view.instance.protocols.routes)
+        view.known_routes[demand] = [Route(view, demand, links) for links in paths]
+    return view.known_routes[demand]
 
 
 def candidates_of(view: View, demand: int) -> list[Candidate]:

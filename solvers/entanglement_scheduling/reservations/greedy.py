@@ -11,11 +11,10 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
 from planner.models.entanglement_scheduling.reservations.candidates import (
-    Route,
     candidates_of,
     memories_held,
+    routes_for,
 )
 from planner.models.entanglement_scheduling.reservations.evaluate import by_demand, value_of
 from planner.models.entanglement_scheduling.view import View
@@ -28,10 +27,8 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
     """Reserve shortest routes in turn on an even allocation, each for a `share` of its rate."""
     free, granted = (view.network.even or view.network).communication, []
     for demand in demands:
-        spec = view.demands[demand]
-        for links in shortest_paths(view.network, *spec.ends_and_fidelity[:2], 1):
-            route = Route(view, demand, links)
-            reservation = route.reserve(route.fewest(share * spec.rate, route.most))
+        for route in routes_for(view, demand)[:1]:
+            reservation = route.reserve(route.fewest(share * view.rate[demand], route.most))
             if ((left := free - memories_held(view, [reservation])) >= 0).all():
                 free = left
                 granted.append(reservation)

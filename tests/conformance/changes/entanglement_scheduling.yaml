@@ -32,3 +32,6 @@
 - {set: {objective: weight}, objective: differs, slow: true}
 - {set: {objective: latency}, objective: differs, slow: true}
 - {set: {objective: goodput}, objective: unused, says: objective throughput, slow: true}
+# A repeater with one communication qubit can hold no reservation.
+- {set: {mode: reservations}, objective: falls}
+- {set: {mode: timetable}, objective: same, limited_by: {topology.communication_qubits: 12, 'workload.demands[*].rate': 30 Hz}, slow: true}

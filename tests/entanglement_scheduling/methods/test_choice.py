@@ -6,6 +6,7 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.api.request import variants
 from planner.solvers.contract import first_fit
 from planner.solvers.entanglement_scheduling import METHODS
 
@@ -22,5 +23,5 @@ INSTANCES = Path(__file__).parents[3] / "instances" / "entanglement_scheduling"
 def test_auto_takes_a_method_where_it_wins(method, overrides):
     """All but `operations`, whose protocols are not those that the instance offers."""
     instance = pl.load(INSTANCES / f"{method.wins_on}.yaml", overrides=overrides)
-    taken = first_fit(METHODS, instance).method
+    taken = first_fit(METHODS, next(iter(variants(instance, "auto").values()))).method
     assert taken == ("strict" if method.name == "operations" else method.name)
