@@ -121,10 +121,7 @@ def _answer(
     if (stored := _opened(task.stored, base)) is not None and verify(stored):
         return stored, "rechecked"
     changed = base.changed(task.changes)
-    named = variants(changed, task.method)
-    first, *others = named.values()
-    if others and task.rescued is not None:
-        first, others = named.get(getattr(task.rescued.answer.plan, "kind", ""), changed), []
+    first, *others = _variants(changed, task)
     instance = prepared(first, batch.budget.time_limit)
     load = time.perf_counter() - begun
 
@@ -173,6 +170,14 @@ def _answer(
         runner=runner,
         may_continue=task.rescued is None,
     ), "solved"
+
+
+def _variants(instance: Instance, task: Task) -> list[Instance]:
+    """Return the variants to solve, or the one that a rescued answer belongs to."""
+    named = variants(instance, task.method)
+    if task.rescued is None or task.rescued.answer.plan is None:
+        return list(named.values())
+    return [named.get(task.rescued.answer.plan.kind, instance)]
 
 
 def _opened(document: bytes | None, base: Base) -> Result | None:
