@@ -10,12 +10,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.costs.adapters import adapted, stored
+from planner.models.costs.adapters import adapted, merged_parameters
 from planner.models.costs.layout import Values
 from planner.models.costs.setting import Setting
 from planner.models.costs.state import MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Widths
+from planner.models.descriptions.hf_modules import family_of
 
 SELECTIVE_OPERATIONS_KEPT = 0.5
 """Share of the bytes that TorchTitan's `selective` keeps, which saves every other product.
@@ -50,6 +51,8 @@ class Kept(NamedTuple):
     """What the activation function of the routed experts reads."""
     expert_activated: Values
     """What it writes."""
+    further: Values = 0.0
+    """What the model's own code in `transformers` saves in addition."""
 
 
 def whole_layer(setting: Setting, widths: Widths) -> Kept:
@@ -74,7 +77,7 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
         core_output = ACTIVATION_BYTES * attention.output * divided
         latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * own
 
-    copies = own * widths.experts.per_token if widths.experts else 0.0
+    copies = own * _experts_passed(setting, widths)
     expert_width = widths.experts.width if widths.experts else 0
     sent_width = widths.experts.token if widths.experts else 0
     whole = Kept(
@@ -93,13 +96,58 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     )
     if layout.recipe.adapter or layout.uses_autocast:
         whole = _with_saved_inputs(setting, widths, whole, input_bytes)
+    if layout.recipe.follows_family:
+        further = own * _family_bytes(setting, widths) + _weight_copies(setting, widths)
+        whole = whole._replace(further=further)
     return _with_kernels(setting, widths, whole) if layout.recipe.fine_tuning_options else whole
+
+
+def _experts_passed(setting: Setting, widths: Widths) -> int:
+    """Return the routed experts that compute with each token."""
+    if widths.experts is None:
+        return 0
+    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in family_of(
+        widths.model
+    )
+    return widths.experts.total if runs_all else widths.experts.per_token
+
+
+def _family_bytes(setting: Setting, widths: Widths) -> float:
+    """Return the bytes per token by which a layer differs from one of Llama or Mixtral."""
+    recipe, family = setting.layout.recipe, family_of(widths.model)
+    attention, experts, passed = widths.attention, widths.experts, _experts_passed(setting, widths)
+    elements = Counter(hidden=widths.hidden, feed_forward=widths.feed_forward)
+    elements["recurrent"] = sum(x.inputs for x in widths.projections if x.source == "recurrent")
+    if recipe.effective_kernels == "eager" and _stream_bytes(setting) == ACTIVATION_BYTES:
+        elements["narrow_norms"] = widths.norms * widths.hidden + widths.further_norms
+    if attention:
+        elements.update(queries=attention.queries, keys=attention.keys_and_values // 2)
+        elements.update(values=attention.output, latents=attention.latents)
+    if experts:
+        elements.update(routed=passed * experts.width, dispatched=passed * experts.token)
+        elements["router"] = widths.hidden
+    tables = [family["saved"]] + [family["saved_if_trained"]] * (recipe.adapter is None)
+    saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
+    # The inputs of trained matrices that no other term holds.
+    copies = Counter(query_latent=1, key_value_latent=1)
+    if recipe.adapter:
+        copies.update(routed=passed, recurrent=1)
+    trained = adapted(widths, recipe) if recipe.adapter else widths.projections
+    return saved + ACTIVATION_BYTES * sum(copies[each.source] * each.inputs for each in trained)
+
+
+def _weight_copies(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes of dequantised or merged experts, which their products save."""
+    recipe = setting.layout.recipe
+    dequantised = recipe.quantised_experts * setting.routed_parameters(widths)
+    return ACTIVATION_BYTES * np.maximum(dequantised, merged_parameters(widths, recipe))
 
 
 def _with_saved_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
     """Keep only the inputs of trained matrices; autocast or dropout gives each its own copy."""
     layout, adapter = setting.layout, setting.layout.recipe.adapter
-    sources = [each.source for each in (adapted if adapter else stored)(widths, layout.recipe)]
+    usual = [each for each in widths.projections if each.targets]
+    sources = [each.source for each in (adapted(widths, layout.recipe) if adapter else usual)]
     has_dropout = bool(adapter and adapter.dropout)
     has_copies = layout.uses_autocast or has_dropout
     copies = Counter(sources if has_copies else set(sources))
@@ -124,19 +172,22 @@ def _with_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
     """Add what PyTorch saves between operations that Transformer Engine fuses."""
     recipe = setting.layout.recipe
     normalised = setting.own_tokens * (widths.norms * widths.hidden + widths.further_norms)
-    if recipe.effective_kernels == "fused":
+    is_fused = recipe.effective_kernels == "fused"
+    # No saving is assumed from Liger in routed experts.
+    if widths.experts and (not is_fused or recipe.follows_family):
+        # Weighting and combining their results saves two more copies of the routed tokens.
+        results = 2 * _experts_passed(setting, widths) * widths.experts.token
+        whole = whole._replace(
+            expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.own_tokens,
+            expert_inner=(1 + widths.is_gated / 2) * whole.expert_inner,
+        )
+    if is_fused:
         return whole._replace(norm_inputs=_stream_bytes(setting) * normalised)
     # A norm saves its input in 32 bits, and the normalised input if its weight is trained.
     norm_bytes = MASTER_BYTES + (recipe.adapter is None) * _stream_bytes(setting)
     gate = ACTIVATION_BYTES * widths.feed_forward * setting.group_tokens / setting.layout.tensor
-    # Weighting and combining the experts' results saves two more copies of the routed tokens.
-    results = 2 * widths.experts.per_token * widths.experts.token if widths.experts else 0
-    return whole._replace(
-        norm_inputs=norm_bytes * normalised,
-        feed_forward=whole.feed_forward + widths.is_gated * gate,
-        expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.own_tokens,
-        expert_inner=(1 + widths.is_gated / 2) * whole.expert_inner,
-    )
+    feed_forward = whole.feed_forward + widths.is_gated * gate
+    return whole._replace(norm_inputs=norm_bytes * normalised, feed_forward=feed_forward)
 
 
 def _stream_bytes(setting: Setting) -> float:
@@ -152,8 +203,10 @@ def backward_bytes(setting: Setting, widths: Widths, whole: Kept) -> Values:
     """
     inner = widths.feed_forward * setting.group_tokens / setting.layout.tensor
     if experts := widths.experts:
-        inner = inner + experts.per_token * experts.width * setting.own_tokens
+        inner = inner + _experts_passed(setting, widths) * experts.width * setting.own_tokens
     block = ACTIVATION_BYTES * (6 if widths.is_gated else 3) * inner
+    # Adapters of experts get their gradients from those of the whole merged weights.
+    block = block + ACTIVATION_BYTES * merged_parameters(widths, setting.layout.recipe)
     adapts_down = any("down" in each.targets for each in adapted(widths, setting.layout.recipe))
     if adapts_down and setting.layout.uses_autocast:  # peft casts its input to 32 bits.
         block = block + MASTER_BYTES * widths.feed_forward * setting.group_tokens

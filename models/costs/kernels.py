@@ -7,7 +7,12 @@ layer and a released calibration the terms are those of `compute`.
 
 from typing import NamedTuple
 
-from planner.models.costs.adapters import adapted, adapted_width, adapter_parameters
+from planner.models.costs.adapters import (
+    adapted,
+    adapted_width,
+    adapter_parameters,
+    merged_parameters,
+)
 from planner.models.costs.layout import Values
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Attention, Experts, Widths
@@ -25,8 +30,10 @@ FUSED_SOFTMAX_SHARE = 1 / 6
 """Share of `logit_bytes` of a cross-entropy kernel that works in place on 16-bit logits."""
 WRAPPER_LAUNCH_SHARE = 5 / 38
 """Kernels of an adapter over those of a layer; dequantising a matrix is assumed to cost as much."""
-DEQUANTISATION_BYTES = 0.5 + 2
-"""Bytes read and written per `nf4` weight in each pass."""
+DEQUANTISATION_BYTES = {"bf16": 0.0, "nf4": 0.5 + 2, "int8": 1.0 + 2}
+"""Bytes read and written per frozen weight in each pass."""
+MERGE_BYTES = 2 + 2
+"""The same for the weight of an expert to which its adapter is added."""
 AUTOCAST_BYTES = 4 + 2
 """The same for a 32-bit weight, or its gradient."""
 NEWTON_SCHULZ_FLOP = 5 * 5
@@ -116,8 +123,16 @@ def backward_seconds(setting: Setting, widths: Widths, forward: Kernels) -> Valu
         return 2 * forward.total
     # Frozen products and the adapters' memory traffic cost the same in both passes.
     once = forward.products + forward.experts + forward.adapters
-    adapter_gradients = product_seconds(setting, widths.hidden, adapter_parameters(widths, recipe))
-    return 2 * forward.total - once + adapter_gradients
+    gradients = _adapter_products(setting, widths)
+    if experts := widths.experts:  # Merged weights get a whole gradient.
+        share = merged_parameters(widths, recipe) / (experts.total * experts.parameters)
+        gradients = gradients + share * forward.experts
+    return 2 * forward.total - once + gradients
+
+
+def _adapter_products(setting: Setting, widths: Widths) -> Values:
+    dense = adapter_parameters(widths, setting.layout.recipe, with_experts=False)
+    return product_seconds(setting, widths.hidden, dense)
 
 
 def _adapters(setting: Setting, widths: Widths) -> Values:
@@ -129,8 +144,8 @@ def _adapters(setting: Setting, widths: Widths) -> Values:
     if recipe.parameter_bytes < 4:
         per_element = per_element * BF16_ADAPTER_SHARE
     traffic = per_element * setting.own_tokens * adapted_width(widths, recipe)
-    products = product_seconds(setting, widths.hidden, adapter_parameters(widths, recipe))
-    return products + traffic / setting.device.memory_bandwidth
+    traffic = traffic + MERGE_BYTES * merged_parameters(widths, recipe)
+    return _adapter_products(setting, widths) + traffic / setting.device.memory_bandwidth
 
 
 def _eager_traffic(setting: Setting, widths: Widths) -> Values:
@@ -148,7 +163,7 @@ def _conversion_bytes(setting: Setting) -> float:
     """Return the memory traffic of converting a dense weight to 16 bits for one pass."""
     recipe = setting.layout.recipe
     if recipe.adapter:
-        return (recipe.frozen_precision == "nf4") * DEQUANTISATION_BYTES
+        return DEQUANTISATION_BYTES[recipe.frozen_precision]
     return (setting.layout.framework == "transformers" and recipe.master_weights) * AUTOCAST_BYTES
 
 
@@ -202,7 +217,8 @@ def _expert_products(setting: Setting, experts: Experts, hidden: int) -> Values:
     flop = 2 * setting.own_tokens * experts.per_token * experts.parameters
     # The more experts a GPU has, the fewer tokens share the traffic of each weight.
     own_parameters = experts.total * experts.parameters / layout.expert_gpus
-    weight_traffic = fit.expert_weight_bytes * own_parameters
+    conversion = layout.recipe.quantised_experts * _conversion_bytes(setting)
+    weight_traffic = (fit.expert_weight_bytes + conversion) * own_parameters
     return flop / (rate * fit.expert_efficiency) + weight_traffic / setting.device.memory_bandwidth
 
 
@@ -241,7 +257,7 @@ def host_seconds(setting: Setting, widths: Widths) -> Values:
     collectives = (layout.tensor > 1) * fit.collective_launch
     context_steps = (layout.context - 1) * fit.context_launch if widths.attention else 0.0
     experts = fit.expert_launch if widths.experts else 0.0
-    quantised = (layout.recipe.frozen_precision == "nf4") * len(widths.projections)
+    quantised = layout.recipe.is_quantised * sum(x.matrices for x in widths.projections)
     wrappers = WRAPPER_LAUNCH_SHARE * (len(adapted(widths, layout.recipe)) + quantised)
     launches = kernels + collectives + context_steps + experts + wrappers * fit.launch_time
     return launches * _share_outside_graphs(setting)

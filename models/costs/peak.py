@@ -76,7 +76,8 @@ class Step:
         moments.append(("backward", self._at_embedding()))
         moments = [(name, Memory.total([resident, each])) for name, each in moments]
         moments.append(("update", state._replace(buffers=buffers.resident + buffers.update)))
-        if self.layout.uses_trainer_fsdp and self.layout.recipe.frozen_precision == "nf4":
+        recipe = self.layout.recipe
+        if self.layout.uses_trainer_fsdp and recipe.is_quantised and not recipe.sharded_loading:
             moments.append(("loading", Memory(self.unsharded)))  # Quantised before it is sharded.
         names, memories = zip(*moments, strict=True)
         fullest = np.argmax(np.broadcast_arrays(*map(sum, memories)), axis=0)

@@ -25,6 +25,7 @@ MASTER_BYTES = 4.0
 """Bytes of a 32-bit number."""
 NF4_BYTES = 0.516
 """Bytes of a 4-bit weight with its quantised scales (Dettmers et al. 2023, arXiv 2305.14314)."""
+FROZEN_BYTES = {"bf16": COMPUTED_BYTES, "nf4": NF4_BYTES, "int8": 1.0}
 ADAMW_BYTES = 16.0
 """Bytes of weight, gradient and optimizer state for which `update_bytes` was fitted."""
 HOST_LINK_BANDWIDTH = 5e9
@@ -74,8 +75,8 @@ class Weights(NamedTuple):
         """Return the weights of so many `parameters` of the model and of their `adapters`."""
         if layout.recipe.adapter is None:
             return cls(parameters)
-        is_quantised = is_quantisable and layout.recipe.frozen_precision == "nf4"
-        return cls(adapters, parameters * (NF4_BYTES if is_quantised else COMPUTED_BYTES))
+        precision = layout.recipe.frozen_precision if is_quantisable else "bf16"
+        return cls(adapters, parameters * FROZEN_BYTES[precision])
 
     def gathered(self, layout: Layout) -> Values:
         """Return the bytes of their all-gather."""
@@ -150,9 +151,14 @@ def _memory(layout: Layout, weights: Weights, shards: Values, unit: Unit) -> Mem
     )
 
 
-def host_bytes(layout: Layout, trained: Values) -> Values:
-    """Return the optimizer state and 32-bit gradients that one GPU offloads."""
-    return trained / layout.optimizer_shards * (layout.recipe.optimizer_bytes + MASTER_BYTES)
+def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0) -> Values:
+    """Return what one GPU offloads of a model with so many `dense` and `routed` parameters."""
+    recipe = layout.recipe
+    size = (recipe.offload != "none") * trained * (recipe.optimizer_bytes + MASTER_BYTES)
+    if recipe.offload_weights:
+        size += trained * recipe.parameter_bytes + routed_weights(layout, routed).frozen
+        size += Weights.of(layout, dense, is_quantisable=True).frozen
+    return size / layout.optimizer_shards
 
 
 def _update_seconds(setting: Setting, updated: Values) -> Values:
@@ -203,8 +209,9 @@ def _transfers(
 
 
 def routed_weights(layout: Layout, parameters: Values) -> Weights:
-    """Return the weights of routed experts, which bitsandbytes does not quantise."""
-    return Weights.of(layout, parameters, is_quantisable=not layout.recipe.uses_trainer)
+    """Return the weights of routed experts, which `transformers` does not quantise by itself."""
+    is_quantisable = layout.recipe.quantised_experts or not layout.recipe.uses_trainer
+    return Weights.of(layout, parameters, is_quantisable=is_quantisable)
 
 
 def state_of(
@@ -220,11 +227,15 @@ def state_of(
 
     def priced(weights: Weights, shards: Values, ring: Ring, copies: Ring) -> State:
         updated = weights.trained / (shards * _outer_shards(layout) if layout.zero_stage else 1)
+        memory, update = _memory(layout, weights, shards, unit), _update_seconds(setting, updated)
+        if layout.recipe.offload_weights:  # Each pass fetches the GPU's shard from the host.
+            update = update + 2 * layout.micro_batches * memory.weights / HOST_LINK_BANDWIDTH
+            memory = memory._replace(weights=0.0)
         return State(
-            memory=_memory(layout, weights, shards, unit),
+            memory=memory,
             trained=weights.trained,
             gathered=COMPUTED_BYTES * weights.trained + weights.frozen,
-            update=_update_seconds(setting, updated),
+            update=update,
             transfers=_transfers(setting, unit, weights, shards, ring, copies),
         )
 

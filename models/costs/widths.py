@@ -6,39 +6,14 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs.layout import Values
+from planner.models.descriptions.hf_modules import Projection, projections_of
 from planner.models.descriptions.settings import ModelSettings
-from planner.models.descriptions.tensors import COLUMNS, Tensor
+from planner.models.descriptions.tensors import COLUMNS
 from planner.models.descriptions.transformer import Transformer
 
 _KEY_AND_VALUE = ("attention.key", "attention.value", "full_attention.key", "full_attention.value")
 _ATTENTION = {"attention", "full_attention"}
 _WITH_COLLECTIVES = {*_ATTENTION, "linear_attention", "mamba", "feed_forward", "shared_experts"}
-_ADAPTABLE = {*_ATTENTION, "feed_forward", "shared_experts"}
-_PROJECTIONS = {
-    "query": ("q", "attention"),
-    "key": ("k", "attention"),
-    "value": ("v", "attention"),
-    "query_down": ("q", "attention"),
-    "query_up": ("q", "query_latent"),
-    "key_value_down": ("k v", "attention"),
-    "key_value_up": ("k v", "key_value_latent"),
-    "output": ("o", "core"),
-    "gate": ("gate", "feed_forward"),
-    "up": ("up", "feed_forward"),
-    "down": ("down", "activation"),
-}
-"""The `targets` and the `source` of each matrix of those blocks."""
-
-
-class Projection(NamedTuple):
-    """A matrix that can have an adapter."""
-
-    targets: frozenset[str]
-    """The adapter targets that select it."""
-    source: str
-    """Names the tensor that it reads."""
-    inputs: int
-    outputs: int
 
 
 class Attention(NamedTuple):
@@ -103,8 +78,9 @@ class Widths(NamedTuple):
     """Inner width of the dense block, or of the shared experts; 0 without one."""
     experts: Experts | None
     projections: tuple[Projection, ...]
-    has_fused_projections: bool
-    """Whether `transformers` stores the projections of one source as one matrix."""
+    model: Transformer
+    layers: tuple[int, ...]
+    """The layers of the model that are of this kind."""
     further_norms: int
     """Elements per token in the norms of queries and keys, and in those after a block."""
 
@@ -137,20 +113,15 @@ def widths_of(model: Transformer) -> ModelWidths:
     matrices = [tensor for tensor in model.tensors() if tensor.is_matrix]
     members = [set(tensor.layers) for tensor in matrices]
     windowed = set(model.window_layers)
-    numbers: dict[tuple[bool, ...], int] = {}
-    kinds: list[Widths] = []
-    layers = []
-    for layer in range(model.layers):
-        key = (layer in windowed, *(layer in each for each in members))
-        if key not in numbers:
-            numbers[key] = len(kinds)
-            own = [tensor for tensor in matrices if layer in tensor.layers]
-            kinds.append(_widths(model, own, has_window=layer in windowed))
-        layers.append(numbers[key])
-    return ModelWidths(tuple(kinds), tuple(layers))
+    keys = [(x in windowed, *(x in each for each in members)) for x in range(model.layers)]
+    distinct = list(dict.fromkeys(keys))
+    groups = [tuple(layer for layer, x in enumerate(keys) if x == key) for key in distinct]
+    kinds = tuple(_widths(model, group, has_window=group[0] in windowed) for group in groups)
+    return ModelWidths(kinds, tuple(map(distinct.index, keys)))
 
 
-def _widths(model: Transformer, matrices: list[Tensor], *, has_window: bool) -> Widths:
+def _widths(model: Transformer, layers: tuple[int, ...], *, has_window: bool) -> Widths:
+    matrices = [each for each in model.tensors() if each.is_matrix and layers[0] in each.layers]
     blocks = {tensor.kind for tensor in matrices}
     dense = [tensor for tensor in matrices if tensor.kind != "experts"]
     key_value = sum(tensor.size for tensor in dense if tensor.name in _KEY_AND_VALUE)
@@ -166,7 +137,6 @@ def _widths(model: Transformer, matrices: list[Tensor], *, has_window: bool) -> 
         feed_forward = model.shared_feed_forward or 0
     attention = _attention(model, has_window=has_window) if blocks & _ATTENTION else None
     settings = model.settings or ModelSettings()
-    is_like_gpt2 = not model.gated and (model.biases or settings.norm == "layer")
     further_norms = (settings.norm_placement == "sandwich") * 2 * model.hidden
     if attention and settings.qk_norm != "none":
         further_norms += attention.queries + attention.keys_and_values // 2
@@ -182,24 +152,11 @@ def _widths(model: Transformer, matrices: list[Tensor], *, has_window: bool) -> 
         is_gated=model.gated,
         feed_forward=feed_forward,
         experts=_experts(model) if "experts" in blocks else None,
-        projections=_projections(matrices),
-        has_fused_projections=bool(model.fused_projections or is_like_gpt2),
+        projections=projections_of(model, matrices),
+        model=model,
+        layers=layers,
         further_norms=further_norms,
     )
-
-
-def _projections(matrices: list[Tensor]) -> tuple[Projection, ...]:
-    found: dict[str, Projection] = {}
-    for tensor in (each for each in matrices if each.kind in _ADAPTABLE):
-        name = tensor.name.partition(".")[2]
-        outputs, inputs = tensor.shape
-        if name == "gate" and tensor.kind in _ATTENTION:
-            if query := found.get("query"):  # One matrix makes the queries and their gate.
-                found["query"] = query._replace(outputs=query.outputs + outputs)
-        elif name in _PROJECTIONS:
-            targets, source = _PROJECTIONS[name]
-            found[name] = Projection(frozenset(targets.split()), source, inputs, outputs)
-    return tuple(found.values())
 
 
 def _attention(model: Transformer, *, has_window: bool) -> Attention:

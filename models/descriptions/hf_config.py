@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from planner.models.descriptions.hf_keys import Config, invalid, model_types, uncountable
+from planner.models.descriptions.hf_modules import NAMED_TYPES
 from planner.models.descriptions.hf_settings import layers_without_rope, read_settings
 from planner.models.descriptions.variants import MAX_LAYERS
 
@@ -103,6 +104,7 @@ def _dense(config: Config) -> Fields:
         "tied": config.flag("tie_word_embeddings"),
         "biases": config.traits.get("biases"),
         "fused_projections": config.traits.get("fused_projections"),
+        "model_type": config.type if config.type in NAMED_TYPES else None,
     }
 
 

@@ -1,13 +1,15 @@
 """What is done with a model: the batch and precision of training, the requests of serving."""
 
+import math
+import re
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Literal, Self, get_args
 
-from pydantic import Field, SerializationInfo, model_serializer
+from pydantic import AfterValidator, Field, SerializationInfo, model_serializer
 
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Duration
-from planner.models.base.record import Count, Record
+from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.hardware import Efficiency, Share
 
 Bytes = Annotated[float, Field(ge=0, le=64), NUMBER]
@@ -48,7 +50,30 @@ _FINE_TUNING = (
     "loss",
     "kernels",
     "offload",
+    "offload_weights",
+    "quantised_experts",
+    "sharded_loading",
 )
+
+
+_WILDCARD_CHOICES, _MOST_CHOICES = 25, 500_000
+
+
+def checked_pattern(pattern: str) -> str:
+    """Return a regular expression; raises `ValueError` if it is invalid or may backtrack long."""
+    plain = re.sub(r"\(\?(:|<?[=!])", "(", pattern)
+    plain = re.sub(r"(?<!\\)(\\d|\[\\d\]|\[0-9\])[+*]", "0?", plain)  # A layer has few digits.
+    choices = math.prod(part.count("|") + 1 for part in re.split("[()]", plain))
+    choices *= 2 ** plain.count("?") * _WILDCARD_CHOICES ** len(re.findall("[*+{]", plain))
+    if choices > _MOST_CHOICES or plain.count("(") > 50 or re.search(r"\)[*+{]|\(\?", plain):
+        raise ValueError("the regular expression has too many repetitions; list the modules")
+    try:
+        return re.compile(pattern).pattern
+    except (re.error, OverflowError) as error:
+        raise ValueError(f"this is no regular expression ({error})") from None
+
+
+ModuleNames = Annotated[tuple[Text, ...], Field(max_length=1000)]
 
 
 class Adapter(Record):
@@ -63,6 +88,21 @@ class Adapter(Record):
     frozen one, even if the model ties them."""
     dropout: Annotated[float, Field(ge=0, lt=1), NUMBER] = 0.0
     """Dropout on the adapters' inputs; any value above 0 costs the same time and memory."""
+    target_modules: ModuleNames | Annotated[Text, AfterValidator(checked_pattern)] | None = None
+    """As in PEFT, in place of the default `targets`: a list of module names, or one regular
+    expression. Names may reach the routed experts. The list may hold PEFT's `all-linear` or
+    `default`, LLaMA-Factory's `all`, or `linear-names` for Axolotl's `lora_target_linear`."""
+    target_parameters: ModuleNames = ()
+    """As in PEFT: parameters that get an adapter too, such as `mlp.experts.down_proj`."""
+    modules_to_save: ModuleNames = ()
+    """As in PEFT: modules of the layers that are trained in full. Only their matrices count."""
+
+    @property
+    def named_targets(self) -> tuple[str, ...] | str | None:
+        """`target_modules`, unless `targets` overrides it."""
+        if self.targets != get_args(AdapterTarget):
+            return None
+        return ("all-linear",) if self.target_modules == "all-linear" else self.target_modules
 
 
 class Recipe(Record):
@@ -126,7 +166,7 @@ class Recipe(Record):
     later) needs less memory. True for files; unset in older results."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
-    frozen_precision: Literal["bf16", "nf4"] = "bf16"
+    frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"
     """Number format of the frozen layers; `nf4` is QLoRA. Needs `adapter`."""
     optimizer: Optimizer = "adamw"
     """The optimizer, which sets `optimizer_bytes` unless that is given."""
@@ -159,6 +199,18 @@ class Recipe(Record):
     frozen_encoder: Annotated[float, Field(ge=0, le=1e12), COUNT] = 0.0
     """Parameters of a frozen vision encoder, such as `576M`, held in 16 bits on every GPU. Image
     tokens count in `sequence`; the encoder's own forward pass is not priced."""
+    offload_weights: bool = False
+    """Whether sharded weights stay in host memory between their uses. FSDP2 does this only together
+    with `offload`."""
+    quantised_experts: bool = False
+    """Whether routed experts have the `frozen_precision` too, as with Axolotl's
+    `quantize_moe_experts`. TRL and LLaMA-Factory leave them in 16 bits."""
+    sharded_loading: bool = False
+    """Whether quantised weights are sharded as they are loaded, as in Axolotl. In TRL, each GPU
+    first loads the whole model."""
+    family_activations: bool | None = None
+    """Trainer: whether saved activations are those of the model's own code in `transformers`,
+    instead of Llama's and Mixtral's. True for files; unset in older results."""
 
     def model_post_init(self, context: Any, /) -> None:
         """Fill in the counts that are not given; they stay unset, and so follow later changes."""
@@ -187,11 +239,16 @@ class Recipe(Record):
         return 2 if self.preference else 1
 
     @property
+    def is_quantised(self) -> bool:
+        """Whether bitsandbytes holds the frozen weights."""
+        return self.frozen_precision in ("nf4", "int8")
+
+    @property
     def moment_bytes(self) -> float:
         """Bytes of one of AdamW's moments; TRL trains the adapters of QLoRA in 16 bits."""
         if self.adapter is None:
             return 4.0 if self.master_weights else 2.0
-        is_narrow = self.frozen_precision == "nf4" and self.effective_framework == "transformers"
+        is_narrow = self.is_quantised and self.effective_framework == "transformers"
         return 2.0 if is_narrow else 4.0
 
     @property
@@ -218,7 +275,7 @@ class Recipe(Record):
     @property
     def effective_framework(self) -> Framework:
         """`framework`, or its default."""
-        if self.framework or self.offload != "none":
+        if self.framework or self.offload != "none" or self.offload_weights:
             return self.framework or "deepspeed"
         needs_trainer = self.adapter or self.optimizer == "adamw_8bit" or not self.master_weights
         has_data_options = self.mean_sequence or self.preference or self.frozen_encoder
@@ -228,6 +285,11 @@ class Recipe(Record):
     def uses_trainer(self) -> bool:
         """Whether Hugging Face's Trainer runs the job."""
         return self.effective_framework in TRAINER_FRAMEWORKS
+
+    @property
+    def follows_family(self) -> bool:
+        """Whether `family_activations` is on and applies."""
+        return bool(self.family_activations) and self.uses_trainer
 
     @property
     def effective_loss(self) -> Loss | None:

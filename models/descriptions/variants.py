@@ -6,7 +6,7 @@ from pydantic import Field, StringConstraints
 
 from planner.models.base.field_errors import field_error
 from planner.models.base.numbers import WHOLE
-from planner.models.base.record import Count, Record
+from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.settings import ModelSettings
 
 INPUT_ERRORS = {
@@ -139,6 +139,9 @@ class Variants(Record):
     fused_projections: bool | None = None
     """Whether queries, keys and values come from one matrix, and likewise gate and up (Phi-3). Such
     a matrix has a single adapter. Implied for layers like those of GPT-2."""
+    model_type: Text | None = None
+    """The `model_type` of `transformers`, where the other fields do not tell the names of its
+    modules, as for `phi` or `qwen3_next`."""
     settings: ModelSettings | None = None
     """RoPE, norms, biases, activation and router, for launch files. The catalog and a `config.json`
     supply them; without them, a launch file has only the model's shape."""

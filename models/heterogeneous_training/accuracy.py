@@ -12,6 +12,7 @@ from statistics import fmean
 
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import digest
+from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.layout import FSDP
 from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange
 from planner.models.descriptions.cluster import Pool
@@ -143,6 +144,10 @@ def _unfitted_options(view: View) -> list[str]:
     job = view.training
     present = {
         "`offload: optimizer`, which depends on the host's CPUs and PCIe": job.offload != "none",
+        "`offload_weights`, which depends on PCIe": job.offload_weights,
+        "`int8` weights, which are priced as if dequantised": job.frozen_precision == "int8",
+        "`quantised_experts`": job.quantised_experts,
+        "adapters on routed experts": job.adapter and adapts_experts(view.transformer, job),
         "`optimizer: muon`": job.optimizer == "muon",
         f"adapters with `framework: {job.framework}`": job.adapter and not job.uses_trainer,
     }
@@ -152,7 +157,9 @@ def _unfitted_options(view: View) -> list[str]:
 def _host_share(iteration: Iteration) -> float:
     """Return the share of a step of Trainer that waits for PCIe or an offloaded optimizer."""
     view, stage = iteration.view, iteration.stages[0]
-    seconds = stage.update if view.training.offload != "none" else 0.0
+    seconds = (
+        stage.update if view.training.offload != "none" or view.training.offload_weights else 0.0
+    )
     if any(view.clusters[index].gpu.link == "pcie" for index in _used_clusters(iteration)):
         seconds += iteration.batches * stage.collectives + stage.sync
     return seconds / (iteration.batches * stage.work + stage.sync + stage.update)

@@ -218,6 +218,11 @@ def _trainer_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         yield Rule(getattr(layout, degree) > 1, f"search.{degree}", text)
     text = "Trainer recomputes whole layers or nothing"
     yield Rule(layout.recompute == "selective", "search.recompute", text)
+    text = "only weights that are sharded by FSDP2 or ZeRO-3 can be offloaded"
+    yield Rule(recipe.offload_weights and not layout.uses_fsdp, field, text)
+    text = "`int8` weights are sharded only by Axolotl, with `sharded_loading`"
+    is_whole = recipe.frozen_precision == "int8" and not recipe.sharded_loading
+    yield Rule(is_whole and layout.uses_trainer_fsdp, field, text)
     if layout.framework == "transformers":
         yield Rule(stage == 1, field, "FSDP2 cannot shard the optimizer state alone")
         yield Rule((stage > 1) & (layout.shards == 1), field, "FSDP2 needs at least two GPUs")
@@ -233,8 +238,8 @@ def _trainer_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         "a gradient wider than its weight": recipe.gradient_bytes > recipe.parameter_bytes,
     }.items():
         yield Rule(is_used and stage == 0, field, f"in DeepSpeed, {option} needs ZeRO-1 or higher")
-    text = "ZeRO-3 cannot shard `nf4` weights"
-    yield Rule(stage == 3 and recipe.frozen_precision == "nf4", field, text)
+    text = f"ZeRO-3 cannot shard `{recipe.frozen_precision}` weights"
+    yield Rule(stage == 3 and recipe.is_quantised, field, text)
 
 
 def _torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:

@@ -73,6 +73,7 @@ class HeterogeneousTraining(Fields):
             has_racks = any(pool.nodes_per_domain > 1 for pool in self.clusters)
             can_straddle = has_racks or bool(self.model and self.model.experts)
             names = _ON_FOR_FILES + ("uneven_domains",) * can_straddle
+            names += ("family_activations",) * self.training.uses_trainer
             unset = [name for name in names if getattr(self.training, name) is None]
             if unset:
                 changes["training"] = self.training.model_copy(update=dict.fromkeys(unset, True))

@@ -5,9 +5,11 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.layout import Layout
+from planner.models.costs.widths import widths_of
 from planner.models.descriptions.job import DATA_OPTIONS, Recipe
 from planner.models.descriptions.transformer import Transformer
 
+_ONLY_IN_PEFT = ("also_trained", "target_modules", "target_parameters", "modules_to_save")
 _NOT_IN_TRAINER = ("precision", "cuda_graphs", "recompute_modules", "dispatcher", "loss_chunks")
 
 
@@ -18,27 +20,39 @@ def _conflict(field: str, message: str, fix: str, record: str = "training") -> I
 def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     """Yield the options that contradict each other, or that cannot be priced together."""
     framework = recipe.effective_framework
-    if recipe.frozen_precision == "nf4" and recipe.adapter is None:
+    if recipe.frozen_precision != "bf16" and recipe.adapter is None:
         fix = "Add `adapter: {rank: 16}`, or remove it."
         yield _conflict("frozen_precision", "no weights are frozen without an `adapter`", fix)
-    elif recipe.frozen_precision == "nf4" and framework in ("megatron", "torchtitan"):
+    elif recipe.frozen_precision != "bf16" and framework in ("megatron", "torchtitan"):
         fix = "Use the framework `transformers`, or LoRA on `bf16` weights."
-        yield _conflict("frozen_precision", f"`{framework}` has no `nf4` weights", fix)
-    if recipe.offload != "none":
+        yield _conflict("frozen_precision", f"`{framework}` has no quantised weights", fix)
+    if recipe.quantised_experts and not recipe.is_quantised:
+        fix = "Set `frozen_precision` to `nf4` or `int8`, or remove it."
+        yield _conflict("quantised_experts", "no weights are quantised", fix)
+    if recipe.offload != "none" or recipe.offload_weights:
         yield from _offload_issues(recipe)
     for name in _NOT_IN_TRAINER if recipe.uses_trainer else ():
         if getattr(recipe, name) != Recipe.model_fields[name].default:
             fix = "Remove it, or use the framework `megatron` or `torchtitan`."
             yield _conflict(name, f"this `{name}` is not planned for `{framework}`", fix)
-    if recipe.adapter and not trainable_parameters(model, recipe):
-        fix = "Add `q` or `v` to `targets`; routed experts get no adapters."
-        yield _conflict("adapter", "the model has none of the targeted matrices", fix)
-    if recipe.adapter and recipe.adapter.also_trained and not recipe.uses_trainer:
-        fix = "Remove it, or use the framework `transformers` or `deepspeed`."
-        yield _conflict("adapter", f"`also_trained` is not planned for `{framework}`", fix)
+    yield from _adapter_issues(recipe, model)
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
         yield _conflict("prediction_layers", message, "Set it to 0.", record="model")
+
+
+def _adapter_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
+    framework = recipe.effective_framework
+    if recipe.adapter and not trainable_parameters(model, recipe):
+        paths = (x.path for kind in widths_of(model).kinds for x in kind.projections if x.targets)
+        fix = f"Its modules include {', '.join(dict.fromkeys(paths))}."
+        if recipe.adapter.named_targets is None:
+            fix = "Add `q` or `v` to `targets`, which never select routed experts."
+        yield _conflict("adapter", "the model has none of the targeted matrices", fix)
+    for name in _ONLY_IN_PEFT if recipe.adapter and not recipe.uses_trainer else ():
+        if getattr(recipe.adapter, name):
+            fix = "Remove it, or use the framework `transformers` or `deepspeed`."
+            yield _conflict("adapter", f"`{name}` is not planned for `{framework}`", fix)
 
 
 def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
@@ -55,12 +69,14 @@ def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
 
 
 def _offload_issues(recipe: Recipe) -> Iterator[Issue]:
-    if (framework := recipe.effective_framework) != "deepspeed":
-        fix = "Use the framework `deepspeed`, or remove `offload`."
+    framework, has_state = recipe.effective_framework, recipe.offload != "none"
+    is_fsdp = framework == "transformers" and has_state and recipe.offload_weights
+    if framework != "deepspeed" and not is_fsdp:
+        fix = "Use the framework `deepspeed`; FSDP2 needs both `offload` and `offload_weights`."
         yield _conflict("offload", f"offload is not planned for `{framework}`", fix)
-    if recipe.optimizer != "adamw":
+    if has_state and recipe.optimizer != "adamw":
         fix = "Use `adamw`, or remove `offload`."
         yield _conflict("optimizer", f"`{recipe.optimizer}` does not run on the host", fix)
-    if not (recipe.master_weights or recipe.adapter):
+    if has_state and not (recipe.master_weights or recipe.adapter or is_fsdp):
         fix = "Remove it, or remove `offload`."
         yield _conflict("master_weights", "the host keeps the optimizer state in 32 bits", fix)

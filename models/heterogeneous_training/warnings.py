@@ -6,6 +6,7 @@ from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import DURATION, RATE
 from planner.models.base.readable import readable
 from planner.models.descriptions.hardware import LINK_LIMITS
+from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
 from planner.models.heterogeneous_training.costs.network import INSIDE
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -39,6 +40,11 @@ WARNINGS = {
         "`gemma-3-27b` with a sequence above 1,024 tokens",
         "Treat the time as an upper estimate, or remove `cost_model`.",
     ),
+    "model-code-differs": (
+        "The model's code in `transformers` may need other memory or time than predicted.",
+        "fine-tuning a model with Mamba-2 or Gated DeltaNet",
+        "Install the kernels that the message names, and measure a few steps.",
+    ),
     "gpu-link-assumed": (
         "The intra-node bandwidth is an assumption: an A100's NVLink, or a line rate.",
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
@@ -70,6 +76,7 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
         yield from _implausible_speed(iteration, mfu)
     yield from _outliers(iteration.view)
     yield from _tied_embedding(iteration)
+    yield from _model_code(iteration.view)
     yield from iteration.view.costs.warnings(iteration)
     yield from _assumed_links(iteration)
     yield from _missing_sizes(iteration)
@@ -156,6 +163,12 @@ def _executed_share(view: View) -> float:
     if model is None or not view.training.flash_attention:
         return 1.0
     return view.costs.unmasked_share(model)
+
+
+def _model_code(view: View) -> Iterator[PlanWarning]:
+    is_own_code = view.model and view.training.follows_family
+    if is_own_code and (caveat := family_of(view.transformer).get("caveat")):
+        yield PlanWarning(code="model-code-differs", field="model", message=caveat)
 
 
 def _tied_embedding(iteration: Iteration) -> Iterator[PlanWarning]:

@@ -41,9 +41,14 @@ OTHER_VALUES = {
     "loss": "full",
     "kernels": "eager",
     "offload": "optimizer",
+    "offload_weights": True,
+    "quantised_experts": True,
+    "sharded_loading": True,
+    "family_activations": False,
 }
 
 EVERYWHERE = {
+    "family_activations": "changes the prices alone",
     "megatron_fsdp_margin": "changes the prices alone",
     "pad": "the file has the padded global batch",
     "collectives": "a plan that uses a hierarchical reduction is refused",

@@ -226,11 +226,13 @@ class LayoutCosts:
         view, fullest = self.view, max(iteration.stages, key=lambda stage: stage.memory)
         assert fullest.breakdown is not None
         sizes = {f"memory_{name}": size for name, size in fullest.breakdown._asdict().items()}
-        if view.training.offload != "none":
+        if view.training.offload != "none" or view.training.offload_weights:
             parts = iteration.places[0].parts
             gpus = max(min(x.replicas, view.clusters[x.cluster].gpus_per_node) for x in parts)
             trained = trainable_parameters(view.transformer, view.training)
-            sizes["host_memory"] = gpus * host_bytes(iteration.layouts[0], trained)
+            routed = view.transformer.routed_parameters
+            dense = view.transformer.parameters - routed
+            sizes["host_memory"] = gpus * host_bytes(iteration.layouts[0], trained, dense, routed)
         return {name: float(size) for name, size in sizes.items()}
 
     def unmasked_share(self, model: Model) -> float:

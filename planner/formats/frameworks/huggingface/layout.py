@@ -43,6 +43,8 @@ def deepspeed_settings(layout: "Layout", precision: str) -> dict[str, Any]:
         zero["stage3_gather_16bit_weights_on_model_save"] = True
     if layout.recipe.offload == "optimizer":
         zero["offload_optimizer"] = {"device": "cpu", "pin_memory": True}
+    if layout.recipe.offload_weights:
+        zero["offload_param"] = {"device": "cpu", "pin_memory": True}
     config: dict[str, Any] = deepspeed_config(layout, zero) | {"gradient_clipping": "auto"}
     if layout.recipe.moment_bytes == 2:
         config["bf16"] |= {"bf16_master_weights_and_grads": True, "bf16_optimizer_states": True}

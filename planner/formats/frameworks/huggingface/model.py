@@ -12,12 +12,6 @@ if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer
 
 _CITATION = ", config.json"
-_TABLES = {"embedding": "embed_tokens", "output": "lm_head"}
-_FEED_FORWARD = ("gate", "up", "down")
-_GPT2 = dict.fromkeys("qkv", "c_attn") | {"o": "attn.c_proj", "up": "c_fc", "down": "mlp.c_proj"}
-_GPT2 |= _TABLES | {"embedding": "wte"}
-_NEOX = dict.fromkeys("qkv", "query_key_value") | _TABLES | {"embedding": "embed_in"}
-_NEOX |= {"o": "dense", "up": "dense_h_to_4h", "down": "dense_4h_to_h"}
 _TUNED = {"Llama-2": "chat", "Llama-3|Mi[sx]tral|Qwen2": "Instruct", "gemma": "it"}
 """The word that marks an instruction-tuned checkpoint, by family."""
 
@@ -85,44 +79,47 @@ def has_vision_encoder(model: "Transformer") -> bool:
 
 def lora_settings(model: "Transformer", adapter: "Adapter") -> dict[str, Any]:
     """Return an adapter by the names of TRL's arguments."""
-    trained = [name for table in adapter.also_trained for name in _modules(model, table)]
+    from planner.models.descriptions.hf_modules import family_of
+
+    tables = {"embedding": family_of(model)["embedding"].rpartition(".")[2], "output": "lm_head"}
+    names = {
+        "lora_target_parameters": list(adapter.target_parameters),
+        "lora_modules_to_save": [*map(tables.get, adapter.also_trained), *adapter.modules_to_save],
+    }
     return {
         "lora_r": adapter.rank,
         "lora_alpha": 2 * adapter.rank,
         "lora_dropout": adapter.dropout,
         "lora_target_modules": target_modules(model, adapter),
-        **({"lora_modules_to_save": trained} if trained else {}),
+        **{key: value for key, value in names.items() if value},
     }
 
 
 def target_modules(model: "Transformer", adapter: "Adapter") -> list[str] | str:
     """Return PEFT's `target_modules`: the ends of module names, or a regular expression."""
-    names = [name for target in adapter.targets for name in _modules(model, target)]
-    names = list(dict.fromkeys(names))
-    if has_vision_encoder(model):  # It repeats these names.
-        return rf"(?!.*vision).*\.({'|'.join(names)})"
-    return names
+    from planner.models.costs.adapters import module_names
+
+    is_named = adapter.named_targets is not None
+    names = module_names(model, adapter) if is_named else _dense_names(model, adapter)
+    if isinstance(names, str):
+        return names
+    if names and has_vision_encoder(model):  # It repeats these names.
+        return rf"(?!.*vision).*\.({'|'.join(names)})" + "|lm_head" * ("lm_head" in names)
+    return list(names)
 
 
-def _modules(model: "Transformer", target: str) -> list[str]:
-    if target == "gate" and not model.gated:
-        return []
-    has_layer_norm = model.biases or (model.settings and model.settings.norm == "layer")
-    if has_layer_norm and not model.gated:
-        return [(_GPT2 if model.positions else _NEOX)[target]]
-    if target in _TABLES:
-        return ["embeddings" if model.blocks and target == "embedding" else _TABLES[target]]
-    if model.fused_projections and target not in ("o", "down"):
-        return ["gate_up_proj" if target in _FEED_FORWARD else "qkv_proj"]
-    if model.query_rank and target == "q":
-        return ["q_a_proj", "q_b_proj"]
-    if model.key_value_rank and target in ("k", "v"):
-        return ["kv_a_proj_with_mqa", "kv_b_proj"]
-    router = model.settings and model.settings.router
-    is_llama4_or_nemotron = model.blocks or (router and router.weights_input)
-    if model.moe_layers and target in _FEED_FORWARD and not is_llama4_or_nemotron:
-        # PEFT would extend a bare `up_proj` to the routed experts.
-        shared = "shared_expert" if router and router.shared_gate else "shared_experts"
-        blocks = {"mlp": model.feed_forward_layers, shared: model.shared_feed_forward}
-        return [f"{block}.{target}_proj" for block, is_present in blocks.items() if is_present]
-    return [f"{target}_proj"]
+def _dense_names(model: "Transformer", adapter: "Adapter") -> tuple[str, ...]:
+    """Return the shortest names that select the `targets`, but no other matrix or expert."""
+    from planner.models.costs.widths import widths_of
+
+    matrices = [each for kind in widths_of(model).kinds for each in kind.projections]
+    chosen = [
+        each.path for target in adapter.targets for each in matrices if target in each.targets
+    ]
+    others = " ".join(each.path for each in matrices if each.path not in chosen)
+    # PEFT would extend a bare `gate_proj` or `up_proj` to the `gate_up_proj` of routed experts.
+    taken = re.split("[ .]", others.replace("gate_up_proj", "gate_proj up_proj"))
+    ends = (path.split(".")[-2:] for path in chosen)
+    return tuple(
+        dict.fromkeys(f"{block}.{name}" if name in taken else name for block, name in ends)
+    )

@@ -36,7 +36,7 @@ class TrainerJob:
         self.uses_deepspeed = self.layout.framework == "deepspeed"
         self.uses_fsdp = self.layout.uses_trainer_fsdp
         self.is_distributed = self.layout.data > 1 or self.uses_deepspeed
-        self.is_quantised = self.recipe.frozen_precision == "nf4"
+        self.is_quantised = self.recipe.is_quantised
         self.is_mixed_precision = rules.is_mixed_precision(self.layout)
         self.precision = "fp16" if trains_in_fp16(launch.costs.view, launch.costs) else "bf16"
         self.needs_sockets = launch.costs.transports.is_mixed
@@ -44,6 +44,8 @@ class TrainerJob:
         launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
 
     def _obstacles(self) -> Iterator[Obstacle]:
+        from planner.models.costs.adapters import adapts_experts
+
         layout, recipe = self.layout, self.recipe
         own_file = "plan your own configuration with `planner train --from FILE`"
         if recipe.preference:
@@ -62,6 +64,13 @@ class TrainerJob:
             yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
         if self.needs_sockets and layout.shards < layout.data:
             yield Obstacle("HSDP across fabrics", (f"search.shard_group={layout.data}",))
+        for name in ("quantised_experts", "sharded_loading"):
+            if getattr(recipe, name):
+                yield Obstacle(f"`{name}`, which only Axolotl has", (f"training.{name}=false",))
+        if recipe.offload_weights and self.uses_fsdp:
+            yield Obstacle("offloading under FSDP2", ("training.framework=deepspeed",))
+        if recipe.adapter and recipe.adapter.dropout and adapts_experts(self.model, recipe):
+            yield Obstacle("dropout in adapters of experts", ("training.adapter.dropout=0",))
 
     def environment(self) -> dict[str, str]:
         """Return the variables of all nodes."""
@@ -97,7 +106,9 @@ class TrainerJob:
             arguments["accelerator_config"] = {"gradient_accumulation_kwargs": accumulation}
         if recipe.adapter:
             arguments |= {"use_peft": True, **lora_settings(self.model, recipe.adapter)}
-        if self.is_quantised:
+        if recipe.frozen_precision == "int8":
+            arguments["load_in_8bit"] = True
+        elif self.is_quantised:
             arguments |= {"load_in_4bit": True, "use_bnb_nested_quant": True}
         if self.is_quantised and self.uses_fsdp:
             arguments["bnb_4bit_quant_storage"] = arguments["dtype"]  # FSDP shards no integers.

@@ -178,6 +178,8 @@ def _fine_tuning_features(launch: "Launch") -> Iterator[Feature]:
         ("loss", "null", recipe.loss is not None),
         ("kernels", "null", recipe.kernels == "eager"),
         ("offload", "none", recipe.offload != "none"),
+        ("offload_weights", "false", recipe.offload_weights),
+        ("sharded_loading", "false", recipe.sharded_loading),
     )
     for field, default, is_set in settings:
         obstacle = Obstacle(f"`training.{field}`", (f"training.{field}={default}",))
