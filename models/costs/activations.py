@@ -118,8 +118,12 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
     attention, experts, passed = widths.attention, widths.experts, _experts_passed(setting, widths)
     elements = Counter(hidden=widths.hidden, feed_forward=widths.feed_forward)
     elements["recurrent"] = sum(x.inputs for x in widths.projections if x.source == "recurrent")
-    if recipe.effective_kernels == "eager" and _stream_bytes(setting) == ACTIVATION_BYTES:
-        elements["narrow_norms"] = widths.norms * widths.hidden + widths.further_norms
+    is_wide = _stream_bytes(setting) == MASTER_BYTES
+    if recipe.effective_kernels == "eager":  # Only norms of the residual stream can read 32 bits.
+        of_blocks, settings = widths.norms * widths.hidden, widths.model.settings
+        reads_stream = not (settings and settings.norm_placement == "post")
+        elements["wide_norms"] = (is_wide and reads_stream) * of_blocks
+        elements["narrow_norms"] = of_blocks + widths.further_norms - elements["wide_norms"]
     if attention:
         elements.update(queries=attention.queries, keys=attention.keys_and_values // 2)
         elements.update(values=attention.output, latents=attention.latents)
@@ -128,6 +132,7 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
         elements["router"] = widths.hidden
     tables = [family["saved"]] + [family["saved_if_trained"]] * (recipe.adapter is None)
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
+    saved -= is_wide * (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
     # The inputs of trained matrices that no other term holds.
     copies = Counter(query_latent=1, key_value_latent=1)
     if recipe.adapter:

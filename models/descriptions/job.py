@@ -73,7 +73,7 @@ def checked_pattern(pattern: str) -> str:
         raise ValueError(f"this is no regular expression ({error})") from None
 
 
-ModuleNames = Annotated[tuple[Text, ...], Field(max_length=1000)]
+ModuleNames = Annotated[tuple[Text, ...], Field(max_length=10_000)]
 
 
 class Adapter(Record):

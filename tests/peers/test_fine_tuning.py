@@ -66,6 +66,8 @@ CASES = {
     "lora": Case(1, "none", LORA, "full"),
     "lora-tables": Case(1, "none", {"adapter": {"rank": 8, "dropout": 0.1} | TABLES}),
     "qlora": Case(1, "none", QLORA),
+    "int8": Case(1, "none", LORA | {"frozen_precision": "int8"}),
+    "named": Case(1, "none", {"adapter": {"rank": 8, "target_modules": r".*\.1\.mlp\..*_proj"}}),
     "ddp": Case(2, "none", {}),
     "ddp-qlora": Case(2, "none", QLORA, "full"),
     "fsdp": Case(2, "parameters", {}, "full"),
@@ -80,6 +82,9 @@ CASES = {
     "zero2-qlora": Case(2, "gradients", DEEPSPEED | QLORA),
     "zero2-offload": Case(2, "gradients", DEEPSPEED | {"offload": "optimizer"}),
     "zero3": Case(2, "parameters", DEEPSPEED, "full"),
+    "zero3-offload": Case(
+        2, "parameters", DEEPSPEED | {"offload": "optimizer", "offload_weights": True}
+    ),
     "zero3-lora": Case(2, "parameters", DEEPSPEED | LORA, "full"),
     "hsdp": Case(4, "parameters", {}, shard_group=2),
 }

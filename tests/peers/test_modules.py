@@ -153,7 +153,7 @@ def activation_errors(name):
     if model.moe_layers or model.linear_value_heads:
         names = {"target_modules": SEVEN if model.blocks else ["all"], "target_parameters": EXPERTS}
         jobs["experts"] = {"adapter": {"rank": RANK, **names}}
-    if not model.moe_layers:  # Fake tensors have no grouped product in 32 bits.
+    if not model.moe_layers:  # Models with experts are sharded, and then compute in 16 bits.
         jobs["mixed"] = {}
     for job, fields in jobs.items():
         recipe = Recipe(framework="transformers", family_activations=True, **fields)

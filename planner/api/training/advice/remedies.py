@@ -14,6 +14,7 @@ from planner.api.training.command import command
 from planner.api.training.question import Question, without_notes
 from planner.api.training.summary.records import Remedy, launch_refusal
 from planner.models.base.errors import InputError
+from planner.models.costs.adapters import adapts_experts
 from planner.models.costs.uncertainty import SCALED_ERROR
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.evaluate import evaluate
@@ -115,6 +116,10 @@ def _state_changes(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     if training.effective_framework == "deepspeed" and training.offload == "none":
         yield [FSDP]
     if training.adapter is not None:
+        if adapts_experts(instance.view.transformer, training):
+            dense = training.adapter.model_dump(mode="json", exclude_defaults=True)
+            dense |= {"target_modules": None, "target_parameters": []}
+            yield [Change("no adapters on routed experts", {"adapter": dense}, True)]
         if training.frozen_precision != "nf4":
             yield [QLORA, QLORA._replace(job={**QLORA.job, "framework": "transformers"})]
         else:

@@ -166,7 +166,7 @@ def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> st
     moment = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
     if len(iteration.stages) > 1:
         moment = f" of stage {iteration.stages.index(stage)}"
-    if iteration.view.training.offload != "none":
+    if iteration.view.training.offload != "none" or iteration.view.training.offload_weights:
         moment += ", without what is offloaded"
     elif stage.peak_moment in ("loss", "backward") and not sizes.gradients:
         moment = ", before the backward pass creates gradients"

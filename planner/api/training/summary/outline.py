@@ -103,8 +103,9 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
     if closest and closest.stages[0].peak_moment == "loading":
         yield (
             "no plan",
-            "Each GPU loads the whole 4-bit model before it is sharded, so more GPUs do not help. "
-            "Take larger GPUs, or enough of these for LoRA.",
+            "With the loader of `transformers`, as in TRL, each GPU loads the whole 4-bit model "
+            "before it is sharded, so more GPUs do not help. Axolotl can shard it while loading: "
+            "plan that with `--set job.sharded_loading=true`.",
         )
     elif closest and not summary.remedies and summary.enough is None:
         yield "no plan", "No change that fits was found. Try more GPUs or a shorter sequence."

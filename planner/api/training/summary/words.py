@@ -5,7 +5,8 @@ from itertools import groupby
 from typing import cast
 
 from planner.loading.changes.written import for_result
-from planner.models.costs.adapters import trainable_parameters
+from planner.loading.words import printable
+from planner.models.costs.adapters import adapts_experts, module_names, trainable_parameters
 from planner.models.heterogeneous_training.accuracy import trains_in_fp16
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -76,7 +77,7 @@ def method_words(view: View) -> str:
     """Return which parameters are trained."""
     if view.training.adapter is None:
         return "Full fine-tuning (training all parameters)"
-    return "QLoRA" if view.training.frozen_precision == "nf4" else "LoRA"
+    return {"nf4": "QLoRA", "int8": "8-bit LoRA", "bf16": "LoRA"}[view.training.frozen_precision]
 
 
 def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -> Iterator[str]:
@@ -98,12 +99,21 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
         f"{precision}, {_FRAMEWORKS.get(framework, framework)}"
     )
     if adapter := training.adapter:
-        experts = ", but not on routed experts" if model.moe_layers else ""
-        tables = " and ".join(adapter.also_trained)
+        names = adapter.targets if adapter.named_targets is None else module_names(model, adapter)
+        targets = [*([names] if isinstance(names, str) else names), *adapter.target_parameters]
+        reach = "including" if adapts_experts(model, training) else "but not on"
+        experts = f", {reach} routed experts" if model.moe_layers else ""
+        tables = " and ".join([*adapter.also_trained, *adapter.modules_to_save])
         whole = f", with the whole {tables}" if tables else ""
-        yield (
-            f"{method_words(view)} of rank {adapter.rank} on {', '.join(adapter.targets)}"
+        yield printable(
+            f"{method_words(view)} of rank {adapter.rank} on {', '.join(targets)}"
             f"{experts}{whole}: {trainable_parameters(model, training):,} trainable parameters"
+        )
+    has_wide_experts = model.moe_layers and training.uses_trainer and not training.quantised_experts
+    if training.is_quantised and has_wide_experts:
+        yield (
+            "Routed experts stay in 16 bits, as in TRL and LLaMA-Factory. Axolotl can quantise "
+            "them (`quantize_moe_experts`): plan that with `--set job.quantised_experts=true`."
         )
 
 

@@ -3,7 +3,7 @@
 import re
 from functools import partial
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 from planner.formats.frameworks.configuration import (
     FULL_LENGTH,
@@ -12,15 +12,15 @@ from planner.formats.frameworks.configuration import (
     RemarkKind,
     Supplied,
 )
+from planner.formats.frameworks.huggingface.adapter import read_adapter
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
 from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
-from planner.models.descriptions.job import AdapterTarget, Job
+from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
 
 _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
-_TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 
 
@@ -41,11 +41,12 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         "kernels": "fused" if settings.is_on("fused_kernels") else "eager",
         "loss": _loss(settings),
         **_sequence(settings),
-        **_adapter(settings, supplied.model or known, is_quantised=bool(is_quantised)),
+        **read_adapter(settings, supplied.model or known, is_quantised=bool(is_quantised)),
         **_optimizer(settings),
         **_deepspeed(settings),
     }
     sharding = _sharding(settings, job)
+    job |= _offloaded_weights(settings, job, sharding)
     job["master_weights"] = _has_master_weights(settings, job, sharding)
     _remark_on_program(settings, job, sharding)
     micro_batch = settings.count("micro_batch") or 1
@@ -132,55 +133,6 @@ def _loss(settings: Settings) -> str:
     return next(kinds, "full")
 
 
-def _adapter(
-    settings: Settings, model: Transformer | None, *, is_quantised: bool
-) -> dict[str, Any]:
-    is_nf4 = is_quantised or settings.is_on("nf4")
-    if not settings.is_on("lora"):
-        if is_nf4:
-            settings.remark("unsupported", "4-bit weights cannot be trained without LoRA")
-        if (name := settings.name("rank")) not in settings.defaults and settings.text("rank"):
-            settings.remark("assumed", "no effect, since LoRA is not switched on", name)
-        return {}
-    if is_nf4 and not (is_quantised or settings.is_on("nested_quantisation")):
-        settings.remark("unpriced", "without nested quantisation, 4-bit weights are 9 % larger")
-    rank = settings.count("rank", most=4096)
-    if rank is None:
-        settings.stop(settings.name("rank"), "leaves the adapter without a rank")
-    dropout, trained = settings.text("dropout") or "0", settings.text("trained_modules") or ""
-    if not re.fullmatch(r"0|0?\.\d{1,15}|\de-0?[1-9]", dropout):
-        settings.stop(settings.name("dropout"), "is no probability below 1", code="import-syntax")
-    adapter = {
-        "rank": rank,
-        "targets": _targets(settings, model),
-        "also_trained": [table for table, name in _TABLES.items() if re.search(name, trained)],
-        "dropout": float(dropout),
-    }
-    return {"adapter": adapter, "frozen_precision": "nf4" if is_nf4 else "bf16"}
-
-
-def _targets(settings: Settings, model: Transformer | None) -> list[str]:
-    name = settings.name("targets")
-    text = "all" if settings.is_on("all_targets") else settings.text("targets")
-    if text is None:
-        settings.remark("assumed", "adapters on `q_proj` and `v_proj`, PEFT's usual default")
-        return ["q", "v"]
-    # A user's regular expression could run for hours, so only its words are read.
-    words = set(re.findall(r"(?:attn|mlp)\.c_proj|\w+", text))
-    targets = [
-        target
-        for target in get_args(AdapterTarget)
-        if words & {"all", target, f"{target}_proj", *KEYS["modules"][target].split()}
-    ]
-    if not targets:
-        settings.remark("unsupported", "these modules are unknown; list them, as in `q_proj`", name)
-    elif re.search(r"[*|+]|lm_head|embed|in_proj|router|\d\.", text):
-        settings.remark("assumed", f"adapters on {', '.join(targets)} of every layer only", name)
-    if model and model.moe_layers and "." not in text and {"gate", "up", "down"} & set(targets):
-        settings.remark("unpriced", "PEFT may also put adapters on all routed experts")
-    return targets or ["q"]
-
-
 def _remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
     """Name what a command line leaves to the code that it starts."""
     if settings.program == "Trainer":
@@ -239,6 +191,16 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
     if settings.text("fsdp_version") != "2" and settings.value("fsdp") != "true":
         settings.remark("unpriced", "FSDP1 is priced as FSDP2, and can need more memory")
     return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
+
+
+def _offloaded_weights(
+    settings: Settings, job: dict[str, Any], sharding: Sharding
+) -> dict[str, Any]:
+    if job["framework"] == "deepspeed":  # It ignores the setting below ZeRO-3.
+        is_offloaded = sharding == "parameters" and settings.names("offload_weights")
+        return {"offload_weights": True} if is_offloaded else {}
+    is_offloaded = sharding != "none" and settings.names("fsdp_offload")
+    return {"offload_weights": True, "offload": "optimizer"} if is_offloaded else {}
 
 
 def _has_master_weights(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:

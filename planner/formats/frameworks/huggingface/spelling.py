@@ -16,12 +16,14 @@ from planner.formats.frameworks.huggingface.layout import (
 )
 from planner.formats.frameworks.huggingface.model import attention_kernel, lora_settings
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
+from planner.models.base.errors import refuse
 from planner.models.costs.layout import Layout
 
 Edits = dict[str, Any]
 """New values by the names of settings; `None` removes one."""
 
-_LORA_ROLES = ("rank", "targets", "trained_modules")
+_LORA_ROLES = ("rank", "targets", "target_parameters", "trained_modules")
+_AXOLOTL_SWITCHES = ("quantised_experts", "sharded_loading")
 _LIGER_PLUGIN = "axolotl.integrations.liger.LigerPlugin"
 
 
@@ -118,7 +120,10 @@ class Speller:
             before, after = _deepspeed(own), _deepspeed(layout)
             if before != after and not settings.names("deepspeed"):
                 return self._new_backend(layout)  # Accelerate's own keys cannot express them all.
-            return {} if before == after else self._all("offload", "none") | after
+            offloads = self._all("offload", "none") | self._all("offload_weights", "none")
+            return {} if before == after else offloads | after
+        if recipe.offload_weights != own.recipe.offload_weights:
+            return self._new_backend(layout)
         if layout.sharding == own.sharding:
             return {}
         if settings.matching(".*reshard_after_forward=(true|false)"):
@@ -142,6 +147,10 @@ class Speller:
             }
         if _backend(layout) == "fsdp":
             config = {"fsdp_version": 2, **fsdp_settings(layout)}
+            if layout.recipe.sharded_loading:
+                config["cpu_ram_efficient_loading"] = True
+            if layout.recipe.offload_weights:
+                config["offload_params" if settings.program == "Axolotl" else "cpu_offload"] = True
             edits |= {**fsdp, "fsdp_config": json.dumps(config)}
             if layout.shards < layout.data:
                 sizes = {"shards": layout.shards, "copies": layout.data // layout.shards}
@@ -167,17 +176,34 @@ class Speller:
             edits |= {
                 settings.name(x[1:-1]) if "{" in x else x: y for x, y in switch_on["lora"].items()
             }
-        is_newly_sharded = _backend(setup.layout) == "fsdp" != _backend(self.own)
-        if recipe.frozen_precision == "nf4" and (own.frozen_precision != "nf4" or is_newly_sharded):
-            edits |= switch_on["nf4"]
+        edits |= self._quantisation(setup.layout)
         blanks = {"{kernel}": attention_kernel(setup.model), "{dtype}": DTYPES[settings.precision]}
         return {name: blanks.get(str(value), value) for name, value in edits.items()}
+
+    def _quantisation(self, layout: Layout) -> Edits:
+        settings, recipe, own = self.settings, layout.recipe, self.own.recipe
+        edits: Edits = {}
+        wanted = [x for x in _AXOLOTL_SWITCHES if getattr(recipe, x) > getattr(own, x)]
+        if is_changed := recipe.frozen_precision != own.frozen_precision:
+            edits |= self._all(own.frozen_precision, None) if own.is_quantised else {}
+            edits |= dict.fromkeys(settings.active("adapter=qlora"), "lora")
+        if recipe.is_quantised and (is_changed or _backend(layout) == "fsdp" != _backend(self.own)):
+            wanted.append(recipe.frozen_precision)
+        for name in wanted:
+            if name not in settings.table("edits"):
+                message = f"{settings.program} has no setting for `{name}`"
+                raise refuse("choice-unsupported", message, "Plan without `--from`, for Axolotl.")
+            edits |= settings.table("edits")[name]
+        return edits
 
     def _adapter(self, setup: Setup) -> Edits:
         settings, adapter, own = self.settings, setup.layout.recipe.adapter, self.own.recipe.adapter
         before = lora_settings(setup.model, own) if own else {}
         after = lora_settings(setup.model, adapter) if adapter else {}
         edits = {x: after.get(x) for x in after | before if after.get(x) != before.get(x)}
+        # Axolotl cannot combine `lora_target_linear` with quantised experts.
+        if setup.layout.recipe.quantised_experts and settings.is_on("all_targets"):
+            edits["lora_target_modules"] = after["lora_target_modules"]
         if "lora_target_modules" in edits:
             edits |= self._all("all_targets", None)
         if settings.program == "LLaMA-Factory":  # It takes neither lists nor patterns.

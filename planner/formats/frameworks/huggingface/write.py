@@ -44,8 +44,6 @@ class TrainerJob:
         launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
 
     def _obstacles(self) -> Iterator[Obstacle]:
-        from planner.models.costs.adapters import adapts_experts
-
         layout, recipe = self.layout, self.recipe
         own_file = "plan your own configuration with `planner train --from FILE`"
         if recipe.preference:
@@ -64,6 +62,12 @@ class TrainerJob:
             yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
         if self.needs_sockets and layout.shards < layout.data:
             yield Obstacle("HSDP across fabrics", (f"search.shard_group={layout.data}",))
+        yield from self._weight_obstacles()
+
+    def _weight_obstacles(self) -> Iterator[Obstacle]:
+        from planner.models.costs.adapters import adapts_experts
+
+        recipe = self.recipe
         for name in ("quantised_experts", "sharded_loading"):
             if getattr(recipe, name):
                 yield Obstacle(f"`{name}`, which only Axolotl has", (f"training.{name}=false",))
