@@ -71,6 +71,7 @@ DENSE_ONLY = NOT_TORCHTITAN | {
     "dispatcher": "models with experts are refused",
 }
 TRAINER = EVERYWHERE | {
+    "sharded_loading": "refused where it matters: for quantised weights under FSDP2",
     "sequence_parallel": "there is no tensor parallelism",
     "overlap_experts": "there is no expert parallelism",
     "as_exported": NOT_TORCHTITAN["as_exported"],
@@ -115,7 +116,8 @@ def exported(format, path, option, **options):
     elif format == "torchtitan":
         plan |= {"sharding": "gradients"}
     elif format == "trl":
-        framework, plan = "deepspeed", pipeline([32], data=2, sharding="gradients")
+        sharding = "parameters" if option == "offload_weights" else "gradients"
+        framework, plan = "deepspeed", pipeline([32], data=2, sharding=sharding)
     instance = job(model, **{"framework": framework} | options)
     result = evaluated(json.dumps(instance), json.dumps(plan))
     if result is None:

@@ -101,8 +101,8 @@ def test_settings_and_defaults(read, tmp_path, text, expected):
         (AXOLOTL + "rl: dpo", "unsupported"),
         (AXOLOTL + "optimizer: adafactor", "unsupported"),
         (AXOLOTL + "context_parallel_size: 2", "unsupported"),
-        (AXOLOTL + "fsdp_config:\n  offload_params: true", "unsupported"),
-        (FACTORY + "quantization_bit: 8", "unsupported"),
+        (AXOLOTL + "layer_offloading: true", "unsupported"),
+        (FACTORY + "quantization_bit: 3", "unsupported"),
         (FACTORY + "use_dora: true", "unsupported"),
         (FACTORY + "new_kernel: true", "unpriced"),
         (FACTORY + "freeze_multi_modal_projector: true\nfreeze_vision_tower: true", "unpriced"),
@@ -296,7 +296,6 @@ def edits(proposal):
     [
         (TRL + "use_peft: true", "dtype: bfloat16"),
         (TRL + "use_peft: true\nfp16: true", "dtype: float16"),
-        (LORA + "load_in_8bit: true", "load_in_8bit: false"),
         (LORA + "load_in_4bit: true", "adapter: qlora"),
         (LORA + "activation_offloading: true", "activation_offloading: false"),
         (LORA + "gradient_checkpointing: offload", "gradient_checkpointing: true"),

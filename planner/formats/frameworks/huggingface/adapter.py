@@ -10,6 +10,7 @@ from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
 from planner.models.descriptions.transformer import Transformer
 
 _TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
+_SWIFT = {"all-linear": "all", "ALL": "all", "DEFAULT": "default", "all-embedding": "embed_tokens"}
 _MOST_CHARACTERS = 10_000
 
 
@@ -60,6 +61,8 @@ def _names(settings: Settings, role: str) -> list[str]:
 
 def _target_modules(settings: Settings) -> list[str] | str:
     names, text = _names(settings, "targets"), settings.text("targets") or ""
+    if settings.program == "ms-swift":  # It expands its shorthands itself.
+        names = [_SWIFT.get(name, name) for name in names]
     if settings.is_on("all_targets"):
         return ["linear-names", *names]
     if not names and not (settings.program == "Axolotl" and settings.text("target_parameters")):

@@ -104,7 +104,7 @@ def target_modules(model: "Transformer", adapter: "Adapter") -> list[str] | str:
     if isinstance(names, str):
         return names
     if names and has_vision_encoder(model):  # It repeats these names.
-        return rf"(?!.*vision).*\.({'|'.join(names)})" + "|lm_head" * ("lm_head" in names)
+        return rf"(?!.*vision).*\.({'|'.join(names)})"
     return list(names)
 
 

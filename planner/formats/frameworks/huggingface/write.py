@@ -65,16 +65,22 @@ class TrainerJob:
         yield from self._weight_obstacles()
 
     def _weight_obstacles(self) -> Iterator[Obstacle]:
-        from planner.models.costs.adapters import adapts_experts
+        from planner.models.costs.adapters import adapts_experts, trained_copies
 
         recipe = self.recipe
-        for name in ("quantised_experts", "sharded_loading"):
-            if getattr(recipe, name):
+        for name, matters in {
+            "quantised_experts": self.model.moe_layers,
+            "sharded_loading": self.is_quantised and self.uses_fsdp,
+        }.items():
+            if matters and getattr(recipe, name):
                 yield Obstacle(f"`{name}`, which only Axolotl has", (f"training.{name}=false",))
         if recipe.offload_weights and self.uses_fsdp:
             yield Obstacle("offloading under FSDP2", ("training.framework=deepspeed",))
         if recipe.adapter and recipe.adapter.dropout and adapts_experts(self.model, recipe):
             yield Obstacle("dropout in adapters of experts", ("training.adapter.dropout=0",))
+        _, in_output = trained_copies(self.model, recipe)
+        if recipe.adapter and in_output and "output" not in recipe.adapter.also_trained:
+            yield Obstacle("an adapter on `lm_head`", ("training.adapter.target_modules=null",))
 
     def environment(self) -> dict[str, str]:
         """Return the variables of all nodes."""
