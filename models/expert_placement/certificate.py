@@ -2,6 +2,8 @@
 
 from typing import Literal
 
+from pydantic import Field
+
 from planner.models.base.arrays import Floats, FloatTable, Integers
 from planner.models.base.artefacts import Certificate
 from planner.models.base.record import Index, Number, Record
@@ -14,6 +16,8 @@ class PeakCertificate(Certificate):
     bound: float
     exhausted: Floats | None = None
     """Per layer, a peak that no packing goes below; 0 if only counting is used."""
+    multipliers: FloatTable | None = Field(default=None, exclude_if=lambda table: table is None)
+    """For `step_load`: positive duals [layers, replicas] of the spare replicas that steps want."""
 
 
 class Window(Record):

@@ -20,6 +20,7 @@ from planner.models.expert_placement.certificate import (
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.proofs import locality, packings, partitions, peaks
 from planner.models.expert_placement.proofs.infeasibility import overload, shortage
+from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.view import View
 
 
@@ -95,6 +96,13 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
 
 def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
     layer_bounds, claims = peaks.layer_bounds(view), certificate.exhausted
+    if (multipliers := certificate.multipliers) is not None:
+        demand = ReplicaDemand(view) if view.has_replicas else None
+        if demand is None or multipliers.shape != demand.shape:
+            return refused("certificate-shape", "the multipliers do not match the spare replicas")
+        if multipliers.min() <= 0 or not keeps_digits(multipliers):
+            return refused("certificate-price", "a multiplier is not positive, or out of range")
+        layer_bounds = np.maximum(layer_bounds, demand.bounds(multipliers))
     if claims is not None:
         if len(claims) != view.layers or not keeps_digits(claims):
             return refused(

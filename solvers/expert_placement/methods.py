@@ -5,7 +5,7 @@ from collections.abc import Callable
 from planner.models.expert_placement.certificate import PartitionCertificate, WindowCertificate
 from planner.models.expert_placement.fields import LOAD_OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.proofs import packings, partitions, replica_sets
+from planner.models.expert_placement.proofs import packings, partitions, replica_sets, step_packings
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
@@ -62,10 +62,11 @@ def _fits_packing(instance: ExpertPlacement) -> str | None:
     view = instance.view
     coupled_layers = view.layers if view.counts_moves or instance.split == "uneven" else 1
     is_small = view.width <= 16 and coupled_layers * view.width <= 48
-    if view.sums_steps:  # Counting seldom closes the gap, so every layer needs the solver.
-        is_small = (
-            view.gpus <= 4 and view.width <= 10 and view.layers * view.profile.step_count <= 12
-        )
+    if view.sums_steps:  # Counting seldom closes the gap, so every layer needs a search.
+        steps = view.layers * view.profile.step_count
+        is_small = view.gpus <= 4 and view.width <= 10 and steps <= 12
+        if step_packings.applies(view) and not view.counts_moves:
+            is_small |= view.width <= 12 and steps <= 48 and (view.gpus <= 4 or view.splits_evenly)
     return "a layer has few enough slots for an exact search" if is_small else None
 
 

@@ -37,8 +37,8 @@ def test_a_gap_is_explained_unless_the_solver_closes_it(make):
     assert (exact.status, exact.value, exact.provenance.notes.count(LOOSE)) == ("optimal", 80, 0)
 
 
-@pytest.mark.parametrize("claim", [{"bound": 80}, {"bound": 80, "exhausted": [80]}])
-def test_the_optimum_over_steps_is_not_believed(make, claim):
+@pytest.mark.parametrize("claim", [{"bound": 80}, {"bound": 81, "exhausted": [81]}])
+def test_an_unproved_bound_over_steps_is_not_believed(make, claim):
     instance = make(2, {"loads": ALL_PAIRS}, "step_load")
     assert check_certificate(instance, PeakCertificate(**claim)).violations
 

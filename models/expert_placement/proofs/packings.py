@@ -16,6 +16,7 @@ from planner.models.base.errors import SpentError
 from planner.models.expert_placement.proofs.peaks import experts_of, group_assignments, slot_weights
 from planner.models.expert_placement.proofs.pinned import distinct_rows
 from planner.models.expert_placement.proofs.replica_sets import ReplicaSetSearch, can_enumerate
+from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 32
@@ -132,4 +133,6 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
 
 def is_lower_bound(view: View, layer: int, peak: float) -> bool:
     """Return whether the search proves `peak` to be a lower bound, up to rounding."""
+    if view.sums_steps and (better := placements_below(view, layer, peak)) is not None:
+        return not len(better)
     return can_pack(view, layer, peak * (1 - 1e-13)) is False

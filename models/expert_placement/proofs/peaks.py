@@ -23,7 +23,7 @@ STEP_WORK = 10_000_000
 """Budget for per-step bounds in array elements, a call counting as 10,000: about 0.1 s."""
 
 
-def _share_divisors(view: View, limit: int) -> tuple[FloatArray, FloatArray]:
+def share_divisors(view: View, limit: int) -> tuple[FloatArray, FloatArray]:
     """Return two tables whose entry r - 1 applies to an expert with at most r replicas.
 
     Its heaviest replica carries at least its load over the first, and every replica at least its
@@ -52,7 +52,7 @@ def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatA
     # those j replicas are all needed; only the others can make its companions lighter.
     rows, limit = np.arange(len(weights)), gpus if distinct else spare + 1
     replicas, bound = np.ones(weights.shape, dtype=np.int64), np.full(len(weights), np.inf)
-    heavy_divisor, light_divisor = _share_divisors(view, limit)
+    heavy_divisor, light_divisor = share_divisors(view, limit)
     for left in range(spare, -1, -1):
         heaviest = weights / heavy_divisor[replicas - 1]
         load = heaviest.max(axis=1)

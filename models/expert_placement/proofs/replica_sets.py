@@ -42,7 +42,6 @@ def can_enumerate(view: View) -> bool:
 
 def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     """Return every replica set of an expert: replica counts [sets, G] and shares [sets, G]."""
-    assert view.rule is not None
     distinct = view.fields.limits.distinct_gpus or view.slots == 1
     choose = itertools.combinations if distinct else itertools.combinations_with_replacement
     domains = np.arange(view.gpus).reshape(view.nodes if view.groups else 1, -1).tolist()
@@ -55,6 +54,8 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
         ]
     )
     replicas = replicas[replicas.max(axis=1) <= view.slots]
+    if view.rule is None:
+        return replicas, replicas / replicas.sum(axis=1, keepdims=True)
     alone = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
     return replicas, view.rule.shares(alone).sum(axis=2)
 

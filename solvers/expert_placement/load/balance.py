@@ -23,8 +23,6 @@ from planner.models.expert_placement.proofs.peaks import (
     assignment_bounds,
     experts_of,
     group_assignments,
-    layer_bounds,
-    load_bound,
     peak_bounds,
 )
 from planner.models.expert_placement.view import View
@@ -32,6 +30,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.answers import answer_of, bool_option, effort, method
 from planner.solvers.expert_placement.load.greedy import eplb_placement, pick
 from planner.solvers.expert_placement.load.migration import plan_migration
+from planner.solvers.expert_placement.load.replica_duals import peak_certificate
 from planner.solvers.expert_placement.load.replica_layout import replications
 from planner.solvers.expert_placement.load.step_search import (
     STEADY_SLACK,
@@ -115,7 +114,7 @@ def _steady_option(view: View, run: Run) -> bool:
 
 def counting_certificate(view: View) -> PeakCertificate:
     """Return the certificate of the counting bound, which needs no enumeration."""
-    return PeakCertificate(bound=load_bound(view, layer_bounds(view)))
+    return peak_certificate(view)[0]
 
 
 def finish_answer(

@@ -19,13 +19,15 @@ from planner.models.expert_placement import costs
 from planner.models.expert_placement.certificate import PeakCertificate
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.proofs.packings import is_lower_bound
-from planner.models.expert_placement.proofs.peaks import layer_bounds, load_bound, step_weights
+from planner.models.expert_placement.proofs.peaks import load_bound, step_weights
 from planner.models.expert_placement.proofs.replica_sets import max_replicas, replica_sets
+from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.expert_placement.answers import NO_GROUP_ASSIGNMENT, method
 from planner.solvers.expert_placement.load import balance
+from planner.solvers.expert_placement.load.replica_duals import peak_certificate
 from planner.solvers.expert_placement.pins import GroupAssignmentError
 from planner.solvers.expert_placement.symmetry import relabelled
 
@@ -36,8 +38,8 @@ DEFAULT_SECONDS = 60.0
 @method
 def solve(view: View, run: Run) -> Answer:
     """Run the local search, then solve the program for each layer that still has a gap."""
-    counting = balance.counting_certificate(view)
     bounds, values = _LayerBounds(view, run), np.full(view.layers, np.inf)
+    counting = bounds.certificate()
     placed, heuristic = _solve_heuristically(view, counting, bounds, run)
     if isinstance(heuristic.plan, Placement):
         placed = heuristic.plan.by_gpu(view).copy()
@@ -97,6 +99,9 @@ def _solve_heuristically(
         return contiguous(view), Answer(certificate=counting, notes=(NO_GROUP_ASSIGNMENT,))
     answer = balance.finish_answer(view, placed, counting, run)
     run.report("search", answer=answer, bound=counting.bound)
+    if view.sums_steps and not view.counts_moves:
+        placed = bounds.branch_and_bound(placed.copy())
+        answer = balance.finish_answer(view, placed, counting, run)
     bounds.extend(placed, list(range(view.layers)))
     return placed, answer
 
@@ -106,7 +111,23 @@ class _LayerBounds:
 
     def __init__(self, view: View, run: Run) -> None:
         self.view, self.run = view, run
-        self.lower, self.exhausted = layer_bounds(view), np.zeros(view.layers)
+        self.counting, self.lower = peak_certificate(view)
+        self.exhausted = np.zeros(view.layers)
+
+    def branch_and_bound(self, placed: IntArray) -> IntArray:
+        """Make the tiny layers of a placement optimal for `step_load`, and return it."""
+        view = self.view
+        for layer, value in enumerate(costs.layer_costs(view, view.profile, placed)):
+            begun = time.monotonic()
+            if self.run.stopping() or (better := placements_below(view, layer, value)) is None:
+                break
+            if len(better):
+                placed[layer] = better[0]
+            optimum = costs.layer_costs(view, view.profile, placed)[layer]
+            if optimum > self.lower[layer] * (1 + 1e-12):
+                self.lower[layer] = self.exhausted[layer] = optimum
+                self.run.reserve += time.monotonic() - begun
+        return placed
 
     def extend(self, placed: IntArray, layers: list[int]) -> None:
         """Try to prove by exhaustive search that these layers of a placement are optimal."""
@@ -124,7 +145,8 @@ class _LayerBounds:
 
     def certificate(self) -> PeakCertificate:
         exhausted = self.exhausted if self.exhausted.any() else None
-        return PeakCertificate(bound=load_bound(self.view, self.lower), exhausted=exhausted)
+        bound, multipliers = load_bound(self.view, self.lower), self.counting.multipliers
+        return PeakCertificate(bound=bound, exhausted=exhausted, multipliers=multipliers)
 
 
 def _integer_scale(view: View) -> int:
