@@ -1,4 +1,4 @@
-"""Adapters for the expert load balancers of the installed vLLM and vLLM-Ascend.
+"""Adapters for the expert load balancers of the installed vLLM, SGLang and vLLM-Ascend.
 
 Loads are (steps x layers x experts); a placement holds the expert of each slot (layers x slots).
 """
@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 EPLB = "vllm.distributed.eplb.policy"
+SGLANG_EPLB = "sglang.srt.eplb.eplb_algorithms"
 STAIR = "vllm_ascend.distributed.eplb.policy.stair"
 
 
@@ -32,10 +33,11 @@ def engine_module(name: str) -> Any:
 
 
 def initial_placement(loads: np.ndarray, layout: Layout) -> np.ndarray:
-    """Return vLLM's first placement, with one redundant slot per GPU; per node if groups matter."""
+    """Return vLLM's first placement, with the fewest redundant slots; per node if groups matter."""
     _, layers, experts = loads.shape
     parts = layout.nodes if layout.groups % layout.nodes == 0 else 1
-    slots = np.arange((experts + layout.gpus) // parts) % (experts // parts)
+    width = (experts // layout.gpus + 1) * layout.gpus
+    slots = np.arange(width // parts) % (experts // parts)
     return np.tile(np.arange(experts).reshape(parts, -1)[:, slots].ravel(), (layers, 1))
 
 
@@ -52,6 +54,22 @@ def eplb(loads: np.ndarray, current: np.ndarray, layout: Layout) -> np.ndarray:
         num_gpus=layout.gpus,
     )
     return policies.DefaultEplbPolicy().rebalance_experts(stats, torch.from_numpy(current)).numpy()
+
+
+def sglang_eplb(loads: np.ndarray, current: np.ndarray, layout: Layout) -> np.ndarray:
+    """Run the algorithm that SGLang selects by default."""
+    algorithms = engine_module(SGLANG_EPLB)
+    import torch
+
+    placement, _, _ = algorithms.rebalance_experts(
+        tokens_per_expert=torch.from_numpy(loads),
+        num_physical_experts=current.shape[1],
+        num_local_physical_experts=current.shape[1] // layout.gpus,
+        num_groups=layout.groups,
+        num_nodes=layout.nodes,
+        algorithm=algorithms.compute_algorithm("auto", layout.groups, layout.nodes),
+    )
+    return placement.numpy()
 
 
 class Stair:

@@ -1,50 +1,50 @@
 """Expert load balancers on recorded routing: plan on past windows, score on the next one.
 
-Each policy carries its own placement forward. **Max / mean** is the busiest GPU's load over the
-mean load, both summed over the unseen steps and the layers; replicas share tokens evenly. A
-**move** is an expert that a GPU must receive. Moves and CPU time are totals over the rounds. Lower
-is better, so a ratio above 1 is a loss. No GPU is involved, and each case runs once.
+Each policy starts from vLLM's contiguous placement and carries its own forward. **Max / mean** is
+the busiest GPU's load over the mean load, both summed over the unseen steps and the layers;
+replicas share tokens evenly. A **move** is an expert that a GPU must receive. Moves and CPU time
+are means per call. **A peer's column holds three ratios, ours over the peer's: max / mean, moves
+and CPU time. A ratio above 1 is a loss.** No GPU is involved, and each case runs once.
 
-topoplan runs as in its plug-ins, without and with a limit of 13 % of the replicas per round. vLLM's
-EPLB and vLLM-Ascend's STAIR run their own code with its defaults. Their engines give them the last
-window; they are also tried on all the windows that ours keeps, equally weighted. The first table
-and the ratios take whichever balances better. The first case starts from a
-placement planned for other traffic, the rest from a contiguous one, as in vLLM.
+topoplan runs as in its plug-ins. The EPLB of vLLM and of SGLang, and vLLM-Ascend's STAIR, run their
+own code with its defaults on the last window, as in their engines. "With history", vLLM's EPLB and
+STAIR get all the windows that ours keeps, equally weighted. Our search was tuned on other layers
+of the same recordings.
 
-- **DeepSeek-V3/R1**: 256 experts on 32 GPUs. Each of eight recordings that SGLang published
-  (sgl-project/sglang#6353) is the total of a run, and counts as one step. Our search was tuned on
-  the six layers of the first case; the next three cases use four other layers. STAIR does not keep
-  groups on nodes. The steady case, which suits EPLB, repeats a prefill recording five times with
-  Poisson noise, and then a decode recording.
-- **Granite 3.1 1B**: 12 layers of 32 experts on 8 GPUs. A window has 16 batches of 4 requests,
-  drawn from a drifting mixture of code, licences and Chinese. No request that is planned on is
-  scored. A policy sees the batches, as in SGLang and vLLM-Ascend, or their total, as in vLLM.
-- **Sizes**: the windows of the first case, with all recorded layers repeated or set side by side.
-  STAIR is left out for its time; its time per layer is above, and its engine spreads the layers
-  over the ranks.
+- **Traffic**: 23 layers of DeepSeek-V3/R1, with 33, 9, 2 and 1 slots per GPU. A window is one of
+  eight recordings that SGLang published (sgl-project/sglang#6353), each the total of a run, with
+  Poisson noise. Steady traffic repeats one recording, changing traffic switches between prefill
+  and decode every four windows, and shifting traffic takes all eight in turn. A window is
+  **settled** if its traffic is that of the two before; that column has our worst ratio of
+  max / mean to the better engine's EPLB.
+- **Sizes** (layers x experts) and **depth**: four calls that alternate between prefill and decode,
+  on those layers repeated and cut to size. The move limit, 13 % of the replicas, binds only us.
+- **Further cases**: DeepSeek's shifting traffic on 32 GPUs, with a full history of Poisson steps,
+  and on as few layers as STAIR's time allows. Granite 3.1 1B has 6 layers of 32 experts on 8 GPUs.
+  Its windows have 16 batches of 4 requests from a drifting mixture of code, licences and Chinese,
+  and no request that is planned on is scored. A policy sees the batches, as in SGLang and
+  vLLM-Ascend, or their total, as in vLLM.
 """
 
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from importlib.metadata import version
 from typing import Any
 
 import numpy as np
 
-from benchmarks._balancers import EPLB, STAIR, Layout, Stair, engine_module, eplb, initial_placement
-from benchmarks._replay_cases import Replay, large_case, recorded_cases
+from benchmarks import _balancers, _replay_cases
+from benchmarks._balancers import Layout, Stair, engine_module, eplb, initial_placement, sglang_eplb
+from benchmarks._replay_cases import Replay
 from benchmarks.driver import table
 from planner.plugins.balancer import Balancer
 
-MOVE_LIMIT = 231 / 1728
-"""Share of the replicas that may move in a round: a seventh of what EPLB moves."""
-SIZES = (58, 1), (580, 1), (12, 10)
-"""Layers, and the multiple of DeepSeek's experts and GPUs."""
-OURS = "topoplan", "topoplan, move limit"
-PEERS = "EPLB", "STAIR"
+OURS = "topoplan"
+ENGINES = {"vLLM's EPLB": eplb, "SGLang's EPLB": sglang_eplb}
+PACKAGES = "vLLM", "SGLang", "vLLM-Ascend"
 
 Policy = Callable[[np.ndarray, np.ndarray, Layout], np.ndarray]
 """Maps the latest window and the current placement to the next placement."""
@@ -57,9 +57,10 @@ class Score:
     peak_load: float = 0.0
     mean_load: float = 0.0
     moves: int = 0
-    busiest_gpu_moves: int = 0
-    planned_layers: int = 0
     seconds: float = 0.0
+    calls: int = 0
+    settled_peaks: list[float] = field(default_factory=list)
+    """The peak load of each settled round."""
 
     @property
     def balance(self) -> float:
@@ -80,23 +81,40 @@ class Score:
         self.peak_load += per_gpu.max(axis=1).sum()
         self.mean_load += per_gpu.mean(axis=1).sum()
         slots = zip(before.reshape(gpus, -1), after.reshape(gpus, -1), strict=True)
-        received = [len(set(new) - set(old)) for old, new in slots]
-        self.moves += sum(received)
-        self.busiest_gpu_moves += max(received)
-        self.planned_layers += 1
+        self.moves += sum(len(set(new) - set(old)) for old, new in slots)
+
+
+Scores = Mapping[str, Mapping[str, Score]]
+"""By case and policy."""
 
 
 def report(*, quick: bool, repeats: int) -> str:
     """Replay every case. `repeats` is ignored: the placements are the same in every run."""
-    for name in (EPLB, STAIR):
+    for name in (_balancers.EPLB, _balancers.SGLANG_EPLB, _balancers.STAIR):
         engine_module(name)
-    sizes = SIZES[:1] if quick else SIZES
-    cases = [*recorded_cases(quick=quick), *(large_case(*size) for size in sizes)]
-    scores = {
+    warm_up = next(_replay_cases.traffic_cases(quick=True))
+    compare([warm_up])
+    sizes = compare(_replay_cases.size_cases(quick=quick))
+    depths = compare(_replay_cases.depth_cases(quick=quick))
+    shallow, deep = (scores[OURS] for scores in depths.values())
+    parts = (
+        ", ".join(f"{package} {version(package)}" for package in PACKAGES) + ".",
+        tabulate("traffic", compare(_replay_cases.traffic_cases(quick=quick))),
+        tabulate("size", sizes, with_mean=True),
+        tabulate("depth", depths),
+        f"Ten times the layers have {deep.balance / shallow.balance:.3f} times the max / mean, "
+        f"and take {deep.seconds / shallow.seconds:.1f} times as long.",
+        tabulate("further case", compare(_replay_cases.further_cases(quick=quick))),
+    )
+    return "\n\n".join(parts)
+
+
+def compare(cases: Iterable[Replay]) -> Scores:
+    """Replay each case with each policy."""
+    return {
         case.name: {name: replay(case, policy) for name, policy in _policies(case)}
         for case in cases
     }
-    return f"vLLM {version('vllm')}, vLLM-Ascend {version('vllm-ascend')}.\n\n{tabulate(scores)}"
 
 
 def replay(case: Replay, policy: Policy) -> Score:
@@ -107,8 +125,12 @@ def replay(case: Replay, policy: Policy) -> Score:
         begun = time.process_time()
         placement = policy(seen, current.copy(), case.layout)
         score.seconds += time.process_time() - begun
+        earlier_peaks = score.peak_load
         for layer, (before, after) in enumerate(zip(current, placement, strict=True)):
             score.add(scored[:, layer], before, after, case.layout)
+        if score.calls in case.settled:
+            score.settled_peaks.append(score.peak_load - earlier_peaks)
+        score.calls += 1
         current = placement
     return score
 
@@ -138,60 +160,47 @@ def plug_in(max_moves: int | None) -> Policy:
 
 def _policies(case: Replay) -> Iterator[tuple[str, Policy]]:
     slots = initial_placement(case.seen[0], case.layout)
-    for name, limit in zip(OURS, (None, round(MOVE_LIMIT * slots.size)), strict=True):
-        yield name, plug_in(limit)
-    peers = {"EPLB": lambda: eplb}
+    yield OURS, plug_in(None if case.move_limit is None else round(case.move_limit * slots.size))
+    yield from ENGINES.items()
+    yield "EPLB with history", with_history(eplb)
     if case.with_stair:
-        peers["STAIR"] = lambda: Stair(len(slots))
-    for name, create in peers.items():
-        yield name, create()
-        if len(case.seen) > 1:
-            yield f"{name}, with history", with_history(create())
+        yield "STAIR", Stair(len(slots))
+        yield "STAIR with history", with_history(Stair(len(slots)))
 
 
-def tabulate(scores: Mapping[str, Mapping[str, Score]]) -> str:
-    """Return a summary and a table of every policy, from the scores by case and policy."""
-    summary = []
-    details = []
-    for case, by_policy in scores.items():
-        peers = [_best_variant(by_policy, peer) for peer in PEERS]
-        summary.append((case, *(_brief(x) for x in [*map(by_policy.get, OURS), *peers])))
-        for name, score in by_policy.items():
-            ratios = [_ratios(score, peer) if peer and name in OURS else "" for peer in peers]
-            details.append((case if name == OURS[0] else "", name, *_details(score), *ratios))
-    columns = (
-        "case",
-        "policy",
-        "max / mean",
-        "moves",
-        "moves of each layer's busiest GPU",
-        "CPU s",
-        "CPU ms per layer and round",
-        *(f"ratios to {peer}: max / mean, moves, time" for peer in PEERS),
-    )
-    return f"{table(('case', *OURS, *PEERS), summary)}\n\n{table(columns, details)}"
+def tabulate(title: str, scores: Scores, *, with_mean: bool = False) -> str:
+    """Return a table of our scores and their ratios to each peer's, with a row for each case."""
+    rows = [{title: case, **_cells(by_policy)} for case, by_policy in scores.items()]
+    if with_mean:
+        ratios = [_ratios(by_policy) for by_policy in scores.values()]
+        means = {peer: np.mean([case[peer] for case in ratios], axis=0) for peer in ratios[0]}
+        rows.append({title: "mean"} | {peer: _cell(*mean) for peer, mean in means.items()})
+    columns = tuple(max(rows, key=len))
+    return table(columns, [[row.get(column, "") for column in columns] for row in rows])
 
 
-def _best_variant(scores: Mapping[str, Score], peer: str) -> Score | None:
-    variants = [score for name, score in scores.items() if name.startswith(peer)]
-    return min(variants, key=lambda score: score.balance, default=None)
+def _cells(scores: Mapping[str, Score]) -> dict[str, str]:
+    ours = scores[OURS]
+    cells = {
+        "max / mean": f"{ours.balance:.3f}",
+        "moves": f"{ours.moves / ours.calls:,.0f}",
+        "CPU s": _rounded(ours.seconds / ours.calls),
+    }
+    cells |= {peer: _cell(*ratios) for peer, ratios in _ratios(scores).items()}
+    if ours.settled_peaks:
+        best = np.min([scores[engine].settled_peaks for engine in ENGINES], axis=0)
+        cells["worst settled window"] = f"{(ours.settled_peaks / best).max():.3f}"
+    return cells
 
 
-def _brief(score: Score | None) -> str:
-    if score is None:
-        return "not run"
-    return f"{score.balance:.3f}; {score.moves:,} moves; {_rounded(score.seconds)} s"
+def _ratios(scores: Mapping[str, Score]) -> dict[str, np.ndarray]:
+    """Return our balance, moves and time over those of each peer."""
+    values = {name: np.array([x.balance, x.moves, x.seconds]) for name, x in scores.items()}
+    return {peer: values[OURS] / theirs for peer, theirs in values.items() if peer != OURS}
 
 
-def _details(score: Score) -> tuple[str, ...]:
-    moves = f"{score.moves:,}", f"{score.busiest_gpu_moves:,}"
-    times = _rounded(score.seconds), _rounded(1000 * score.seconds / score.planned_layers)
-    return f"{score.balance:.4f}", *moves, *times
-
-
-def _ratios(ours: Score, theirs: Score) -> str:
-    moves, seconds = _rounded(ours.moves / theirs.moves), _rounded(ours.seconds / theirs.seconds)
-    return f"{ours.balance / theirs.balance:.3f}, {moves}, {seconds}"
+def _cell(balance: float, moves: float, seconds: float) -> str:
+    return f"{balance:.3f}, {_rounded(moves)}, {_rounded(seconds)}"
 
 
 def _rounded(value: float) -> str:

@@ -87,13 +87,13 @@ def test_a_replay_scores_unseen_steps_and_carries_the_placement_forward():
         calls.append((loads[:, 0].tolist(), current.tolist()))
         return np.array(next(placements))
 
-    case = Replay("by hand", Layout(gpus=2), seen, scored, np.array([[1, 0, 2, 0]]))
+    case = Replay("by hand", Layout(gpus=2), seen, scored, np.array([[1, 0, 2, 0]]), settled=[1])
     score = expert_replay.replay(case, expert_replay.with_history(policy))
     assert calls == [([[1, 2, 3]], [[1, 0, 2, 0]]), ([[1, 2, 3], [4, 5, 6]], [[0, 1, 0, 2]])]
     # The busiest GPU takes 30 + 30, 10 + 80 and 30 + 60 tokens; the mean is always 50.
     assert score.balance == 240 / 150
     # The first round only reorders slots. In the second, each GPU receives one expert.
-    assert (score.moves, score.busiest_gpu_moves) == (2, 1)
+    assert (score.moves, score.calls, score.settled_peaks) == (2, 2, [90])
 
 
 def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in():
@@ -109,22 +109,21 @@ def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in()
         expert_replay.plug_in(None)(windows[0], case.start, case.layout)
 
 
-def test_the_replay_quotes_the_better_variant_of_a_peer_even_if_that_is_a_loss():
-    def score(peak, moves, seconds):
-        return expert_replay.Score(peak, 100, moves, planned_layers=4, seconds=seconds)
+def test_the_replay_gives_ratios_to_each_peer_with_losses():
+    def score(peak, moves, seconds, *settled):
+        return expert_replay.Score(peak, 100, moves, seconds, 2, list(settled))
 
-    scores = {
-        "topoplan": score(121, 500, 2),
-        "topoplan, move limit": score(132, 100, 3),
-        "EPLB": score(150, 2000, 0.02),
-        "EPLB, with history": score(110, 1000, 0.01),
+    peers = {
+        "vLLM's EPLB": score(150, 2000, 1, 50, 100),
+        "SGLang's EPLB": score(100, 1000, 0.5, 60, 40),
     }
-    summary, details = expert_replay.tabulate({"drift": scores}).split("\n\n")
-    assert rows_of(summary)[0][3:] == ["1.100; 1,000 moves; 0.01 s", "not run"]
-    assert [row[-3:] for row in rows_of(details)[:2]] == [
-        ["500", "1.100, 0.5, 200", ""],
-        ["750", "1.200, 0.1, 300", ""],
-    ]
+    scores = {
+        "shifting": {"topoplan": score(150, 100, 4), **peers},
+        "steady": {"topoplan": score(120, 500, 2, 60, 60), **peers},
+    }
+    _, steady, mean = rows_of(expert_replay.tabulate("case", scores, with_mean=True))
+    assert steady == ["steady", "1.200", "250", "1", "0.800, 0.25, 2", "1.200, 0.5, 4", "1.500"]
+    assert mean[4:6] == ["0.900, 0.15, 3", "1.350, 0.3, 6"]
 
 
 @pytest.mark.parametrize("subject", QUOTED)
