@@ -22,6 +22,6 @@ PROBLEM = Problem(
         "cp": "planner.solvers.entanglement_scheduling.formulation:CP",
         "reservations": "planner.solvers.entanglement_scheduling.reservations.exact:ILP",
     },
-    main_exports={"sequence": "sequence.json", "node-timetable": "timetable.json"},
+    main_exports={"sequence": "run.py", "node-timetable": "timetable.json"},
     instances="instances/entanglement_scheduling",
 )

@@ -29,9 +29,12 @@ def write(
 ) -> list[Path]:
     """Write one line per demand, times in seconds; raises `CapabilityError` without a schedule."""
     from planner.formats.entanglement_scheduling.quantum.planned import planned
+    from planner.models.entanglement_scheduling.plan import ReservationPlan
     from planner.models.entanglement_scheduling.report import quality_table
 
-    table = quality_table(instance.view, planned(result, instance).plan)
+    plan = result.plan
+    plan = plan if isinstance(plan, ReservationPlan) else planned(result, instance).plan
+    table = quality_table(instance.view, plan)
     # Readers of this table know `admitted` as `True` and `False`.
     rows = ({**row, "admitted": str(row["admitted"])}.values() for row in table)
     return write_csv(path, table[0], rows, _UNITS)

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from planner.models.base.errors import CapabilityError
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol, ReservationPlan
 
 if TYPE_CHECKING:
     from planner.models.entanglement_scheduling.demands import DemandSpec
     from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
     from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-    from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol
     from planner.models.entanglement_scheduling.view import View
     from planner.results.result import Result
 
@@ -43,12 +43,16 @@ def planned(result: "Result", instance: "EntanglementScheduling") -> Planned:
     """Return the schedule of a result; raises `CapabilityError` where there is none to read."""
     from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
     from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
-    from planner.models.entanglement_scheduling.plan import PLANS
 
-    if isinstance(result.plan, PLANS):
+    if isinstance(result.plan, ReservationPlan):
+        raise CapabilityError(
+            "standing reservations have no timetable; "
+            "`planner solve FILE --set mode=timetable -o result.json` plans one"
+        )
+    if isinstance(result.plan, EntanglementPlan):
         found = parse_plan(instance.view, result.plan)
         if found.rows is not None:
             view = with_allocation(instance.view, found.rows)
             return Planned(view, result.plan, found.rows, found.protocols)
     message = f"the result of `{instance.name}` is {result.status} and has no schedule"
-    raise CapabilityError(f"{message}; export one that has a plan")
+    raise CapabilityError(f"{message}; export one that schedules demands")

@@ -36,11 +36,10 @@ class Window:
 
 
 def demand_windows(
-    found: Planned, network: SimulatedNetwork, duration: float | None
+    wanted: Sequence[tuple[DemandSpec, int]], network: SimulatedNetwork, duration: float | None
 ) -> Iterator[Window]:
-    """Yield one standing reservation per admitted demand, of `duration` seconds if given."""
-    for demand, lanes in zip(found.rows.demand.tolist(), found.rows.lanes.tolist(), strict=True):
-        want = found.view.demands[demand]
+    """Yield a standing reservation per demand and its lanes, of `duration` seconds if given."""
+    for want, lanes in wanted:
         route = network.route(*_ends(want))
         rate = lanes * network.rate(route)
         seconds = duration or min(max(1.0, FEWEST_PAIRS / rate), MOST_PAIRS / rate)

@@ -3,6 +3,7 @@
 Distances are in metres, attenuation in dB/m, delays in picoseconds and coherence times in seconds.
 """
 
+import math
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
@@ -42,12 +43,25 @@ class Memory(_Part):
     efficiency: Probability = 1.0
     coherence_time: float = -1.0
     """Unlimited unless positive."""
+    cutoff_ratio: float = Field(default=1.0, gt=0)
+    cutoff_flag: bool = True
+    decoherence_errors: tuple[float, ...] = ()
+
+    def lifetime(self, is_bell_diagonal: bool) -> float:
+        """Return the depolarising time, or the cutoff if that is shorter."""
+        # Bell-diagonal states suffer Pauli errors, which are 3/4 of the depolarisations.
+        decay = 0.75 if is_bell_diagonal else math.inf
+        cutoff = self.cutoff_ratio if self.cutoff_flag else math.inf
+        return self.coherence_time * min(decay, cutoff) if self.coherence_time > 0 else math.inf
 
 
 class Detector(_Part):
     """A photon detector."""
 
     efficiency: Probability = 0.9
+    dark_count: float = Field(default=0.0, ge=0)
+    count_rate: float = Field(default=25e6, gt=0)
+    time_resolution: float = Field(default=150.0, gt=0)
 
 
 class Measurement(_Part):
@@ -69,7 +83,7 @@ class Template(_Part):
 
     memory: Memory = Field(default=Memory(), alias="MemoryArray")
     swapping: Swapping = Field(default=Swapping(), alias="EntanglementSwapping")
-    encoding_type: str = "single_atom"
+    encoding_type: Literal["single_atom", "single_heralded"] = "single_atom"
     single_atom: Measurement = Field(default=Measurement(), alias="SingleAtomBSM")
     single_heralded: Measurement = Field(default=Measurement(), alias="SingleHeraldedBSM")
 
@@ -80,6 +94,8 @@ class Node(_Part):
     name: str
     type: str
     memo_size: Memories | None = None
+    gate_fidelity: Probability = 1.0
+    measurement_fidelity: Probability = 1.0
     template: str | None = None
 
 
@@ -125,7 +141,7 @@ class ClassicalChannel(Classical):
 
 
 class RoundTrips(_Part):
-    """Round-trip times between all nodes, as the files of SeQUeNCe's GUI give them."""
+    """Round-trip times between all nodes, as the files of SeQUeNCe's GUI and paper give them."""
 
     type: Literal["RT"] = "RT"
     labels: tuple[str, ...] = ()
@@ -142,6 +158,14 @@ class TopologyFile(_Part):
     cconnections: tuple[ClassicalConnection, ...] = ()
     cchannels: tuple[ClassicalChannel, ...] = ()
     cchannels_table: RoundTrips = RoundTrips()
+    cconnections_table: RoundTrips = RoundTrips()
+    formalism: Literal["ket_vector", "density_matrix", "bell_diagonal"] | None = None
+
+    @property
+    def is_bell_diagonal(self) -> bool:
+        """Whether the file names that formalism, or names none and has stations that need it."""
+        needed = any(each.encoding_type == "single_heralded" for each in self.templates.values())
+        return self.formalism == "bell_diagonal" if self.formalism else needed
 
     def template(self, name: str | None) -> Template:
         """Return a template; like SeQUeNCe, take the defaults if the file does not define it."""

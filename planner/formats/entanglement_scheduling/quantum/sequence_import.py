@@ -13,7 +13,6 @@ from planner.formats.entanglement_scheduling.quantum.network_data import (
 )
 from planner.formats.entanglement_scheduling.quantum.sequence_file import (
     Node,
-    Template,
     TopologyFile,
     parse,
 )
@@ -34,6 +33,7 @@ ROUTERS = ("QuantumRouter", "DQCNode")
 NO_DECOHERENCE = 1e9
 """Seconds that stand for SeQUeNCe's unlimited coherence time."""
 LINK_SUCCESS = 0.99
+SWAP_MESSAGES = 3
 LONGEST_GENERATION = 0.05
 """Share of the coherence time; a pair decoheres until its generation ends."""
 SLOWEST_LINK = 1e-4
@@ -74,9 +74,10 @@ def read(source: Path, options: Options) -> InstanceData:
         for router in routers
         if router.name not in empty
     ]
-    times = [each.coherence_time for each in memories.values() if each.coherence_time > 0]
-    coherence = min(times, default=NO_DECOHERENCE)
+    lifetimes = (each.lifetime(topology.is_bell_diagonal) for each in memories.values())
+    coherence = min(NO_DECOHERENCE, *lifetimes)
     slot, link_success = _timing(links, coherence)
+    operation = max(slot, SWAP_MESSAGES * max(each.delay for each in links))
     load = f"{DEFAULT_LOAD / slot:g} Hz"
     # A link that is slower than the longest period would make the whole instance invalid.
     links = [each for each in links if -math.expm1(-each.rate * slot * MAX_PERIOD) > LINK_SUCCESS]
@@ -92,8 +93,9 @@ def read(source: Path, options: Options) -> InstanceData:
             "links": [{"a": name_of[e.a], "b": name_of[e.b], **_figures(e)} for e in links],
         },
         "hardware": {
-            **dict.fromkeys(("slot", "swap", "distillation"), f"{slot * 1e3:g} ms"),
-            **_swaps(templates, links),
+            "slot": f"{slot * 1e3:g} ms",
+            **dict.fromkeys(("swap", "distillation"), f"{operation * 1e3:g} ms"),
+            **_swaps(topology, routers, links),
             "communication_time": f"{coherence:.12g} s",
             "link_success": link_success,
         },
@@ -140,7 +142,7 @@ def _figures(link: RouterLink) -> dict[str, Any]:
 def _timing(links: Sequence[RouterLink], coherence: float) -> tuple[float, float]:
     """Return a slot, a power of ten in seconds, and `link_success` for generations of a few slots.
 
-    A signal crosses any link within one slot, so that a swap or a distillation fits into one.
+    A signal crosses any link within one slot.
     """
     wait, longest = median_low(1 / link.rate for link in links), LONGEST_GENERATION * coherence
     signal = max(link.length for link in links) / FIBRE_SPEED
@@ -148,17 +150,23 @@ def _timing(links: Sequence[RouterLink], coherence: float) -> tuple[float, float
     return slot, min(LINK_SUCCESS, max(round(-math.expm1(-longest / wait), 6), 1e-6))
 
 
-def _swaps(routers: dict[str, Template], links: Sequence[RouterLink]) -> dict[str, float]:
-    """Return the worst repeater's swap, with the error that gives SeQUeNCe's F * F * d."""
-    repeaters = [name for name in routers if sum(name in (e.a, e.b) for e in links) > 1]
-    swaps = [routers[name].swapping for name in repeaters or routers]
+def _swaps(
+    topology: TopologyFile, routers: Sequence[Node], links: Sequence[RouterLink]
+) -> dict[str, float]:
+    """Return the worst repeater's swap: its gate noise, or the error that gives F * F * d."""
+    repeaters = [r for r in routers if sum(r.name in (e.a, e.b) for e in links) > 1] or routers
+    swaps = [topology.template(router.template).swapping for router in repeaters]
     fidelity = min(link.fidelity for link in links)
     swapped = fidelity**2 * min(each.swapping_degradation for each in swaps)
     werner_before, werner_after = (4 * fidelity - 1) / 3, (4 * swapped - 1) / 3
     kept = werner_after / werner_before**2 if werner_after > 0 else 0.0
+    if topology.is_bell_diagonal:
+        kept = min(r.gate_fidelity * (4 * r.measurement_fidelity**2 - 1) / 3 for r in repeaters)
+    error = round(1 - min(max(kept, 1e-6), 1.0), 6)
     return {
         "swap_success": min(each.swapping_success_prob for each in swaps),
-        "swap_error": round(1 - min(max(kept, 1e-6), 1.0), 6),
+        "swap_error": error,
+        **({"distillation_error": error} if topology.is_bell_diagonal else {}),
     }
 
 
@@ -175,6 +183,12 @@ def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int)
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
         "detector `efficiency` 0.9, `success_rate` 0.5, swap success 1 and degradation 0.95."
     )
+    if topology.is_bell_diagonal:
+        yield "Bell-diagonal states have no degradation, and depolarise in 3/4 of `coherence_time`."
+    if any(min(each.gate_fidelity, each.measurement_fidelity) < 1 for each in routers):
+        yield "Gate noise counts for Bell-diagonal states only. `RouterNetTopo` does not apply it."
+    if any(len(set(each.memory.decoherence_errors)) > 1 for each in templates):
+        yield "Unequal `decoherence_errors` are read as depolarisation with the same total rate."
     if any("fidelity" not in each.memory.model_fields_set for each in templates):
         yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."
     if all(each.memory.coherence_time <= 0 for each in templates):

@@ -22,6 +22,7 @@ LIGHT_SPEED = 2e8
 """Metres per second in fibre, as SeQUeNCe has it."""
 SHORTEST_ROUND = 1 / 80e6
 """Seconds between two photons on a quantum channel of SeQUeNCe."""
+MAX_DARK_SHARE = 0.01
 Delays = Mapping[frozenset[str], float]
 """One-way classical delay between two nodes, in seconds."""
 
@@ -37,6 +38,8 @@ class RouterLink:
     fidelity: float
     rate: float
     """Mean pairs per second with one memory at each end."""
+    delay: float
+    """Seconds that a message takes."""
 
 
 def router_links(
@@ -72,7 +75,7 @@ def router_links(
             file.add_error("import-reference", message, fix, path=path)
     file.stop_if_faulty()
     delays = _delays(file, topology)
-    return [_link(arms, topology.template(name), memories, delays) for _, arms, name in links]
+    return [_link(file, arms, topology.template(key), memories, delays) for _, arms, key in links]
 
 
 def _arms_by_station(file: Source, topology: TopologyFile) -> dict[str, list[QuantumChannel]]:
@@ -95,14 +98,15 @@ def _delays(file: Source, topology: TopologyFile) -> Delays:
         given[frozenset((channel.source, channel.destination))].append(_seconds(channel))
     for connection in topology.cconnections:
         given[frozenset((connection.node1, connection.node2))].append(_seconds(connection))
-    trips = topology.cchannels_table
-    if {len(trips.table), *map(len, trips.table)} != {len(trips.labels)}:
-        message = f"the table does not match its {len(trips.labels)} labels"
-        fix = "Give one row and one column per label."
-        file.stop("import-count", message, fix, path="cchannels_table.table")
-    for source, row in zip(trips.labels, trips.table, strict=True):
-        for target, round_trip in zip(trips.labels, row, strict=True):
-            given[frozenset((source, target))].append(round_trip / 2 / PICOSECONDS)
+    for key in ("cchannels_table", "cconnections_table"):
+        trips = getattr(topology, key)
+        if {len(trips.table), *map(len, trips.table)} != {len(trips.labels)}:
+            message = f"the table does not match its {len(trips.labels)} labels"
+            fix = "Give one row and one column per label."
+            file.stop("import-count", message, fix, path=f"{key}.table")
+        for source, row in zip(trips.labels, trips.table, strict=True):
+            for target, round_trip in zip(trips.labels, row, strict=True):
+                given[frozenset((source, target))].append(round_trip / 2 / PICOSECONDS)
     return {pair: fmean(seconds) for pair, seconds in given.items()}
 
 
@@ -111,6 +115,7 @@ def _seconds(fibre: Classical) -> float:
 
 
 def _link(
+    file: Source,
     arms: Sequence[QuantumChannel],
     station: Template,
     memories: Mapping[str, Memory],
@@ -121,11 +126,17 @@ def _link(
     length = sum(arm.distance for arm in arms)
     is_one_round = station.encoding_type == "single_heralded"
     measurement = station.single_heralded if is_one_round else station.single_atom
-    detection = fmean((each or Detector()).efficiency for each in measurement.detectors or [None])
+    detectors = [each or Detector() for each in measurement.detectors or [None]]
+    detection = fmean(each.efficiency for each in detectors)
     detected = [
         memories[arm.source].efficiency * 10 ** (-arm.attenuation * arm.distance / 10) * detection
         for arm in arms
     ]
+    dark = max(each.dark_count * each.time_resolution for each in detectors) / PICOSECONDS
+    if dark > MAX_DARK_SHARE * min(detected):
+        message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
+        fix = "Remove `dark_count`, and give its effect with the option `link_fidelity`."
+        file.stop("import-unsupported", message, fix, path="templates")
     success = measurement.success_rate * math.prod(detected)
     # Barrett-Kok has a second round only after exactly one click in the first.
     one_click = fmean(detected) - math.prod(detected) / 2
@@ -140,8 +151,13 @@ def _link(
     # They overlap by one message if the router with the earlier name asks; assume they do not.
     signalling = handshake + rounds * (handshake + flight + herald)
     attempt_time = max(signalling, rounds * max(recovery, SHORTEST_ROUND))
+    dead_time = max(1 / each.count_rate for each in detectors)
+    if dead_time > max(attempt_time, 1 / Detector().count_rate):
+        message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
+        fix = "Remove `count_rate`, and give its effect with the option `link_rate`."
+        file.stop("import-unsupported", message, fix, path="templates")
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
-    return RouterLink(a, b, length, fidelity, rate=success / attempt_time)
+    return RouterLink(a, b, length, fidelity, rate=success / attempt_time, delay=one_way)
 
 
 def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:

@@ -1,18 +1,17 @@
 """The network of a plan as SeQUeNCe simulates it: hardware templates, delays and static routes."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import combinations, pairwise
 from typing import Any
 
 import networkx as nx
 
-from planner.formats.entanglement_scheduling.quantum.planned import Planned
 from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION, PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_links import fit_detectors
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
-from planner.models.entanglement_scheduling.plan import Link
+from planner.models.entanglement_scheduling.network import Network
 from planner.models.entanglement_scheduling.rates.asynchronous import asynchronous_rate
 
 DELAY_SHARE = 0.02
@@ -23,15 +22,15 @@ SeQUeNCe simulates every attempt; this makes it about ten per pair, and leaves s
 class SimulatedNetwork:
     """A graph of routers whose edges have a `setting`, `efficiency`, `rate` and `weight` (m)."""
 
-    def __init__(self, found: Planned) -> None:
-        network = found.view.network
+    def __init__(self, network: Network, used: Sequence[tuple[int, int]]) -> None:
         self.names, self.physics = network.names, network.physics
         # SeQUeNCe has one kind of memory, which stands for the longest-lived qubits.
         storage_time = self.physics.storage_time if network.storage.any() else 0.0
         self.coherence = max(self.physics.communication_time, storage_time)
         self.graph = nx.empty_graph(len(self.names))
         # Ties between routes depend on this order, which is the one that `topology` writes.
-        for (a, b), (link, place) in sorted(_chosen_settings(found).items()):
+        self.links = _chosen_settings(network, used)
+        for (a, b), (link, place) in self.links.items():
             setting = network.settings[link][place]
             # SeQUeNCe rounds each arm to metres, and its routes can loop over zero lengths.
             length = 2 * max(round(network.length[link] / 2), 1)
@@ -74,11 +73,10 @@ class SimulatedNetwork:
             {"name": name, "type": "QuantumRouter", "seed": v, "memo_size": size, "template": name}
             for v, (name, size) in enumerate(zip(names, memories, strict=True))
         ]
-        if len({f"{names[a]}.{names[b]}" for a, b in self.graph.edges}) < len(self.graph.edges):
-            raise CapabilityError("SeQUeNCe would confuse two links; rename the nodes with dots")
+        check_stations([(names[a], names[b]) for a, b in self.links])
         links = []
-        for seed, (a, b, edge) in enumerate(self.graph.edges(data=True), len(names)):
-            station = f"{names[a]} {names[b]}"
+        for seed, (a, b) in enumerate(self.links, len(names)):
+            station, edge = f"{names[a]} {names[b]}", self.graph.edges[a, b]
             detectors = [{"efficiency": edge["efficiency"]}] * 2
             templates[station] = {"SingleAtomBSM": {"detectors": detectors}}
             ends = {"node1": names[a], "node2": names[b], "type": "meet_in_the_middle"}
@@ -112,14 +110,21 @@ class SimulatedNetwork:
         return {"MemoryArray": {**memory, "efficiency": 1}, "EntanglementSwapping": swapping}
 
 
-def _chosen_settings(found: Planned) -> dict[tuple[int, ...], tuple[int, int]]:
+def check_stations(links: Collection[Sequence[str]]) -> None:
+    """Raise `CapabilityError` if SeQUeNCe would give the stations of two links one name."""
+    if len(set(map(".".join, links))) < len(links):
+        raise CapabilityError("SeQUeNCe would confuse two links; rename the nodes with dots")
+
+
+def _chosen_settings(
+    network: Network, used: Sequence[tuple[int, int]]
+) -> dict[tuple[int, ...], tuple[int, int]]:
     """Return one link and setting per pair of routers: that of the highest planned fidelity.
 
-    Unused links are left out, since SeQUeNCe would route over them. Rigid tasks may use any.
+    Unused links are left out, since SeQUeNCe would route over them. If none is named, all stay.
     """
-    settings, ends = found.view.network.settings, found.view.network.ends.tolist()
-    operations = (each for protocol in found.protocols for each in protocol.operations)
-    used = [(each.link, each.setting) for each in operations if isinstance(each, Link)]
+    settings, ends = network.settings, network.ends.tolist()
     used = used or [(link, place) for link, own in enumerate(settings) for place in range(len(own))]
-    used.sort(key=lambda choice: settings[choice[0]][choice[1]].fidelity)
-    return {tuple(sorted(ends[link])): (link, place) for link, place in used}
+    used = sorted(used, key=lambda choice: settings[choice[0]][choice[1]].fidelity)
+    best = {tuple(sorted(ends[link])): (link, place) for link, place in used}
+    return dict(sorted(best.items(), key=lambda item: item[1]))

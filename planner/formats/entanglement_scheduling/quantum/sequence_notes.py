@@ -1,11 +1,10 @@
-"""Warnings about the ways in which SeQUeNCe will deviate from a plan."""
+"""Warnings about the ways in which the requests of the JSON form deviate from a plan."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-from planner.formats.entanglement_scheduling.quantum.planned import Planned
-from planner.formats.entanglement_scheduling.quantum.reservations import Window
+from planner.formats.entanglement_scheduling.quantum.reservations import Window, peak_memories
 from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.entanglement_scheduling.protocols.physics import reaches
@@ -24,18 +23,21 @@ SHORT = "The reservations may be too short for a pair; raise `duration` or `hype
 
 
 def deviations(
-    found: Planned, network: SimulatedNetwork, windows: Sequence[Window], memories: Sequence[int]
+    network: SimulatedNetwork,
+    windows: Sequence[Window],
+    qubits: Sequence[int],
+    routes: Sequence[tuple[str, list[int]]],
 ) -> Iterator[str]:
     """Yield a sentence per cause, with the first routers, links or demands that it affects."""
     names, affected = network.names, defaultdict[str, list[str]](list)
-    qubits = found.view.network.communication + found.view.network.storage
+    memories = peak_memories(len(names), windows)
     for name, needed, available in zip(names, memories, qubits, strict=True):
         if needed > available:
             affected[MEMORIES].append(f"{name} ({needed} for {available})")
     for a, b, edge in network.graph.edges(data=True):
         if edge["rate"] < (rate := edge["setting"].rate):
             affected[SLOW].append(f"{names[a]}-{names[b]} ({edge['rate']:.0f} for {rate:g} Hz)")
-    for cause, demand in _of_demands(found, network, windows):
+    for cause, demand in _of_demands(network, windows, routes):
         affected[cause].append(demand)
     for cause, items in affected.items():
         more = f" and {len(items) - 5} more" if items[5:] else ""
@@ -45,10 +47,10 @@ def deviations(
 
 
 def _of_demands(
-    found: Planned, network: SimulatedNetwork, windows: Sequence[Window]
+    network: SimulatedNetwork, windows: Sequence[Window], routes: Sequence[tuple[str, list[int]]]
 ) -> Iterator[tuple[str, str]]:
-    """Yield causes, each with a demand that it affects; windows come in the order of the rows."""
-    for row, (want, group) in enumerate(groupby(windows, key=lambda window: window.want)):
+    """Yield causes, each with a demand that it affects; `routes` has demands and planned nodes."""
+    for want, group in groupby(windows, key=lambda window: window.want):
         own = list(group)
         if sum(each.rate * (each.end - each.begin) for each in own) < SAFE_MEAN * PICOSECONDS:
             yield SHORT, want.name
@@ -58,7 +60,7 @@ def _of_demands(
         slowest = min(network.graph.edges[hop]["rate"] for hop in pairwise(route))
         if len(route) > 2 and slowest * network.coherence < SAFE_MEAN:
             yield CUTOFF, want.name
-        if found.protocols and sorted(route) != found.nodes(row):
+        if any(name == want.name and set(nodes) != set(route) for name, nodes in routes):
             yield ROUTE, f"{want.name} ({'-'.join(network.names[node] for node in route)})"
         if not reaches(fidelity := network.fidelity(route), want.min_fidelity or 0):
             yield FIDELITY, f"{want.name} ({fidelity:.3f} for {want.min_fidelity:g})"

@@ -1,0 +1,139 @@
+"""A self-contained script for SeQUeNCe: the source of `sequence_driver`, followed by a plan."""
+
+from collections.abc import Iterator
+from importlib import resources
+from itertools import pairwise
+from typing import Any
+
+from planner.formats.entanglement_scheduling.quantum.events import events
+from planner.formats.entanglement_scheduling.quantum.planned import Planned, planned
+from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
+from planner.models.base.errors import CapabilityError
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.plan import ReservationPlan
+from planner.models.entanglement_scheduling.reservations.candidates import memories_held, nodes_of
+from planner.models.entanglement_scheduling.view import View
+from planner.results.result import Result
+
+Json = dict[str, Any]
+PAIRS, MAX_GENERATIONS = 400, 20_000
+"""By default the slowest demand gets this many pairs, unless that takes too many link pairs."""
+MAX_DELAY_SHARE = 0.1
+"""Longest message delay, in a link's times per pair: an attempt of SeQUeNCe takes five delays."""
+SHORTEST_SLOT = 1e-6
+_HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
+
+
+def script(result: Result, instance: EntanglementScheduling, seconds: float | None) -> str:
+    """Return the script; raises `CapabilityError` for a plan that SeQUeNCe cannot carry out."""
+    metrics: Json = dict(result.metrics)
+    if not metrics.get("delivered_rate"):
+        raise CapabilityError(
+            "the plan has no admitted demand with known operations to simulate; "
+            "write a .json file for its topology and requests"
+        )
+    if isinstance(result.plan, ReservationPlan):
+        plan, generation_rate = _reservations(instance.view, result.plan)
+    else:
+        plan, generation_rate = _timetable(planned(result, instance))
+    check_stations({tuple(link["ends"]) for link in plan["links"]})
+    slowest = max(min(metrics["delivered_rate"]), generation_rate * PAIRS / MAX_GENERATIONS)
+    head = {
+        "seconds": seconds or PAIRS / slowest,
+        "hardware": {key: getattr(instance.hardware, key) for key in _HARDWARE},
+        "demands": list(_demands(instance.view, metrics)),
+    }
+    driver = resources.files(__package__).joinpath("sequence_driver.py").read_text("utf-8")
+    lines = [driver, "", "PLAN = {"]
+    for key, value in (head | plan).items():
+        if isinstance(value, list):
+            lines += [f"    {key!r}: [", *(f"        {row!r}," for row in value), "    ],"]
+        else:
+            lines.append(f"    {key!r}: {value!r},")
+    return "\n".join([*lines, "}", "", 'if __name__ == "__main__":', "    main(PLAN)", ""])
+
+
+def _demands(view: View, metrics: Json) -> Iterator[Json]:
+    specs = {spec.name: spec for spec in view.demands}
+    for row, name in enumerate(metrics["demands"]):
+        source, target, min_fidelity = specs[name].ends_and_fidelity
+        yield {
+            "demand": name,
+            "from": view.network.names[source],
+            "to": view.network.names[target],
+            "requested_rate": float(specs[name].requested_rate),
+            "planned_rate": float(metrics["delivered_rate"][row]),
+            "min_fidelity": min_fidelity,
+            "planned_fidelity": float(metrics["fidelity_decohered"][row]),
+        }
+
+
+def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
+    """Return the driver's plan, and an upper estimate of its link pairs per second."""
+    network, listed, generation_rate = view.network, [], 0.0
+    delays: dict[frozenset[str], float] = {}
+    for each in plan.reservations:
+        route, hops = [network.names[node] for node in nodes_of(view, each)], []
+        for (a, b), link, index in zip(pairwise(route), each.links, each.settings, strict=True):
+            setting, ends = network.settings[link][index], frozenset((a, b))
+            hops.append({"rate": setting.rate, "fidelity": setting.fidelity})
+            delay = min(float(network.length[link]) / FIBRE_SPEED, MAX_DELAY_SHARE / setting.rate)
+            delays[ends] = min(delay, delays.get(ends, delay))
+        name = view.demands[each.demand].name
+        listed.append({"demand": name, "route": route, "memories": each.memories, "hops": hops})
+        generation_rate += each.memories * len(hops) * min(hop["rate"] for hop in hops)
+    held = memories_held(view, plan.reservations).clip(max=network.communication).tolist()
+    return {
+        "memories": {name: size for name, size in zip(network.names, held, strict=True) if size},
+        "links": [{"ends": sorted(ends), "delay": delay} for ends, delay in delays.items()],
+        "reservations": listed,
+    }, generation_rate
+
+
+def _timetable(found: Planned) -> tuple[Json, float]:
+    """Return the driver's plan, and its generations per second."""
+    view, hardware = found.view, found.view.instance.hardware
+    if view.slot < SHORTEST_SLOT:
+        raise CapabilityError("the slot is too short for SeQUeNCe; set `hardware.slot` to 1 us")
+    qubits: dict[str, dict[str, float]] = {}
+    steps: dict[tuple[object, ...], Json] = {}
+    links = set()
+    for event in events(found):
+        if event.operation == "hold":
+            raise CapabilityError("SeQUeNCe cannot pause protocols; solve without preemption")
+        if event.scheme == "epl":
+            raise CapabilityError(
+                "SeQUeNCe has no `epl` distillation; take it out of `protocols.distillation`"
+            )
+        for qubit in event.qubits:
+            is_storage = qubit.startswith(f"{event.node}-S")
+            lifetime = hardware.storage_time if is_storage else hardware.communication_time
+            qubits.setdefault(event.node, {})[qubit] = lifetime
+        # Both nodes of a link, distillation or delivery add their qubits to one step.
+        attempt = {"demand": event.demand, "repetition": event.repetition}
+        key = event.start, *sorted(event.qubits + event.partner_qubits)
+        step = steps.setdefault(key, {"slot": event.start, "kind": event.operation, **attempt})
+        used = filter(None, (event.kept, event.measured)) if event.kept else event.qubits
+        step.setdefault("qubits", []).extend(used)
+        if event.scheme:
+            step["scheme"] = event.scheme
+        if setting := event.setting:
+            step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
+            links.add(tuple(sorted((event.node, str(event.partner)))))
+        # A repetition that wraps around the cycle ends in the next one.
+        shift = view.hyperperiod * -((event.start - event.offset) // view.hyperperiod)
+        step["slot"] = event.start + shift
+        if event.delivery_qubit:
+            last = {"slot": event.delivery + shift, "kind": "deliver", **attempt, "qubits": []}
+            last = steps.setdefault((event.demand, event.repetition), last)
+            last["qubits"] = sorted({*last["qubits"], event.delivery_qubit})
+    generations = sum(step["kind"] == "link" for step in steps.values())
+    return {
+        "memories": {name: len(own) for name, own in qubits.items()},
+        "qubits": qubits,
+        # The slots of a timetable include its signalling.
+        "links": [{"ends": ends, "delay": 0} for ends in sorted(links)],
+        "cycle_slots": int(view.hyperperiod),
+        "steps": list(steps.values()),
+    }, generations / (view.hyperperiod * view.slot)
