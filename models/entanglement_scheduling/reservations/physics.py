@@ -41,6 +41,7 @@ class _Span(NamedTuple):
     werner: float
     delay: float
     """Seconds that a message takes from end to end."""
+    hops: int = 1
 
 
 def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
@@ -83,10 +84,16 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     round_variance = left.variance * left_last + right.variance * right_last
     variance = round_variance / success + (1 - success) * mean**2
 
-    # The earlier pair waits for an exponential time. Then the inner halves wait for the replies,
-    # and the outer halves for the outcome.
     wait = 2 * both_ready - left.mean - right.mean
-    lifetime = hardware.communication_time
-    decay = math.exp(-2 * (2 * delay + duration) / lifetime) / (1 + 2 * wait / lifetime)
+    for side in (left, right):
+        if side.hops > 2:
+            # While a long span's pair is held, its inner links make pairs that can only wait:
+            # one per two hops. They are part of its next pair if two swaps succeed.
+            wait += (side.hops // 2) * success**2 * (both_ready - side.mean + duration)
+    # The wait is exponential for one memory, and more regular in a queue: a gamma distribution.
+    lifetime, shape = hardware.communication_time, 1 + other_memories
+    decay = (1 + 2 * wait / (shape * lifetime)) ** -shape
+    # The inner halves then wait for the replies, and the outer halves for the outcome.
+    decay *= math.exp(-2 * (2 * delay + duration) / lifetime)
     werner = left.werner * right.werner * decay * (1 - hardware.swap_error)
-    return _Span(mean, variance, werner, left.delay + right.delay)
+    return _Span(mean, variance, werner, left.delay + right.delay, left.hops + right.hops)

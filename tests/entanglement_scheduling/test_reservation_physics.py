@@ -1,0 +1,86 @@
+"""The closed forms of a reservation, against values worked by hand and an event simulation."""
+
+import heapq
+import math
+import random
+from collections import defaultdict
+from statistics import fmean
+
+import pytest
+
+from planner.models.entanglement_scheduling.input.hardware import Hardware
+from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
+from planner.models.entanglement_scheduling.reservations.physics import Delivery, Hop, predict
+
+
+def test_one_hop():
+    """Each half waits 1 ms for its herald."""
+    hardware = Hardware.model_construct(communication_time=0.1)
+    delivery = predict([Hop(50, 0.85, FIBRE_SPEED / 1000)], 3, hardware)
+    assert delivery == pytest.approx((150, 0.25 + 0.6 * math.exp(-0.02)))
+    assert Delivery(100, 0.9).promised() == pytest.approx((95, 0.895))
+
+
+@pytest.mark.parametrize(("swap", "duration"), [(0.001, 0.003), (0.005, 0.005)])
+def test_a_swap_takes_its_time_or_three_messages(swap, duration):
+    """Links are instant; four halves wait 1 ms for heralds, and the inner two 2 ms for replies."""
+    hardware = Hardware.model_construct(
+        swap=swap, swap_success=0.5, swap_error=0.1, communication_time=1
+    )
+    delivery = predict([Hop(1e12, 1, FIBRE_SPEED / 1000)] * 2, 4, hardware)
+    werner = 0.9 * math.exp(-0.008 - 2 * duration)
+    assert delivery == pytest.approx((2 / duration, 0.25 + 0.75 * werner))
+
+
+def simulate(hops, memories, hardware, pairs):
+    """Swap the oldest pairs as soon as possible, on Poisson links without length."""
+    rng, last, lifetime = random.Random(0), len(hops), hardware.communication_time
+    # Free memories at the left and right end of each hop.
+    left, right = [memories] * last, [memories] * last
+    events, waiting, delivered, now = [], defaultdict(list), [], 0.0
+    while len(delivered) < pairs:
+        for k, hop in enumerate(hops):
+            while left[k] and right[k]:
+                left[k], right[k] = left[k] - 1, right[k] - 1
+                herald = now + rng.expovariate(hop.rate)
+                heapq.heappush(events, (herald, k, k + 1, 0, (4 * hop.fidelity - 1) / 3))
+        now, a, b, middle, werner = heapq.heappop(events)
+        if middle:
+            left[middle], right[middle - 1] = left[middle] + 1, right[middle - 1] + 1
+        has_failed = middle and rng.random() > hardware.swap_success
+        if has_failed or (a, b) == (0, last):
+            left[a], right[b - 1] = left[a] + 1, right[b - 1] + 1
+            delivered += [] if has_failed else [(now, werner)]
+            continue
+        waiting[a, b].append((now, werner))
+        for node in {a, b} - {0, last}:
+            reach = node & -node
+            ends = node - reach, min(node + reach, last)
+            sides = waiting[ends[0], node], waiting[node, ends[1]]
+            if all(sides):
+                times, werners = zip(*(side.pop(0) for side in sides), strict=True)
+                decay = math.exp(-2 * (now - min(times) + hardware.swap) / lifetime)
+                werner = math.prod(werners) * decay * (1 - hardware.swap_error)
+                heapq.heappush(events, (now + hardware.swap, *ends, node, werner))
+    times, werners = zip(*delivered[pairs // 10 :], strict=True)
+    return Delivery(len(times) / (now - times[0]), 0.25 + 0.75 * fmean(werners))
+
+
+def draw(seed):
+    rng, count = random.Random(seed), 2 + seed % 7
+    spread = rng.choice([1, 1.5, 3])
+    hops = [Hop(100 * spread ** rng.uniform(-1, 1), 0.99, 0) for _ in range(count)]
+    hardware = Hardware.model_construct(
+        swap=rng.choice([1e-4, 1e-3, 1e-2]),
+        swap_success=rng.choice([0.6, 0.8, 1]),
+        swap_error=rng.choice([0, 0.02]),
+        communication_time=count * rng.choice([0.05, 0.2, 1]),
+    )
+    return hops, rng.choice([1, 2, 4, 10, 30]), hardware
+
+
+@pytest.mark.parametrize("seed", range(14))
+def test_random_chains_keep_the_promise(seed):
+    predicted, simulated = predict(*draw(seed)), simulate(*draw(seed), pairs=2500)
+    assert predicted.promised().rate < simulated.rate < 1.3 * predicted.rate
+    assert predicted.promised().fidelity < simulated.fidelity < predicted.fidelity + 0.06
