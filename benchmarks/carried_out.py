@@ -28,9 +28,9 @@ splitting, and measured from the engine's dispatch tables. No server ran.
 For `gossip_rates`, one process per worker runs the manual's `torch.distributed` function with the
 weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
 
-For `entanglement_scheduling`, SeQUeNCe runs the default export of a chain of three routers, with
-its default swap and no decoherence. It confirms link rates and the fidelity of swaps. It does not
-run the timetable or distillations, so the predicted rate is the estimate without a timetable.
+For `entanglement_scheduling`, SeQUeNCe runs the exported script, with competing demands and
+decoherence. `quantum_simulation` defines plain reservations, and when a demand is served. Metro's
+repeaters have one communication qubit, which is too few for any reservation.
 """
 
 import contextlib
@@ -158,9 +158,10 @@ def gossip_rounds(figures: Figures) -> Iterator[Row]:
 def delivered_pairs(figures: Figures) -> Iterator[Row]:
     for run in figures:
         yield Row(
-            f"{run['case']}: pairs per second without a timetable; fidelity",
-            f"{run['estimated_rate']:.1f}; {run['predicted_fidelity']:.3f}",
-            f"{run['measured_rate']:.1f}; {run['measured_fidelity']:.3f}",
+            f"{run['case']}, {run['mode']}: demands served; pairs per second; mean fidelity",
+            f"{run['admitted']}; {run['planned_rate']:.1f}; {run['planned_fidelity']:.3f}",
+            f"{run['served']}; {run['measured_rate']:.1f}; {run['measured_fidelity']:.3f}",
+            f"{run['served_by_plain']} served by plain reservations",
         )
 
 
@@ -195,8 +196,7 @@ CHECKS: dict[str, list[Check]] = {
     ],
     "gossip_rates": [Check("PyTorch over gloo", "torch", "gossip_loop", gossip_rounds)],
     "entanglement_scheduling": [
-        Check("SeQUeNCe", "sequence", "sequence", delivered_pairs),
-        Check("SeQUeNCe", "sequence", "sequence_1", delivered_pairs),
+        Check("SeQUeNCe", "sequence", "sequence_plans", delivered_pairs),
     ],
 }
 UNMEASURED = {"heterogeneous_training": Row("step time", "", "not run: needs GPUs")}

@@ -1,7 +1,6 @@
 """SeQUeNCe delivers the pairs of an exported plan, and agrees with imported topologies."""
 
 import json
-import re
 import runpy
 import sys
 import warnings
@@ -19,14 +18,8 @@ with warnings.catch_warnings(action="ignore"):  # 1.3.1 has invalid escapes in i
     from sequence.topology.router_net_topo import RouterNetTopo
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "sequence.md").read_text("utf-8")
 READS_SWAPS = not metadata.version("sequence").startswith("0.")
 """Whether the templates' `EntanglementSwapping` has an effect."""
-
-
-def block(name):
-    """Return a file of the manual's page."""
-    return re.search(rf"^# {name}\n.*?(?=^```)", PAGE, re.MULTILINE | re.DOTALL)[0]
 
 
 def instance(links, demands, *, qubits=4, protocols=None, **hardware):
@@ -156,11 +149,10 @@ def exported(tmp_path):
 
 @pytest.fixture
 def simulate(tmp_path, monkeypatch):
-    """Return a function that runs the manual's script: the pairs' fidelities, by request."""
+    """Return a function that issues the requests: the pairs' fidelities, by request."""
 
     def run(data):
-        script, path = tmp_path / "simulate.py", tmp_path / "export.json"
-        script.write_text(block("simulate.py"))
+        script, path = ROOT / "tests/peers/workers/sequence_requests.py", tmp_path / "export.json"
         path.write_text(json.dumps(data))
         monkeypatch.setattr(sys, "argv", [str(script), str(path)])
         fidelities = runpy.run_path(str(script))["fidelities"]
@@ -184,7 +176,7 @@ def test_every_demand_gets_pairs(exported, simulate):
     assert first[0] == pytest.approx(0.95**2 if READS_SWAPS else 0.95**3)
 
 
-def test_two_hops_deliver_the_estimate(exported, simulate, two_hops, record_figures):
+def test_two_hops_deliver_the_estimate(exported, simulate, two_hops):
     """The later of two exponential times of mean 10 ms takes 15 ms."""
     data = exported(two_hops, duration="2 s")
     assert data["requests"][0]["estimated_rate_hz"] == pytest.approx(1 / 0.015, rel=1e-4)
@@ -192,13 +184,6 @@ def test_two_hops_deliver_the_estimate(exported, simulate, two_hops, record_figu
     (predicted,) = two_hops.metrics["fidelity_decohered"]
     assert len(pairs) / 2 == pytest.approx(1 / 0.015, rel=0.3)
     assert pairs == pytest.approx([predicted] * len(pairs), abs=1e-4)
-    record_figures(
-        case="two hops",
-        estimated_rate=data["requests"][0]["estimated_rate_hz"],
-        measured_rate=len(pairs) / 2,
-        predicted_fidelity=predicted,
-        measured_fidelity=min(pairs),
-    )
 
 
 def test_lanes_with_failing_swaps(exported, simulate):

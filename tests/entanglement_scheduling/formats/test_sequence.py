@@ -1,5 +1,6 @@
 """Schedules as reservations of SeQUeNCe; `tests/peers` runs them there."""
 
+import ast
 import itertools
 import json
 
@@ -173,3 +174,49 @@ def test_windows_that_wrap_around_get_their_memories(tmp_path):
     path = tmp_path / "requests.json"
     pl.export(result, "sequence", path, options={"reserve": "protocols", "hyperperiods": 2})
     assert json.loads(path.read_text())["topology"]["nodes"][0]["memo_size"] == 2
+
+
+RESERVED = {
+    "mode": "reservations",
+    "workload.demands[0].rate": "60 Hz",
+    "topology.communication_qubits": 9,
+}
+
+
+def script_plan(result, folder, **options):
+    (path,) = pl.export(result, "sequence", folder / "run.py", options=options)
+    return ast.literal_eval(ast.parse(path.read_text("utf-8")).body[-2].value)
+
+
+def test_reservations_are_exported_with_their_memories(tmp_path):
+    """A memory takes about 15 ms for both pairs and 10 ms for the swap, so 60 Hz take two."""
+    result = pl.solve(pl.load(CHAIN, overrides=RESERVED))
+    plan = script_plan(result, tmp_path, duration="3 s")
+    assert (plan["seconds"], plan["memories"]) == (3, {"0": 2, "1": 4, "2": 2})
+    assert plan["reservations"][0]["route"] == ["0", "1", "2"]
+    assert [each["memory_size"] for each in pl.export(result, "sequence")["requests"]] == [2]
+    assert pl.export(result, "qos-csv")["admitted"].tolist() == [True]
+    with pytest.raises(pl.CapabilityError, match="--set mode=timetable"):
+        pl.export(result, "node-timetable")
+    timetable = pl.solve(pl.load(CHAIN, overrides=RESERVED | {"mode": "timetable"}))
+    assert "swap" in set(pl.export(timetable, "node-timetable")["operation"])
+
+
+def test_a_script_has_each_operation_once(tmp_path):
+    steps = script_plan(pl.solve(CHAIN), tmp_path)["steps"]
+    nodes = sorted((step["kind"], *(qubit[0] for qubit in step["qubits"])) for step in steps)
+    assert nodes == [("deliver", *"02"), ("link", *"01"), ("link", *"12"), ("swap", *"11")]
+
+
+def test_a_script_refuses_what_it_cannot_run(rigid, schedule, tmp_path):
+    with pytest.raises(pl.CapabilityError, match=r"write a \.json file"):
+        script_plan(rigid, tmp_path)
+    with pytest.raises(pl.InputError, match="runs the plan itself"):
+        script_plan(schedule, tmp_path, reserve="links")
+    overrides = {
+        "hardware.capabilities": [{"fidelity": 0.7, "rate": "1 kHz", "bright": 0.3}],
+        "protocols.distillation": ["epl"],
+        "workload.demands": [DEMAND | {"to": "1", "rate": "1 Hz"}],
+    }
+    with pytest.raises(pl.CapabilityError, match="no `epl`"):
+        script_plan(pl.solve(pl.load(CHAIN, overrides=overrides)), tmp_path)

@@ -110,3 +110,51 @@ def test_errors_name_their_place(imported, changes, path):
     with pytest.raises(pl.InputError) as caught:
         imported(**changes)
     assert [finding.path for finding in caught.value.findings] == [path]
+
+
+@pytest.mark.parametrize(
+    ("formalism", "memory", "lifetime"),
+    [
+        ("bell_diagonal", {}, 3),
+        ("bell_diagonal", {"cutoff_ratio": 0.5}, 2),
+        ("bell_diagonal", {"cutoff_ratio": 0.5, "cutoff_flag": False}, 3),
+        ("ket_vector", {"cutoff_ratio": 2}, 8),
+        ("density_matrix", {"cutoff_flag": False}, 1e9),
+    ],
+)
+def test_lifetimes(imported, formalism, memory, lifetime):
+    data = imported(formalism=formalism, **chain(3, MemoryArray={"coherence_time": 4, **memory}))
+    assert pl.load(data).hardware.communication_time == lifetime
+
+
+def test_bell_diagonal_swaps_have_only_gate_noise(imported):
+    """Perfect pairs are swapped to 0.9 * 0.95^2 + 0.1 / 4 = 0.83725 = 1 - 0.75 * 0.217."""
+    parts = chain(3)
+    assert imported(formalism="bell_diagonal", **parts)["hardware"]["swap_error"] == 0
+    parts["nodes"][1] |= {"gate_fidelity": 0.9, "measurement_fidelity": 0.95}
+    assert imported(formalism="bell_diagonal", **parts)["hardware"]["swap_error"] == 0.217
+
+
+@pytest.mark.parametrize("key", ["cchannels_table", "cconnections_table"])
+def test_round_trips_slow_links_and_swaps(imported, key):
+    """With 40 ms one way, an attempt takes 80 ms and 1.495 rounds of 100.05 ms."""
+    table = {"labels": ["r0", "r1"], "table": [[0, 8e10], [8e10, 0]]}
+    ((setting,),) = pl.load(imported(**chain(2), **{key: table})).view.network.settings
+    assert setting.rate == pytest.approx(0.405 / 0.229575, rel=1e-5)
+    fast = imported({"link_rate": "1 kHz"}, **chain(2), **{key: table})
+    assert fast["hardware"]["swap"] == "120 ms"
+
+
+@pytest.mark.parametrize(
+    ("station", "formalism", "word"),
+    [
+        ({}, "fock_density", "formalism"),
+        ({"encoding_type": "time_bin"}, None, "encoding_type"),
+        ({"SingleAtomBSM": {"detectors": [{"dark_count": 1e7}] * 2}}, None, "dark_count"),
+        ({"SingleAtomBSM": {"detectors": [{"count_rate": 100}] * 2}}, None, "count_rate"),
+    ],
+)
+def test_physics_without_a_model_is_refused(imported, station, formalism, word):
+    links = [LINK | {"template": "station"}]
+    with pytest.raises(pl.InputError, match=word):
+        imported(formalism=formalism, qconnections=links, templates={"station": station})

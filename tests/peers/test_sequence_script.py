@@ -1,0 +1,190 @@
+"""The exported script carries out timetables and reservations in SeQUeNCe 1.3."""
+
+import json
+import runpy
+import subprocess
+import sys
+import warnings
+from statistics import fmean
+
+import pytest
+
+import planner as pl
+from benchmarks.driver import ROOT
+from benchmarks.quantum_simulation import plain, simulate
+
+with warnings.catch_warnings(action="ignore"):  # Its docstrings have invalid escapes.
+    pytest.importorskip("sequence.entanglement_management.swapping.swapping_bds")
+    from sequence.entanglement_management import generation, swapping
+
+EXAMPLES = ROOT / "instances" / "entanglement_scheduling"
+
+
+@pytest.fixture(autouse=True)
+def default_protocols():
+    """Restore SeQUeNCe's global choice of protocols for other tests."""
+    yield
+    for side in (generation.EntanglementGenerationA, generation.EntanglementGenerationB):
+        side.set_global_type("barret_kok")
+    for side in (swapping.EntanglementSwappingA, swapping.EntanglementSwappingB):
+        side.set_formalism("ket_vector")
+
+
+def network(mode, links, demands, qubits=4, overrides=None, **hardware):
+    """Return links as (ends, fidelity, Hz), and demands as (ends, minimum fidelity, Hz)."""
+    links = [{"a": a, "b": b, "fidelity": f, "rate": f"{r} Hz"} for (a, b), f, r in links]
+    demands = [
+        {"from": a, "to": b, "min_fidelity": f, "rate": f"{r} Hz"} for (a, b), f, r in demands
+    ]
+    data = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "name": "network",
+        "mode": mode,
+        "topology": {"links": links, "communication_qubits": qubits},
+        "hardware": hardware,
+        "workload": {"demands": demands},
+    }
+    return pl.load(data, overrides=overrides)
+
+
+def assert_as_planned(result, share, above=0.01):
+    outcomes = simulate(result, share)
+    assert len(outcomes) == result.metrics["offered"]
+    for each in outcomes:
+        assert each.is_served
+        assert each.standard_errors("planned_rate") > -3
+        assert -0.01 < each.fidelity - each.demand["planned_fidelity"] < above
+    total = sum(each.rate for each in outcomes)
+    assert 0.9 < total / result.metrics["goodput"] < 1.2
+    return outcomes
+
+
+@pytest.mark.parametrize(
+    ("case", "path"),
+    [
+        ("metro", ROOT / "models/entanglement_scheduling/template.yaml"),
+        ("dumbbell", EXAMPLES / "dumbbell.yaml"),
+        ("Chicago", EXAMPLES / "chicago.yaml"),
+    ],
+)
+def test_plans_are_carried_out(case, path, record_figures):
+    instance = pl.load(path)
+    result = pl.solve(instance)
+    ours = assert_as_planned(result, 0.5)
+    theirs = simulate(plain(instance), 0.5)
+    record_figures(
+        case=case,
+        mode="reservations" if result.plan.kind == "reservations" else "timetable",
+        admitted=len(ours),
+        served=sum(each.is_served for each in ours),
+        served_by_plain=sum(each.is_served for each in theirs),
+        planned_rate=result.metrics["goodput"],
+        measured_rate=sum(each.rate for each in ours),
+        planned_fidelity=fmean(result.metrics["fidelity_decohered"]),
+        measured_fidelity=fmean(each.fidelity for each in ours),
+    )
+
+
+@pytest.mark.parametrize("scheme", ["bbpssw", "dejmps"])
+def test_noisy_distillation_in_storage_qubits(scheme):
+    """Without distillation, two hops of 0.9 give at most 0.814."""
+    links, overrides = [("ab", 0.9, 500), ("bc", 0.9, 400)], {"protocols.distillation": [scheme]}
+    noise = {"distillation_error": 0.01, "swap_error": 0.01, "storage_time": "3 s"}
+    result = pl.solve(network("timetable", links, [("ac", 0.815, 5)], 1, overrides, **noise))
+    (outcome,) = assert_as_planned(result, 0.7)
+    assert outcome.fidelity == pytest.approx(outcome.demand["planned_fidelity"], abs=0.001)
+
+
+def test_a_repetition_wraps_around_the_cycle():
+    links = [(ends, 0.97, 200) for ends in ("ab", "bc", "cd")]
+    noise = {"swap_success": 0.9, "communication_time": "0.5 s"}
+    solved = pl.solve(
+        network("timetable", links, [("ad", 0.7, 30)], 4, {"limits.wrap": True}, **noise)
+    )
+    instance = pl.load(solved.instance)
+    start = solved.plan.start * 0 + instance.view.hyperperiod - 1
+    result = pl.evaluate(instance, solved.plan.model_copy(update={"start": start}))
+    assert not result.violations
+    assert_as_planned(result, 0.7)
+
+
+CHAIN = ["ab", "bc", "cd", "de", "ef"]
+RESERVED = {
+    "five hops with gate noise": (
+        list(zip(CHAIN, [0.99] * 5, (230, 170, 180, 290, 70), strict=True)),
+        [("af", 0.6, 200)],
+        {"swap_error": 0.02, "communication_time": "0.5 s"},
+    ),
+    "slow swaps": (
+        list(zip(CHAIN[:3], [0.99] * 3, (180, 120, 90), strict=True)),
+        [("ad", 0.6, 110)],
+        {"swap": "10 ms", "communication_time": "0.15 s"},
+    ),
+    "one success in 10,000 attempts": (
+        [(ends, 0.97, 0.8) for ends in CHAIN[:3]],
+        [("da", 0.7, 0.5), ("bc", 0.9, 0.5)],
+        {"swap_success": 0.8, "communication_time": "100 s"},
+    ),
+    "links faster than the handshake": ([("ab", 0.9, 10**5)], [("ba", 0.8, 10**5)], {}),
+    "a detour and a parallel link": (
+        [("ab", 0.98, 100), ("bc", 0.98, 100), ("ac", 0.75, 300), ("ab", 0.8, 400)],
+        [("ac", 0.9, 100), ("ac", 0.7, 200), ("ab", 0.7, 300)],
+        {},
+    ),
+}
+
+
+@pytest.mark.parametrize("case", RESERVED)
+def test_reservations(case):
+    links, demands, hardware = RESERVED[case]
+    assert_as_planned(pl.solve(network("reservations", links, demands, 10, **hardware)), 1, 0.03)
+
+
+@pytest.fixture
+def script(tmp_path):
+    """Two demands through a router with an odd name, in a script named like the simulator."""
+    hub = 'Zürich"[0]'
+    links = [(("a", hub), 0.95, 100), ((hub, "z"), 0.95, 100)]
+    overrides = {"topology.length": "40 km"}
+    hardware = {"swap": "1 us", "swap_error": 0.05, "communication_time": "0.3 s"}
+    demands = [("az", 0.7, 40), ("za", 0.7, 40)]
+    result = pl.solve(network("reservations", links, demands, 4, overrides, **hardware))
+    return str(*pl.export(result, "sequence", tmp_path / "sequence.py"))
+
+
+def test_the_command_needs_no_planner(script):
+    command = [sys.executable, "-E", script, "--seconds", "2", "--json"]
+    rows = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    assert [row["from"] for row in rows] == ["a", "z"]
+    assert all(abs(row["rate"] - row["planned_rate"]) < 3 * row["error"] for row in rows)
+
+
+def test_a_memory_fewer_refuses_the_second_reservation(script, monkeypatch, capsys):
+    loaded = runpy.run_path(script)
+    loaded["PLAN"]["memories"]["z"] -= 1
+    monkeypatch.setattr(sys, "argv", [script, "--seconds", "0.3"])
+    loaded["main"](loaded["PLAN"])
+    first, second = (float(line.split()[2]) for line in capsys.readouterr().out.splitlines()[-2:])
+    assert first > second == 0
+
+
+def test_skipping_failed_attempts_changes_nothing(script):
+    """SeQUeNCe's unchanged classes simulate every attempt. On each route one link is faster."""
+    loaded = runpy.run_path(script)
+    plan, run = loaded["PLAN"], loaded["Reservations"]
+    skipped = run(plan, 0)
+    skipped.run(6)
+    run.run.__globals__.update(
+        Generation=generation.SingleHeraldedA,
+        TimedSwap=loaded["EntanglementSwappingA_BDS"],
+        QueueingManager=loaded["ResourceManager"],
+    )
+    unchanged = run(plan, 0)
+    for entity in unchanged.timeline.entities.values():
+        # Attempts take four or five delays, by the order of the routers' names.
+        entity.raw_fidelity, entity.success_rate = 0.95, 100 * 4.5 * plan["links"][0]["delay"]
+    unchanged.run(6)
+    ours, theirs = ([f for own in x.pairs.values() for f in own] for x in (skipped, unchanged))
+    assert len(ours) == pytest.approx(len(theirs), rel=0.1)
+    assert fmean(ours) == pytest.approx(fmean(theirs), abs=0.005)
