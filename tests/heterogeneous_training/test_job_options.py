@@ -13,6 +13,11 @@ from planner.models.base.errors import CapabilityError, InputError
 from planner.models.descriptions.job import Recipe
 
 OTHER_VALUES = {
+    "mean_sequence": 100,
+    "sequence_variation": 0.2,
+    "packing": True,
+    "preference": "dpo",
+    "frozen_encoder": 4e8,
     "pad": True,
     "parameter_bytes": 4,
     "gradient_bytes": 2,
@@ -49,6 +54,8 @@ OTHER_VALUES = {
 
 EVERYWHERE = {
     "family_activations": "changes the prices alone",
+    "sequence_variation": "describes the data",
+    "packing": "without `mean_sequence`, sequences are full anyway",
     "megatron_fsdp_margin": "changes the prices alone",
     "pad": "the file has the padded global batch",
     "collectives": "a plan that uses a hierarchical reduction is refused",

@@ -63,6 +63,37 @@ def predicted(case):
     return pl.evaluate(pl.load(instance), plan).metrics
 
 
+def test_dpo_in_the_trainer_of_trl(run_worker, record_figures, tmp_path):
+    pytest.importorskip("trl")
+    draw = random.Random(SEED)
+    cases = []
+    for preference, adapter, master_weights, recompute in [
+        ("dpo", {"rank": 4, "targets": TARGETS[2]}, True, "none"),
+        ("dpo", {"rank": 4, "targets": TARGETS[0]}, True, "full"),
+        ("dpo", None, True, "none"),
+        ("dpo", None, False, "full"),
+        ("reference_free", None, False, "none"),
+    ]:
+        case = random_case(draw) | {"gpus": 1, "micro_batch": 2, "sharding": "none"}
+        case["config"]["vocab_size"] = 128  # The kernel of the fused loss differs on a CPU.
+        case["job"] |= {"sequence": 128, "global_batch": 2, "loss": "fused", "adapter": adapter}
+        case["job"] |= {"preference": preference, "master_weights": master_weights}
+        cases.append(case | {"recompute": recompute})
+    path = tmp_path / "cases.json"
+    path.write_text(json.dumps(cases))
+    run_worker("trl_dpo.py", path)
+    ratios = []
+    for case, measured in zip(cases, json.loads(Path(f"{path}.measured").read_text()), strict=True):
+        metrics = predicted(case)
+        passes = 2 if case["job"]["preference"] == "dpo" else 1
+        assert measured["passes"] == [[4, 128]] * passes
+        assert metrics["memory_weights"] == pytest.approx(measured["weights"], rel=0.01)
+        ratios.append(metrics["peak_memory"] / measured["peak"])
+    record_figures(lowest_ratio=min(ratios), highest_ratio=max(ratios))
+    print(ratios)
+    assert ratios == pytest.approx([1] * len(cases), abs=0.05)
+
+
 def test_peak_memory_of_random_shapes(run_worker, record_figures, tmp_path):
     pytest.importorskip("peft")
     draw = random.Random(SEED)
