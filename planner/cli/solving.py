@@ -150,10 +150,25 @@ def _go_on(solved: Solved, file: Path) -> None:
         if export and export.format != "table" and found.problem == "heterogeneous_training":
             _offer_trials(found, file)
         next_steps(export, file, solved.folder if is_apart else None)
+        is_single = solved.offers_export and found.metrics.get("gpus") == 1
+        if is_single and (command := trainer_command(found, file, "-o", "sft.yaml")):
+            click.echo(f"next, to fine-tune with TRL: {command}", err=True)
     elif found.status == "unknown":
         methods = show.command("methods", found.problem)
         longer = "" if found.stopped_by is None else "a longer --time-limit, or "
         show.note(f"next: {longer}another method; {methods} lists them")
+
+
+def trainer_command(found: "Result", file: Path, *options: object) -> str | None:
+    """Return the command that plans another framework's job for Trainer, and exports `trl`."""
+    from planner.api.training.summary.key_metrics import summarised_instance
+
+    instance = summarised_instance(found)
+    if instance is None or instance.view.training.uses_trainer:
+        return None
+    target = file.with_suffix(".trl.json")
+    solve = show.command("solve", file, "--set", "training.framework=transformers", "-o", target)
+    return f"{solve} && {show.command('export', 'trl', target, *options)}"
 
 
 def _offer_trials(found: "Result", file: Path) -> None:

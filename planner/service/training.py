@@ -85,8 +85,10 @@ def sizing_request(
 def diagnosed(body: DiagnosisBody) -> Diagnosed:
     """Return the diagnosis of an uploaded configuration; raises `InputError`."""
     check_sent(body.file, body.files)
+    arguments = body.model_dump(exclude={"file", "files", "mean_sequence"})
+    data = {"job.mean_sequence": body.mean_sequence} if body.mean_sequence else {}
     with laid_out(body.files):
-        found = diagnose(body.file, root=Path.cwd(), **body.model_dump(exclude={"file", "files"}))
+        found = diagnose(body.file, root=Path.cwd(), overrides=data, **arguments)
     return Diagnosed(outline=outline(found), result=found.result.model_dump_json(by_alias=True))
 
 

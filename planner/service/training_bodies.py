@@ -52,6 +52,7 @@ class DiagnosisBody(UploadBody):
     gpus: ShortText | None = None
     model: str | None = Field(None, max_length=200)
     sequence: Count | None = None
+    mean_sequence: Count | None = None
     define: dict[str, ShortText] = Field(default={})
 
 

@@ -75,7 +75,9 @@ def test_dpo_in_the_trainer_of_trl(run_worker, record_figures, tmp_path):
         ("reference_free", None, False, "none"),
     ]:
         case = random_case(draw) | {"gpus": 1, "micro_batch": 2, "sharding": "none"}
-        case["config"]["vocab_size"] = 128  # The kernel of the fused loss differs on a CPU.
+        # With a padding mask, SDPA repeats grouped keys, which the priced FlashAttention does not.
+        heads = case["config"]["num_attention_heads"]
+        case["config"] |= {"vocab_size": 128, "num_key_value_heads": heads, "num_hidden_layers": 4}
         case["job"] |= {"sequence": 128, "global_batch": 2, "loss": "fused", "adapter": adapter}
         case["job"] |= {"preference": preference, "master_weights": master_weights}
         cases.append(case | {"recompute": recompute})
@@ -90,7 +92,6 @@ def test_dpo_in_the_trainer_of_trl(run_worker, record_figures, tmp_path):
         assert metrics["memory_weights"] == pytest.approx(measured["weights"], rel=0.01)
         ratios.append(metrics["peak_memory"] / measured["peak"])
     record_figures(lowest_ratio=min(ratios), highest_ratio=max(ratios))
-    print(ratios)
     assert ratios == pytest.approx([1] * len(cases), abs=0.05)
 
 

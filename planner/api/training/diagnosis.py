@@ -13,6 +13,7 @@ from typing import Any, cast
 from planner.api.evaluate import evaluate
 from planner.api.interrupts import held
 from planner.api.request import request
+from planner.api.training.caution import Caution, unless_launcher_decides
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
 from planner.api.training.diagnosis_text import error_of, training_instance
 from planner.api.training.question import (
@@ -21,6 +22,7 @@ from planner.api.training.question import (
     Question,
     job_fields,
     question,
+    read_tokens,
     without_notes,
 )
 from planner.api.training.summary.records import TrainingSummary
@@ -28,10 +30,16 @@ from planner.api.training.train import train, with_notes
 from planner.api.training.trials import open_choices
 from planner.formats.accounting import note
 from planner.formats.frameworks import reading
-from planner.formats.frameworks.configuration import Change, Configuration, Setup, Supplied
+from planner.formats.frameworks.configuration import (
+    Change,
+    Configuration,
+    Setup,
+    Supplied,
+)
 from planner.formats.frameworks.megatron.run_table import run_table
 from planner.loading import load_instance
-from planner.loading.changes.overrides import Overrides
+from planner.loading.changes.overrides import Overrides, parse_overrides
+from planner.loading.documents.paths import format_path
 from planner.models.base.errors import InputError, StoppedError, refuse
 from planner.models.descriptions.job import TRAINER_FRAMEWORKS
 from planner.models.descriptions.transformer import Transformer
@@ -46,6 +54,8 @@ from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
+_DATA = ("mean_sequence", "sequence_variation", "frozen_encoder", "samples", "epochs", "steps")
+"""Fields of `job` that describe the data, and so apply to the file's own layout too."""
 _RECOMMENDED_ONLY = re.compile(r"search\b|(job|training)\.(?!memory_share|global_batch|sequence)")
 _TIE = 0.005
 """A gain up to this share is not worth an edit."""
@@ -94,7 +104,8 @@ def diagnose(
     root
         For files of others: nothing that they name outside this folder is read or downloaded.
     overrides, arguments
-        As for `train`. Changes to the job or the search apply to the recommended plan only.
+        As for `train`. Changes to the job or the search apply to the recommended plan only,
+        except those that describe the data, as in `{"job.mean_sequence": 300}`.
 
     Returns
     -------
@@ -108,7 +119,10 @@ def diagnose(
     """
     unset: dict[str, Any] = dict.fromkeys(("budget", "gap", "workers", "options", "progress"))
     run = Run(request(time_limit=arguments.get("time_limit"), seed=0, **unset).budget)
-    supplied = _supplied(Path(path), model, define, batch=batch, sequence=sequence, root=root)
+    data, overrides = _data_apart(overrides, arguments.get("tokens"))
+    supplied = _supplied(
+        Path(path), model, define, batch=batch, sequence=sequence, root=root, data=data
+    )
     configuration, shape = reading.read_configuration(Path(path), supplied)
     if cluster is None and not isinstance(gpus, Mapping):
         gpus = reading.completed_gpus(configuration, gpus)
@@ -130,13 +144,10 @@ def diagnose(
     is_measured = configuration.gpus in (None, current.metrics.get("gpus")) and current.value
     outcome = configuration.step_time if is_measured else None
     logged = None if outcome == math.inf else outcome
-    kept, is_binding = _preferred_sharding(configuration, plan)
-    search = _overrides("search", kept if is_binding else configuration.search)
     can_start = all(each.code == "memory-over-limit" for each in current.violations)
     own = _measurements(current, outcome) if outcome and can_start else []
     runs = [("measurements", [x for x in earlier if x not in own] + own)] if earlier or own else []
-    with without_notes():
-        own_job = replace(posed, overrides=posed.changes + search + runs).instance()
+    own_job = _own_job(replace(posed, overrides=posed.changes + runs), configuration, plan)
     corrected = _admitted(own_job, plan) if can_start else current
 
     wishes = {name: value for name in _JOB_ARGUMENTS if (value := arguments.pop(name, None))}
@@ -146,26 +157,21 @@ def diagnose(
     changes = (
         _improved(configuration, job | job_fields(**sizes | wishes), plan, instance.view) + runs
     )
-    doubts = {quantity for each in remarks for quantity in each.affects}
-    if "memory" in doubts:
-        changes += _overrides("search", _within_memory(plan, own_job.view))
     solve = partial(train, shape, gpus, cluster=cluster, **sizes, **arguments)
-    summary = solve(overrides=changes + asked.changes)
+    caution = Caution(current, remarks)
+    summary = _recommended(solve, changes, asked, configuration, caution=caution, run=run)
     fastest = None if summary.result.stopped_by else summary.result.value
-    if fastest and _sharding(cast("PipelinePlan", summary.result.plan)) != kept:
-        solve = partial(solve, overrides=changes + _overrides("search", kept) + asked.changes)
-        slack = 1 if arguments.get("fastest") else 1 + error_of(summary.result)
-        if preferred := _within(math.inf if is_binding else fastest * slack, solve, run):
-            summary = preferred if is_binding else _reopened(preferred, summary)
+    regret = caution.regret(summary.result)
     repair = _smallest_repair(own_job, plan, run) if fastest and corrected.violations else None
+    remedies = [each for each in summary.remedies if caution.allows(each.result, summary.result)]
 
     propose = partial(_proposal, configuration, current)
     # A plan for a job that the user has changed is shown even if it is slower.
     is_rival = not corrected.violations and not wishes and shared == asked.changes
     cutoff = (1 - _TIE) * cast("float", corrected.value) if is_rival else math.inf
-    is_better = (summary.result.value or math.inf) < cutoff
-    is_better &= not (is_rival and "time" in doubts)
-    return Diagnosis(
+    is_risky = is_rival and ("time" in caution.doubts or regret > 1)
+    is_better = (summary.result.value or math.inf) < cutoff and not is_risky
+    diagnosis = Diagnosis(
         file=Path(path).name,
         program=configuration.program,
         is_fp16=configuration.is_fp16,
@@ -174,14 +180,65 @@ def diagnose(
         ran_out_of_memory=outcome == math.inf,
         summary=summary,
         recommended=propose("recommended", summary.result) if is_better else None,
-        repair=repair and propose("smallest change", repair),
-        remedies=tuple(propose(x.label, x.result, x.changes_training) for x in summary.remedies),
+        repair=propose("smallest change", repair)
+        if repair and caution.regret(repair) <= regret
+        else None,
+        remedies=tuple(propose(x.label, x.result, x.changes_training) for x in remedies),
+        regret=regret,
         assumed_settings=configuration.changes(_setup(current), _setup(current)),
         remarks=remarks,
         logged_step_time=logged,
         logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(_setup(current), instance.clusters, logged) if logged else None,
     )
+    return unless_launcher_decides(diagnosis)
+
+
+def _recommended(
+    solve: partial[TrainingSummary],
+    changes: list[tuple[str, Any]],
+    asked: Question,
+    configuration: Configuration,
+    *,
+    caution: Caution,
+    run: Run,
+) -> TrainingSummary:
+    """Return the fastest plan, or one that takes fewer edits or depends less on what is unknown."""
+    kept, is_binding = _preferred_sharding(configuration, caution.plan)
+    summary = solve(overrides=changes + asked.changes)
+    if summary.result.is_infeasible and configuration.sharded_job:
+        changes = [each for each in changes if each[0] != "search.sharding"]
+        changes, is_binding = changes + _overrides("job", configuration.sharded_job), False
+        summary = solve(overrides=changes + asked.changes)
+    fastest = None if summary.result.stopped_by else summary.result.value
+    if fastest and _sharding(cast("PipelinePlan", summary.result.plan)) != kept:
+        keeping = partial(solve, overrides=changes + _overrides("search", kept) + asked.changes)
+        slack = 1 if solve.keywords.get("fastest") else 1 + error_of(summary.result)
+        if preferred := _within(math.inf if is_binding else fastest * slack, keeping, run):
+            summary = preferred if is_binding else _reopened(preferred, summary)
+    if fastest and caution.regret(summary.result) > 1 and (safe := caution.safest(summary.result)):
+        pinned = changes + asked.changes + _overrides("search", pinned_fields(safe))
+        found = _within(math.inf, partial(solve, overrides=pinned), run)
+        summary = _reopened(found or summary, summary)
+    return summary
+
+
+def _own_job(posed: Question, found: Configuration, plan: PipelinePlan) -> HeterogeneousTraining:
+    """Return the file's job, with all layouts that edits can express."""
+    kept, is_binding = _preferred_sharding(found, plan)
+    search = _overrides("search", kept if is_binding else found.search)
+    with without_notes():
+        return replace(posed, overrides=posed.changes + search).instance()
+
+
+def _data_apart(
+    overrides: Overrides, tokens: float | str | None
+) -> tuple[dict[str, Any], Overrides]:
+    """Return the fields of `job` that describe the data, and the other overrides."""
+    changes = {format_path(path): value for path, value in parse_overrides(overrides)}
+    paths = {f"{part}.{name}": name for part in ("job", "training") for name in _DATA}
+    data = {name: changes.pop(path) for path, name in paths.items() if path in changes}
+    return data | ({"tokens": read_tokens(tokens)} if tokens else {}), changes
 
 
 def _supplied(
@@ -228,13 +285,6 @@ def _improved(
     if plan.micro_batch not in view.micro_batches:
         changes.append(("search.micro_batch", [*view.micro_batches, plan.micro_batch]))
     return changes
-
-
-def _within_memory(plan: PipelinePlan, view: View) -> dict[str, Any]:
-    """Return the fields of `search` that exclude each choice that needs more memory."""
-    smaller = [size for size in view.micro_batches if size < plan.micro_batch]
-    recomputes = list(dict.fromkeys([plan.stages[0].recompute, "full"]))
-    return {"micro_batch": [*smaller, plan.micro_batch], "recompute": recomputes}
 
 
 def _check_wishes(configuration: Configuration, wishes: Mapping[str, Any]) -> None:
@@ -347,6 +397,7 @@ def _proposal(
         changes = configuration.changes(before, after)
         if (old := _ranks(current)) != (new := _ranks(result)):
             changes += (Change(name="GPUs in rank order", old=old, new=new),)
+        changes_training |= any(each.changes_training for each in changes)
     return Proposal(label=label, result=result, changes=changes, changes_training=changes_training)
 
 

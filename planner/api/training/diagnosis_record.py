@@ -38,7 +38,9 @@ class Diagnosis(Record):
     summary: TrainingSummary
     """What `train` returns for the same job, with the free switches that the file lacks."""
     recommended: Proposal | None
-    """The plan of `summary`; `None` if there is none, or if the file's is at least as fast."""
+    """The plan of `summary`; `None` unless it is better whatever the file leaves unknown."""
+    regret: float = 1.0
+    """Its worst step time over the file's, among the possible mean sample lengths; at least 1."""
     repair: Proposal | None
     """If the file's layout is infeasible: the fastest plan with one other choice, or else two."""
     remedies: tuple[Proposal, ...]
@@ -56,7 +58,7 @@ class Diagnosis(Record):
 
     @property
     def verdict(self) -> str:
-        """The answer in one or two sentences."""
+        """The answer in a few sentences, after what it depends on."""
         return diagnosis_text.verdict(self)
 
     @property

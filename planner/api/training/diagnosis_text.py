@@ -10,7 +10,7 @@ from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
 from planner.api.training.summary.text import aligned, metric_rows, wrapped
 from planner.api.training.summary.words import GIB, figure
-from planner.formats.frameworks.configuration import FULL_LENGTH, UNKNOWN
+from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, UNKNOWN
 from planner.formats.frameworks.megatron.job import VERSION
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.iteration import Iteration
@@ -41,7 +41,8 @@ def verdict(diagnosis: Diagnosis) -> str:
         for each in diagnosis.remarks
         if each.affects
     ]
-    return " ".join([*doubts, "As priced, " * bool(doubts) + _judgement(diagnosis)])
+    premises = [f"{x.text[0].upper()}{x.text[1:]}." for x in diagnosis.remarks if x.is_premise]
+    return " ".join([*premises, *doubts, "As priced, " * bool(doubts) + _judgement(diagnosis)])
 
 
 def _judgement(diagnosis: Diagnosis) -> str:
@@ -51,18 +52,7 @@ def _judgement(diagnosis: Diagnosis) -> str:
     if unknown := sum(each.text.endswith(UNKNOWN) for each in diagnosis.remarks):
         name = f"{name}, read without {counted(unknown, UNKNOWN)},"
     if diagnosis.corrected.violations:
-        problem = f"{name} {_failure(diagnosis)}."
-        if diagnosis.ran_out_of_memory:
-            problem = f"{name} ran out of GPU memory."
-        elif diagnosis.logged_step_time:
-            problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-        elif any(x.text.startswith("`--") and "offload" in x.text for x in diagnosis.remarks):
-            problem = f"Without its offloading, which is not priced, {problem}"
-        if best:
-            fits = "should fit" if diagnosis.ran_out_of_memory else "fits"
-            return f"{problem} With the changes below, it {fits}."
-        is_proved = diagnosis.summary.result.is_infeasible
-        return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
+        return _misfit(name, diagnosis)
     if current.violations:
         return (
             f"By the prediction, {name} {_failure(diagnosis)}. It ran "
@@ -74,6 +64,31 @@ def _judgement(diagnosis: Diagnosis) -> str:
     if best is None:
         return f"{name} fits, and no clearly faster layout was found."
     return _gain(name, diagnosis, best)
+
+
+def _misfit(name: str, diagnosis: Diagnosis) -> str:
+    problem = f"{name} {_failure(diagnosis)}."
+    if diagnosis.ran_out_of_memory:
+        problem = f"{name} ran out of GPU memory."
+    elif diagnosis.logged_step_time:
+        problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
+    if diagnosis.recommended:
+        fits = "should fit" if diagnosis.ran_out_of_memory else "fits"
+        return f"{problem} With the changes below, it {fits}{_price_of_fitting(diagnosis)}."
+    if any(each.is_premise and each.text == NO_LAUNCHER for each in diagnosis.remarks):
+        return f"With DDP, {problem} No change is proposed until the launcher is known."
+    is_proved = diagnosis.summary.result.is_infeasible
+    return f"{problem} No other layout {'fits' if is_proved else 'was found'}."
+
+
+def _price_of_fitting(diagnosis: Diagnosis) -> str:
+    """Return how much slower the changes are for a job whose samples are short enough to run."""
+    if (ratio := diagnosis.regret) < 1.005:
+        return ""
+    return (
+        f", but short samples take up to {100 * (ratio - 1):.0f} % longer. If none has the full "
+        "length, give the longest with `--sequence` first"
+    )
 
 
 def _gain(name: str, diagnosis: Diagnosis, best: Proposal) -> str:
@@ -103,7 +118,9 @@ def _failure(diagnosis: Diagnosis) -> str:
     excess = max(each.amount or 0 for each in violations) / GIB
     peak = figure(diagnosis.current, "peak_memory") / GIB
     fails = "does not fit" if excess > _MEMORY_ERROR * peak else "may run out of memory"
-    if any(FULL_LENGTH in each.text for each in diagnosis.remarks):
+    lacks_mean = any(each.text == FULL_LENGTH for each in diagnosis.remarks)
+    job = training_instance(diagnosis.current).view.training
+    if lacks_mean or (job.mean_sequence and not job.packing):
         fails += " if samples reach the full length"
     return f"{fails}: it needs {peak:.1f} GiB, {excess:.1f} above the safe limit"
 
@@ -114,7 +131,7 @@ def text(diagnosis: Diagnosis) -> str:
     blocks = [[*under("yours", _yours(diagnosis)), *under("logged", _logged(diagnosis))]]
     if best:
         blocks[0] += under("recommended", _plan(best.result))
-        blocks[0] += metric_rows(run_metrics(diagnosis.summary.result))
+    blocks[0] += metric_rows(_run(diagnosis))
     blocks += [under(label, lines) for label, lines in _edits(diagnosis)]
     blocks.append(list(_remarks(diagnosis)))
     head = "\n".join(wrapped(line, "", 2) for line in _question(diagnosis))
@@ -135,10 +152,17 @@ def outline(diagnosis: Diagnosis) -> Outline:
         headline=verdict(diagnosis),
         warnings=(),
         question=_question(diagnosis),
-        metrics=[KeyMetric(label, lines[0], lines[1:]) for label, lines in plans.items()],
+        metrics=[KeyMetric(label, lines[0], lines[1:]) for label, lines in plans.items()]
+        + _run(diagnosis),
         answer=[Section(title, listing=listing) for title, listing in listings if listing],
         basis=[Section("Assumptions", rows=list(_remarks(diagnosis)))],
     )
+
+
+def _run(diagnosis: Diagnosis) -> list[KeyMetric]:
+    """Return the duration and cost of the plan to run."""
+    result = diagnosis.recommended.result if diagnosis.recommended else diagnosis.corrected
+    return [] if result.violations else list(run_metrics(result))
 
 
 def _question(diagnosis: Diagnosis) -> list[str]:
@@ -241,7 +265,11 @@ def _changes(diagnosis: Diagnosis, proposal: Proposal) -> Iterator[str]:
 
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
     for kind, label in _REMARKS.items():
-        lines = [str(remark) for remark in diagnosis.remarks if remark.kind == kind]
+        lines = [
+            str(remark)
+            for remark in diagnosis.remarks
+            if remark.kind == kind and not remark.is_premise
+        ]
         if kind == "assumed":
             if lacking := ", ".join(each.setting for each in diagnosis.assumed_settings):
                 lines.append(f"Yours is priced as if it had {lacking}.")

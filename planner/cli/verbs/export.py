@@ -68,11 +68,23 @@ def command(
             written = pl.export(result, format, output, data_dir=data, options=asked)
     except OSError as error:
         raise files.unwritable(output, error) from None
+    except pl.CapabilityError:
+        _lead_to_trainer(format, result, "-o", output, *(f"--option={x}" for x in options))
+        raise
     if as_json:
         show.document({"format": format, "files": [str(path) for path in written]})
     else:
         for path in written:
             show.line(f"wrote {path}")
+
+
+def _lead_to_trainer(format: str, result: Path, *options: object) -> None:
+    from planner.api.sources import result_of
+    from planner.cli.solving import trainer_command
+
+    if format == "trl" and (command := trainer_command(result_of(result), result, *options)):
+        # Not part of the error, which is wrapped, so that it can be copied.
+        click.echo(f"To plan this job for Trainer and export it: {command}", err=True)
 
 
 def _is_result_file(argument: str) -> bool:

@@ -15,7 +15,13 @@ from planner.models.descriptions.transformer import Transformer
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
 Quantity = Literal["memory", "time"]
 
-FULL_LENGTH = "all samples have the full length; without packing, that is the worst case"
+FULL_LENGTH = (
+    "the mean sample length is unknown, so times are the worst case; give `--mean-sequence`"
+)
+NO_LAUNCHER = (
+    "the launcher is unknown, so no sharding (DDP) is assumed; give "
+    "`--define accelerate_config=FILE`, or `ddp`, `zero3` or `fsdp2` for a stock file"
+)
 UNKNOWN = "unknown setting"
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
@@ -26,6 +32,17 @@ _BY_IMPORTANCE = (
     "accumulation_steps|overlap-grad|plugins",
 )
 """Patterns of the settings whose changes are listed first."""
+_RESULT_FIELDS = (
+    "adapter",
+    "frozen_precision",
+    "quantised_experts",
+    "optimizer",
+    "master_weights",
+    "precision",
+)
+"""The fields of a job that change the trained model."""
+_RESULT_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
+"""The settings that do so where they differ from the file in its own layout."""
 
 
 class Remark(Record):
@@ -40,6 +57,8 @@ class Remark(Record):
     affects: tuple[Quantity, ...] = ()
     """What may be wrong by more than the model's error; the verdict then starts with this remark.
     With `memory`, no edit spends memory. With `time`, none is proposed for speed."""
+    is_premise: bool = False
+    """Whether it says which job is judged; the verdict starts with these too."""
 
     def __str__(self) -> str:
         return self.text + _place(self.file, self.line)
@@ -57,6 +76,8 @@ class Change(Record):
     line: int | None = None
     needs_upgrade: bool = False
     """Whether the file shows that its version of the program lacks this setting."""
+    changes_training: bool = False
+    """Whether the trained model differs, beyond the order of rounding."""
 
     @property
     def setting(self) -> str:
@@ -69,6 +90,9 @@ class Change(Record):
         return form.format(self.name, self.new)
 
     def __str__(self) -> str:
+        return self._instruction() + " (changes the training result)" * self.changes_training
+
+    def _instruction(self) -> str:
         if self.new is None:
             return f"remove {self.name}{_place(self.file, self.line)}"
         if self.old is None:
@@ -120,6 +144,8 @@ class Supplied:
     """Replaces the file's model, which then need not be readable."""
     batch: int | None = None
     sequence: int | None = None
+    data: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `Job` that describe the data, not yet validated."""
     has_one_gpu: bool = False
     """Trainer then ignores FSDP, which also changes the width of the weights."""
     root: str | Path | None = None
@@ -167,6 +193,8 @@ class Configuration:
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
+    sharded_job: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `Job` that change if the file is sharded, which `search` therefore excludes."""
     is_fp16: bool = False
     """`job` then has `bf16`, which costs the same."""
     chunks: Sequence[int] | None = None
@@ -192,15 +220,30 @@ class Configuration:
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
         names = sorted(dict.fromkeys([*differing, *related, *required]), key=_importance)
-        changes = {name: self._change(name, after.get(name)) for name in names}
+        kept = {name: getattr(current.layout.recipe, name) for name in _RESULT_FIELDS}
+        layout = wanted.layout.with_recipe(**kept)
+        same_result = self.spell(wanted._replace(sequence=current.sequence, layout=layout))
+        marked = {name for name in differing if same_result.get(name) != after.get(name)}
+        if wanted.layout.recipe.master_weights > kept["master_weights"]:
+            marked.add("fsdp")  # With mixed precision, it brings master weights.
+        marked |= {x for x in required if x not in differing and _RESULT_SETTINGS.search(x)}
+        changes = {x: self._change(x, after.get(x), is_marked=x in marked) for x in names}
         styled = (self.restyle(name, x, after) for name, x in changes.items() if x.old != x.new)
         return tuple({str(each): each for each in styled}.values())
 
-    def _change(self, name: str, new: str | None) -> Change:
+    def _change(self, name: str, new: str | None, *, is_marked: bool) -> Change:
         old, line, file = self.written.get(name, (None, None, self.files.get(name.split(".")[0])))
         key = name.split(".", 1)[-1] if file else name
         is_absent = old is None and not self.is_available(name)
-        return Change(name=key, old=old, new=new, file=file, line=line, needs_upgrade=is_absent)
+        return Change(
+            name=key,
+            old=old,
+            new=new,
+            file=file,
+            line=line,
+            needs_upgrade=is_absent,
+            changes_training=is_marked,
+        )
 
 
 def _importance(name: str) -> list[bool]:

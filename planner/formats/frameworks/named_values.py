@@ -40,6 +40,10 @@ class NamedValues(ABC):
         _, line, file = about or Written("")
         self.remarks.append(Remark(kind=kind, text=text, file=file, line=line, affects=affects))
 
+    def premise(self, text: str) -> None:
+        """Add an assumption on which job the file describes."""
+        self.remarks.append(Remark(kind="assumed", text=text, is_premise=True))
+
     def explained(self, message: str) -> str:
         """Return a message followed by its possible causes: all that stayed unresolved."""
         return "; ".join([message, *(x.text for x in self.remarks if x.kind == "unresolved")])

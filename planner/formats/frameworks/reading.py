@@ -50,6 +50,8 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         raise InputError(errors)
     given = {"global_batch": supplied.batch, "sequence": supplied.sequence}
     job = {**found.job, **{name: value for name, value in given.items() if value}}
+    # A reader sets a field to `None` if the file's settings leave it without effect.
+    job |= {name: value for name, value in supplied.data.items() if job.get(name, 0) is not None}
     if not job.get("sequence"):
         raise refuse("import-unresolved", f"{path} has no sequence length", "Give `--sequence`.")
     remarks = list(found.remarks)

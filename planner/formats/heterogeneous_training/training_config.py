@@ -111,4 +111,6 @@ def read(source: Path, options: Options) -> InstanceData:
 def _as_options(text: str) -> str:
     """Return advice for `planner train` with the options of `planner import`."""
     text = text.replace("VALUE --define ", "VALUE,").replace("--define ", "--option define=")
+    text = text.replace("give `--mean-sequence`", "set `job.mean_sequence`")
+    text = text.replace("give `--samples`", "set `job.samples`")
     return text.replace("`--sequence`", "`--option sequence=N`")

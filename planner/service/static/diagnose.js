@@ -9,11 +9,11 @@ import { Lead, Sections } from "./summary.js";
 const having = (files, key) => Object.keys(files).find((name) => hasKey(files[name], key));
 const modelFile = (files) => Object.keys(files).find((name) => /"model_type"\s*:/.test(files[name]));
 
-function bodyOf({ file, files, kind, count, model = modelFile(files), sequence, values, others = "" }) {
+function bodyOf({ file, files, kind, count, model = modelFile(files), sequence, mean, values, others = "" }) {
   const typed = [...others.matchAll(/([^\s=]+)\s*=\s*(\S+)/g)].map((match) => match.slice(1));
   const define = withoutBlanks({ accelerate_config: having(files, "distributed_type"), ...values, ...Object.fromEntries(typed) });
   const gpus = kind && count ? `${kind}:${count}` : kind;
-  return withoutBlanks({ file, files, gpus, model, sequence: Number(sequence), define });
+  return withoutBlanks({ file, files, gpus, model, sequence: Number(sequence), mean_sequence: Number(mean), define });
 }
 
 export function Diagnose({ path }) {
@@ -58,6 +58,7 @@ export function Diagnose({ path }) {
         ${input("count", "Count", { title: "GPUs; 16x4 is 16 nodes of 4", placeholder: "as in the file" })}
         ${select("model", "Model", [modelFile(files) ?? [], choices?.models ?? []].flat(), "As in the file")}
         ${input("sequence", "Sequence length", { type: "number", min: 1, placeholder: "as in the file" })}
+        ${input("mean", "Mean sample length", { type: "number", min: 1, placeholder: "unknown" })}
         ${input("others", "Other values", { placeholder: "NAME=VALUE …", pattern: "(\\s*[^\\s=]+\\s*=\\s*\\S+)*\\s*" })}
       </div>
       <${Trouble} error=${error} />

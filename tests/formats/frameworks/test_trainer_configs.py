@@ -98,16 +98,15 @@ def test_settings_and_defaults(read, tmp_path, text, expected):
 @pytest.mark.parametrize(
     ("text", "kind"),
     [
-        (AXOLOTL + "rl: dpo", "unsupported"),
+        (AXOLOTL + "rl: kto", "unsupported"),
         (AXOLOTL + "optimizer: adafactor", "unsupported"),
         (AXOLOTL + "context_parallel_size: 2", "unsupported"),
         (AXOLOTL + "layer_offloading: true", "unsupported"),
         (FACTORY + "quantization_bit: 3", "unsupported"),
         (FACTORY + "use_dora: true", "unsupported"),
         (FACTORY + "new_kernel: true", "unpriced"),
-        (FACTORY + "freeze_multi_modal_projector: true\nfreeze_vision_tower: true", "unpriced"),
         (FACTORY + "mix_strategy: concat\ntorch_empty_cache_steps: 1", "unpriced"),
-        (FACTORY + "template: qwen2_vl", "unsupported"),
+        (FACTORY + "freeze_language_model: true", "unsupported"),
         (LORA + "optimizer: adafactor", "unpriced"),
         (LORA + "lora_modules_to_save: [lm_head, norm]", "unpriced"),
         (TRL + "seed: 1\nseed: 2\nuse_dora: false\ntorch_compile: true", "unpriced"),
@@ -282,7 +281,9 @@ def test_a_derived_checkpoint_takes_the_shape_of_its_parent(tmp_path, checkpoint
 def diagnose(tmp_path):
     def diagnose_text(text, gpus):
         (tmp_path / "job.yaml").write_text(text)
-        return pl.diagnose(tmp_path / "job.yaml", gpus, root=tmp_path)
+        return pl.diagnose(
+            tmp_path / "job.yaml", gpus, root=tmp_path, define={"accelerate_config": "ddp"}
+        )
 
     return diagnose_text
 
@@ -305,7 +306,7 @@ def edits(proposal):
 )
 def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting):
     found = diagnose(text, "H100:1")
-    assert found.verdict.startswith(f"job.yaml with `{setting}` fits")
+    assert f"job.yaml with `{setting}` fits" in found.verdict
     assert [each.setting for each in found.assumed_settings] == [setting]
 
 
@@ -330,8 +331,8 @@ def test_fsdp2_replaces_an_optimizer_of_bitsandbytes(diagnose):
 
 def test_checkpointing_and_batch_come_before_sharding(diagnose):
     text = LORA + "lora_target_linear: true\nsequence_len: 8192\nmicro_batch_size: 4"
-    found = diagnose(text, "A100-80G:2")
-    assert "if samples reach the full length" in found.verdict
+    assert "if samples reach the full length" in diagnose(text, "A100-80G:2").verdict
+    found = diagnose(text + "\nsample_packing: true", "A100-80G:2")
     assert list(edits(found.repair))[:2] == ["gradient_checkpointing", "micro_batch_size"]
     assert found.recommended.result.plan.sharding == "none"
 

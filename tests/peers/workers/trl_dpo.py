@@ -15,6 +15,7 @@ from tokenizers import Tokenizer, models, pre_tokenizers
 from trainer_memory import LiveBytes
 from transformers import AutoConfig, AutoModelForCausalLM, PreTrainedTokenizerFast, TrainerCallback
 from trl import DPOConfig, DPOTrainer
+from trl.trainer import utils
 
 
 def trainer_of(case, folder):
@@ -24,6 +25,8 @@ def trainer_of(case, folder):
     words.pre_tokenizer = pre_tokenizers.Whitespace()
     # Only the chosen answer has the full length, so the rejected one must be padded.
     pair = {"prompt": "a a", "chosen": " a" * job["sequence"], "rejected": " b b"}
+    # Without a GPU, a tile of logits has eight 32-bit temporaries, which would dwarf the model.
+    utils._CHUNKED_LOGPROB_CHUNK_SIZE = 16
     is_wide = job["master_weights"] and not adapter
     arguments = DPOConfig(
         output_dir=folder,

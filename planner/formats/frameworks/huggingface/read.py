@@ -3,16 +3,18 @@
 import re
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 from planner.formats.frameworks.configuration import (
-    FULL_LENGTH,
+    NO_LAUNCHER,
     UNKNOWN,
     Configuration,
+    Quantity,
     RemarkKind,
     Supplied,
 )
 from planner.formats.frameworks.huggingface.adapter import read_adapter
+from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
@@ -40,11 +42,13 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         **({"flash_attention": False} if settings.is_on("eager_attention") else {}),
         "kernels": "fused" if settings.is_on("fused_kernels") else "eager",
         "loss": _loss(settings),
-        **_sequence(settings),
+        **data_fields(settings),
         **read_adapter(settings, supplied.model or known, is_quantised=bool(is_quantised)),
         **_optimizer(settings),
         **_deepspeed(settings),
     }
+    if "preference" in job:
+        job |= _for_pairs(settings, job)
     sharding = _sharding(settings, job)
     job |= _offloaded_weights(settings, job, sharding)
     job["master_weights"] = _has_master_weights(settings, job, sharding)
@@ -64,10 +68,13 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
     if job["loss"] == "full" and "lm_head" not in (settings.text("targets") or ""):
-        improvements |= {"loss": "fused", "kernels": "fused"}
+        improvements |= {"loss": "full" if "preference" in job else "fused", "kernels": "fused"}
     # Without DeepSpeed, Axolotl has master weights only under FSDP1, which is not written.
     has_masters = job["master_weights"] and "adapter" not in job
     is_pinned = settings.program == "Axolotl" and has_masters and layout.framework != "deepspeed"
+    # Under FSDP, only switching mixed precision off would keep such a file without master weights.
+    gains_masters = _has_master_weights(settings, job, "parameters") > job["master_weights"]
+    gains_masters &= settings.program != "Axolotl" and not supplied.has_one_gpu
     per_node = settings.count("gpus_per_node")
     required = map(settings.name, ("sync", "sequence", "accumulation"))
     return Configuration(
@@ -81,11 +88,12 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         files=settings.files,
         required=[*required, *priced_settings(settings, layout)],
         improvements=improvements,
-        search={"sharding": [sharding]} if is_pinned else {},
+        search={"sharding": [sharding]} if is_pinned or gains_masters else {},
+        sharded_job={"master_weights": True} if gains_masters else {},
         is_fp16=settings.precision == "fp16",
         gpus=per_node * (settings.count("nodes") or 1) if per_node else settings.count("gpus"),
         gpus_per_node=per_node,
-        remarks=settings.remarks,
+        remarks=list(dict.fromkeys(settings.remarks)),
     )
 
 
@@ -98,7 +106,8 @@ def _remark_on_keys(settings: Settings) -> None:
             settings.remark("unsupported", f"{feature} cannot be planned", name)
     for effect, patterns in KEYS["unpriced"].items():
         for name in settings.active(patterns):
-            settings.remark("unpriced", effect, name)
+            affects = (x for x in get_args(Quantity) if name in settings.active(KEYS["affects"][x]))
+            settings.remark("unpriced", effect, name, affects=tuple(affects))
     unknown = [x for x in settings.active(".*") if x not in known and settings.value(x) != MAPPING]
     for name in unknown:
         settings.remark("unpriced", UNKNOWN, name)
@@ -115,13 +124,12 @@ def _remark_on_keys(settings: Settings) -> None:
         settings.remark("assumed", f"the defaults of {settings.program}: {defaults}")
 
 
-def _sequence(settings: Settings) -> dict[str, Any]:
-    name = settings.name("sequence")
-    if name in settings.written and name in settings.defaults:
-        return {}  # An explicit null switches truncation off, so the user must give a length.
-    if not settings.is_on("packing"):
-        settings.remark("assumed", FULL_LENGTH, None if settings.supplied.sequence else name)
-    return {"sequence": settings.count("sequence")}
+def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
+    """Return what preference trainers override: they need the logits, and disable dropout."""
+    fields: dict[str, Any] = {"loss": "full"} if "fused_loss" in settings.roles else {}
+    if "adapter" in job and settings.text("no_dropout") != "false":
+        fields["adapter"] = job["adapter"] | {"dropout": 0.0}
+    return fields
 
 
 def _loss(settings: Settings) -> str:
@@ -180,16 +188,16 @@ def _sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
         return "none"
     if not settings.is_on("fsdp"):
         if not (settings.names("launcher") or settings.knows_launcher):
-            hint = "if you launch with an Accelerate file, add `--define accelerate_config=FILE`"
-            settings.remark("assumed", f"no sharding (DDP); {hint}")
+            settings.remark("assumed", NO_LAUNCHER)
         return "none"
     strategy = (settings.text("resharding") or "").lower()
     if re.search("no_shard|^3$", strategy):
         return "none"
     if re.search("hybrid|^[45]$", strategy):
-        settings.remark("unpriced", "priced as sharded over all nodes", settings.name("resharding"))
+        text = "priced as sharded over all nodes"
+        settings.remark("unpriced", text, settings.name("resharding"), affects=("memory", "time"))
     if settings.text("fsdp_version") != "2" and settings.value("fsdp") != "true":
-        settings.remark("unpriced", "FSDP1 is priced as FSDP2, and can need more memory")
+        settings.remark("unpriced", "FSDP1 is priced as FSDP2", affects=("memory",))
     return "gradients" if re.search("false|grad_op|zero2|^[25]$", strategy) else "parameters"
 
 

@@ -1,6 +1,7 @@
 """Writes a plan as edits of a TRL, Axolotl or LLaMA-Factory configuration."""
 
 import json
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,6 +19,7 @@ from planner.formats.frameworks.huggingface.model import attention_kernel, lora_
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.models.base.errors import refuse
 from planner.models.costs.layout import Layout
+from planner.models.descriptions.job import Job
 
 Edits = dict[str, Any]
 """New values by the names of settings; `None` removes one."""
@@ -90,7 +92,11 @@ class Speller:
             edits[name("accumulation")] = layout.micro_batches
             edits |= self._all("replica_batch", None)
             edits |= self._all("deepspeed_batch", "auto") if layout.framework == "deepspeed" else {}
-        if setup.sequence != self.settings.count("sequence"):
+        # Without packing, a shorter `--sequence` describes the data, and needs no truncation.
+        is_filled = self.settings.is_on("packing") or self.settings.is_on("full_padding")
+        is_longest = setup.sequence == self.settings.supplied.sequence and not is_filled
+        limit = own.recipe.sequence if isinstance(own.recipe, Job) else None
+        if setup.sequence != limit and not (is_longest and setup.sequence < (limit or math.inf)):
             edits[name("sequence")] = setup.sequence
         return edits
 

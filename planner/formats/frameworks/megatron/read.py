@@ -211,7 +211,9 @@ def _list_unpriced(arguments: Arguments) -> None:
         is_known = arguments.rows or name in arguments.used or HARMLESS.fullmatch(name)
         is_off = _is_zero(place.value) or place.value == FLAGS["defaults"].get(name)
         is_listed = re.fullmatch("|".join(FLAGS["unpriced"]), name)
-        if (is_listed or not is_known) and not is_off:
+        if is_listed and "offload" in name and not is_off:
+            arguments.remark("unpriced", "not priced", name, affects=("memory", "time"))
+        elif (is_listed or not is_known) and not is_off:
             arguments.remark("unpriced", "" if is_listed else UNKNOWN, name)
     if not {"hidden_dropout", "attention_dropout"} <= arguments.written.keys():
         arguments.remark("unpriced", "dropout, which is 0.1 by default")

@@ -1,0 +1,176 @@
+"""`--from` judges the job that a file runs, and proposes nothing that depends on an unknown."""
+
+import random
+import shlex
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+import planner as pl
+from planner.cli.main import main
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.reading import read_configuration
+from planner.models.base.errors import InputError
+
+TRL = {"model_name_or_path": "Qwen/Qwen3-8B", "dtype": "bfloat16"}
+LORA = TRL | {"use_peft": True, "lora_target_modules": "all-linear"}
+FACTORY = {"model_name_or_path": "Qwen/Qwen2.5-7B-Instruct", "stage": "sft", "bf16": True}
+AXOLOTL = {"base_model": "Qwen/Qwen3-8B", "adapter": "lora", "lora_r": 8}
+SHORT = FACTORY | {
+    "cutoff_len": 4096,
+    "max_samples": 50_000,
+    "per_device_train_batch_size": 16,
+    "deepspeed": "ds_z3_config.json",
+}
+
+
+@pytest.fixture
+def saved(tmp_path):
+    def save(settings, name="job.yaml"):
+        flags = shlex.join(x for key, value in settings.items() for x in (f"--{key}", str(value)))
+        text = f"trl sft {flags}\n" if name.endswith(".sh") else yaml.safe_dump(settings)
+        (tmp_path / name).write_text(text)
+        return tmp_path / name
+
+    return save
+
+
+def edits(proposal):
+    return {change.name: change for change in proposal.changes}
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        (LORA, {"preference": None}),
+        (LORA | {"output_dir": "qwen-sft-dpo"}, {"preference": "dpo", "loss": "fused"}),
+        (LORA | {"output_dir": "for-dpo", "packing": True}, {"preference": None}),
+        (LORA | {"beta": 0.1}, {"preference": "dpo"}),
+        (LORA | {"precompute_ref_log_probs": True}, {"preference": "reference_free"}),
+        (FACTORY | {"stage": "dpo", "pref_loss": "orpo"}, {"preference": "reference_free"}),
+        (FACTORY | {"stage": "dpo", "enable_liger_kernel": True}, {"loss": "full"}),
+        (AXOLOTL | {"rl": "dpo"}, {"preference": "dpo"}),
+        (FACTORY | {"model_name_or_path": "Qwen/Qwen3-VL-8B-Instruct"}, {"frozen_encoder": 576e6}),
+        (FACTORY | {"freeze_vision_tower": True}, {"frozen_encoder": None}),
+        (SHORT | {"max_steps": -1}, {"samples": 50_000, "epochs": 3, "packing": None}),
+        (SHORT | {"max_steps": 20}, {"samples": None, "steps": 20}),
+        (SHORT | {"packing": True}, {"packing": True}),
+        (LORA | {"padding_free": True}, {"sequence_variation": 0}),
+    ],
+)
+def test_the_data_of_a_file(saved, settings, expected):
+    job = read_configuration(saved(settings), Supplied())[0].job
+    assert {name: job.get(name) for name in expected} == expected
+
+
+def test_the_mean_length_has_no_effect_on_fully_padded_samples(saved):
+    path = saved(AXOLOTL | {"pad_to_sequence_len": True})
+    assert not read_configuration(path, Supplied(data={"mean_sequence": 9}))[0].job["mean_sequence"]
+
+
+def test_another_trainer_with_beta_is_not_taken_for_dpo(saved):
+    with pytest.raises(InputError, match="read as KTO"):
+        read_configuration(saved(LORA | {"beta": 0.1}, "kto.yaml"), Supplied())
+
+
+@pytest.mark.parametrize("mean", [None, 128])
+def test_short_samples_are_not_slowed_down(saved, mean):
+    data = {"job.mean_sequence": mean, "job.epochs": 2} if mean else {}
+    found = pl.diagnose(saved(SHORT), "A100-80G:4", overrides=data)
+    best = found.recommended.result
+    equal = {"job.mean_sequence": 128, "job.sequence_variation": 0}
+    before, after = (
+        pl.evaluate(x.instance, x.plan, overrides=equal) for x in (found.current, best)
+    )
+    assert after.value <= before.value
+    assert found.repair is None
+    assert found.verdict.startswith("The mean sample length is unknown") == (mean is None)
+    assert best.metrics["duration"] == pytest.approx(50_000 * (2 if mean else 3) / 64 * best.value)
+
+
+@pytest.mark.parametrize("packing", [False, True])
+def test_truncation_is_marked_or_not_proposed(saved, packing):
+    found = pl.diagnose(saved(FACTORY | {"packing": packing}), "H100:1", sequence=128, qlora=8)
+    marked = {name for name, each in edits(found.recommended).items() if each.changes_training}
+    assert ("cutoff_len" in edits(found.recommended)) == packing
+    assert marked == {"quantization_bit", *["cutoff_len"] * packing}
+
+
+def test_sharding_waits_for_the_launcher_and_keeps_mixed_precision(saved):
+    path = saved(TRL | {"model_name_or_path": "Qwen/Qwen3-14B", "bf16": True, "packing": True})
+    found = pl.diagnose(path, "H100:8")
+    assert found.verdict.startswith("The launcher is unknown")
+    assert (found.recommended, found.repair, found.remedies) == (None, None, ())
+    changes = edits(pl.diagnose(path, "H100:8", define={"accelerate_config": "ddp"}).recommended)
+    assert "bf16" not in changes
+    assert changes["fsdp"].changes_training
+
+
+def test_no_edit_depends_on_an_unpriced_setting(saved):
+    packed = FACTORY | {"packing": True, "per_device_train_batch_size": 1}
+    assert "disable_gradient_checkpointing" in edits(
+        pl.diagnose(saved(packed), "H100:1").recommended
+    )
+    found = pl.diagnose(saved(packed | {"adapter_name_or_path": "earlier"}), "H100:1")
+    assert found.verdict.startswith("Memory may differ: `adapter_name_or_path: earlier`")
+    assert list(edits(found.recommended)) == ["enable_liger_kernel"]
+    found = pl.diagnose(saved(packed | {"torch_compile": True}), "H100:1")
+    assert found.verdict.startswith("Time may differ")
+    assert found.recommended is None
+
+
+def edited(settings, changes):
+    settings = yaml.safe_load(yaml.safe_dump(settings))
+    for change in changes:
+        holder, (*parents, key) = settings, change.name.removeprefix("--").split(".")
+        for parent in parents:
+            holder = holder.setdefault(parent, {})
+        if change.new is None:
+            del holder[key]
+        else:
+            holder[key] = yaml.safe_load(change.new or "true")
+    return settings
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(4), *(pytest.param(x, marks=pytest.mark.slow) for x in range(4, 40))]
+)
+def test_edited_files_fit_and_are_no_slower(saved, seed):
+    draw = random.Random(seed)
+    settings, name, length, batch = [
+        (LORA, "job.yaml", "max_length", "per_device_train_batch_size"),
+        (LORA, "job.sh", "max_length", "per_device_train_batch_size"),
+        (FACTORY, "job.yaml", "cutoff_len", "per_device_train_batch_size"),
+        (AXOLOTL, "job.yaml", "sequence_len", "micro_batch_size"),
+    ][seed % 4]
+    settings = settings | {length: draw.choice([1024, 4096]), batch: draw.choice([1, 2, 8])}
+    settings["gradient_accumulation_steps"] = draw.choice([1, 4])
+    if name == "job.yaml" and draw.random() < 0.3:
+        settings[
+            "rl" if "base_model" in settings else "stage" if "stage" in settings else "trainer"
+        ] = "dpo"
+    gpus = draw.choice(["H100:1", "A100-80G:2", "RTX-A6000:1"])
+    data = {"job.mean_sequence": draw.randint(40, 1000)}
+    before = pl.diagnose(saved(settings, name), gpus, overrides=data)
+    found = before if draw.random() < 0.5 else pl.diagnose(saved(settings, name), gpus)
+    proposals = [x for x in (found.recommended, found.repair, *found.remedies) if x]
+    assert proposals or not found.current.violations
+    for proposal in proposals:
+        path = saved(edited(settings, proposal.changes), name)
+        after = pl.diagnose(path, gpus, overrides=data).current
+        assert not after.violations
+        if after.value > before.current.value:
+            assert before.current.violations
+            assert "% longer" in found.verdict
+
+
+def test_one_gpu_leads_to_trainer(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    question = "train qwen3-0.6b --gpus RTX-4090:1 --batch 8 --sequence 2048 -o one.json"
+    run = CliRunner().invoke
+    line = run(main, question).stderr.split("to fine-tune with TRL: ")[1].splitlines()[0]
+    assert run(main, "export megatron one.json -o launch.sh").exit_code == 0
+    assert line in run(main, "export trl one.json -o sft.yaml").stderr
+    assert [run(main, shlex.split(each)[1:]).exit_code for each in line.split("&&")] == [0, 0]
+    assert "Qwen/Qwen3-0.6B" in (tmp_path / "sft.yaml").read_text()
