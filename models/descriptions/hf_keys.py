@@ -84,6 +84,10 @@ class Config:
         if written is None:
             raise uncountable("config.json has no `model_type`")
         self.type = str(written).removesuffix("_text")
+        if re.search(r"bert|^m?t5$|bart$|^electra$", self.type):
+            message = f"`{self.type[:60]}` is an encoder or encoder-decoder model"
+            fix = "Only decoder-only language models can be planned."
+            raise field_error("architecture-unknown", message, fix)
         if self.type not in model_types():
             raise uncountable(f"the model type `{str(written)[:60]}` is not known")
         self.traits = model_types()[self.type]

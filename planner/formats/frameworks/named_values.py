@@ -74,5 +74,5 @@ class NamedValues(ABC):
                 ignore = self.definition(name, "false")
                 fix = f"Give {self.definition(missing)}, or {ignore} if it has no such effect."
                 errors.append(self.finding(name, what, fix, "import-unresolved"))
-        if errors:
+        if errors and all(each.kind != "unsupported" for each in self.remarks):
             raise InputError(errors)

@@ -15,7 +15,7 @@ from planner.models.base.errors import InputError
 
 FORMAT = Format(
     name="training-config",
-    summary="A Megatron-LM script, command or log, or the YAML of TRL, Axolotl or LLaMA-Factory.",
+    summary="A script or log of Megatron-LM, or a script or YAML file for Hugging Face's Trainer.",
     problems=("heterogeneous_training",),
     suffixes=(".sh", ".slurm", ".sbatch", ".log", ".yaml"),
     read=f"{__name__}:read",

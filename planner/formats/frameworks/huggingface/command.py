@@ -4,6 +4,7 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Final
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.signature import COMMAND
@@ -14,6 +15,7 @@ from planner.formats.frameworks.shell.values import MARK, merged
 from planner.formats.source import Source, whole
 
 COMMANDS = tomllib.loads(Path(__file__).with_name("commands.toml").read_text(encoding="utf-8"))
+_BOTH: Final = ("memory", "time")
 CONFIG = "config"
 """The setting that names the command's YAML or JSON file."""
 
@@ -39,7 +41,9 @@ class Command(NamedValues):
                 self._put(setting, flag, fixed or value.partition(" ")[0])
         for flag, value in self._options(arguments):
             is_file = re.fullmatch(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?", flag)
-            if is_file and not re.search("accelerat|fsdp|d(eep)?s|data|lora|peft|model", flag):
+            if not flag and "--per" in arguments and not re.search(r"\.(ya?ml|json)", value):
+                self.remark("unresolved", "the first argument is not read", command, affects=_BOTH)
+            elif is_file and not re.search("accelerat|fsdp|d(eep)?s|data|lora|peft|model", flag):
                 self._put(CONFIG, flag, value)
             elif _name(flag).startswith("no_") and value == "true":
                 self._put(_name(flag).removeprefix("no_"), flag, "false")
@@ -51,10 +55,7 @@ class Command(NamedValues):
             if "swift " in self.entry
             else bool(re.fullmatch(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*", launcher))
         )
-        devices = self.written.pop("include", Written("")).value.rpartition(":")
-        is_counted = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
-        if re.fullmatch(r"\d+(,\d+)*", devices[2]) and "@" not in devices[0] and not is_counted:
-            self.written["nproc_per_node"] = Written(str(devices[2].count(",") + 1))
+        self._count_gpus()
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
@@ -66,6 +67,16 @@ class Command(NamedValues):
             if word := re.search(rf"(?<![a-z])({pattern})(?![a-z])", self.name.lower()):
                 return word.expand(stage)
         return None
+
+    def _count_gpus(self) -> None:
+        """Keep the launcher's counts if all are known; without any, count the visible devices."""
+        hosts, _, devices = self.written.pop("include", Written("")).value.rpartition(":")
+        is_counted = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
+        if re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts and not is_counted:
+            self.written["nproc_per_node"] = Written(str(devices.count(",") + 1))
+        counts = self.written.keys() & {"nproc_per_node", "nnodes"}
+        if not all(self.written[name].value.isdecimal() for name in counts):
+            self.written = {name: x for name, x in self.written.items() if name not in counts}
 
     def _put(self, name: str, flag: str, value: str) -> None:
         places = self.shell.command_places[self.place]
@@ -87,7 +98,7 @@ class Command(NamedValues):
                     words.remove(word)
                     if not is_launcher:
                         message = f"${mark[1] or '(...)'} may hold further arguments"
-                        self.remark("unresolved", message, self.place, affects=("memory", "time"))
+                        self.remark("unresolved", message, self.place, affects=_BOTH)
             value = " ".join(words) or "true"
             if not value.startswith("{"):  # A command in a string still has its quotes.
                 value = value.strip("'\"")
@@ -119,8 +130,9 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
     if len(found) > 1 and "command" not in supplied.values:
         text = f"the first of {len(found)} training commands; `--define command=2` reads the next"
         reader.remark("assumed", text, command.place)
-        for other, _ in found[1:] if conditions else ():  # Any of them may be the first to run.
-            if other.place.line != command.place.line:
+        # Any other may be the first to run, except a later round of the same loop.
+        for other, _ in found[1:] if conditions else ():
+            if (other.place.line, other.spelled) != (command.place.line, command.spelled):
                 command.written = _either(command.written, other.written, conditions)
     reader.remarks += command.remarks
     return command

@@ -150,7 +150,10 @@ def _remark_on_program(settings: Settings, job: dict[str, Any], sharding: Shardi
         matters = (is_plain and not job["master_weights"]) or not settings.is_on("autocast")
         if matters and "torch_dtype" in settings.defaults:
             text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
-            settings.remark("unresolved", text, affects=("memory",))
+            settings.remark("assumed", text, affects=("memory",))
+        if "adapter" in job and not settings.text("targets"):
+            text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
+            settings.remark("assumed", text, affects=("memory",))
     if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
         text = "the command starts one process, but is priced with one for each GPU"
         settings.remark("unpriced", text, settings.command.place, affects=("memory", "time"))

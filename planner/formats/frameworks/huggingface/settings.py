@@ -16,6 +16,7 @@ from planner.formats.frameworks.huggingface.command import (
     Command,
     training_command,
 )
+from planner.formats.frameworks.huggingface.own_defaults import declared_defaults
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.script import TRACE
 from planner.formats.frameworks.shell.values import MARK
@@ -36,6 +37,7 @@ _STAGE = re.compile(r"(?i)(?:zero|stage|(?<![a-z])(?:z|ds))[-_]?([0-3])(?!\d)")
 _OFFLOAD = re.compile(r"(?i)(?<!no)(?<![nw]o[-_])(?<!out[-_])offload")
 _LONGEST = 1000
 """Characters of a setting that patterns are matched with."""
+_MOST_FOLDERS = 12
 _MOST_SETTINGS = 5000
 
 
@@ -187,19 +189,34 @@ class Settings(NamedValues):
             Source(self.path).stop("import-syntax", message, fix)
         return str(marked[0])
 
+    def _names_of(self, patterns: str) -> list[str]:
+        """Return the settings that patterns name, whatever their values."""
+        return self.matching(re.sub(r"=\S*", "", patterns))
+
+    def _add_own_defaults(self, program: Path) -> None:
+        """Add the defaults in a user's program, for the roles that its command leaves open."""
+        roles = [self.roles.get(role, "") for role in COMMANDS["declared"]]
+        patterns = " ".join(each for each in roles if not self._names_of(each))
+        declared = declared_defaults(Source(program).text)
+        self.defaults = {x: as_text(declared[x]) for x in declared if x not in self.written}
+        self.defaults = {name: self.value(name) for name in self._names_of(patterns)}
+
     def _add_defaults(self) -> None:
-        for role, value in self.table("defaults").items():
-            if self.text(role) is None:
-                self.defaults[self.name(role)] = as_text(value)
+        is_own = self.program == "Trainer"
+        if is_own and self.active(r"script=.*\.py") and (program := self._locate("script")):
+            self._add_own_defaults(program)
         for name, rule in self.table("implied").items():
             if self.matching(rule["by"]) and not self.matching(rule["unless"]):
                 self.defaults[name] = "true"
-        if self.program == "Trainer" and self.is_on("fp16") and not self.is_on("lora"):
-            # Trainer's loss scaling cannot train fp16 weights.
-            self.defaults |= dict.fromkeys(self.defaults.keys() & {"torch_dtype"}, "float32")
         prompt, answer = self.count("prompt_length"), self.count("answer_length")
         if prompt and answer and not self.text("sequence"):
             self.defaults[self.name("sequence")] = str(prompt + answer)
+        defaults = self.table("defaults")
+        if is_own and self.is_on("fp16") and not self.is_on("lora"):
+            defaults["dtype"] = "float32"  # Trainer's loss scaling cannot train fp16 weights.
+        for role, value in defaults.items():
+            if self.text(role) is None:
+                self.defaults[self.name(role)] = as_text(value)
         batch = KEYS["programs"][self.program].get("least_batch")
         if batch and not self.text("accumulation"):
             sizes = (self.count(role) or 1 for role in ("micro_batch", "gpus_per_node", "nodes"))
@@ -230,8 +247,7 @@ class Settings(NamedValues):
         """Ask for the values that only a run of the script would tell, if they matter."""
         optional = [*COMMANDS["optional"], *(["model"] if self.supplied.model else [])]
         tables = [each for role, each in self.roles.items() if role not in optional]
-        patterns = " ".join([*tables, *KEYS["unsupported"].values()]).split()
-        needed = set(self.matching(" ".join(each.partition("=")[0] for each in patterns)))
+        needed = self._names_of(" ".join([*tables, *KEYS["unsupported"].values()]))
         dropped = self.matching(" ".join(self.roles.get(role, "") for role in optional))
         asked = []
         for name, each in list(self.written.items()):
@@ -264,7 +280,10 @@ class Settings(NamedValues):
         if is_generated and name not in self.supplied.values:
             fix = f"Give the file as the script leaves it, with `--define {name}=PATH`."
             self.stop(name, "names a file that the script writes", fix)
-        return self.supplied.locate(target, self.path)
+        # An absolute path is often that of this checkout on another machine.
+        starts = range(max(len(target.parts) - 1, 1))[: _MOST_FOLDERS if target.root else 1]
+        found = (self.supplied.locate(Path(*target.parts[at:]), self.path) for at in starts)
+        return next(filter(None, found), None)
 
     def _load(self, path: Path, prefix: str) -> None:
         text = Source(path).text
@@ -321,5 +340,8 @@ class Settings(NamedValues):
             self._add(Document(data=data, file=printable(str(target))), data, prefix)
             text = f"missing, and read by its name as ZeRO-{stage[1]} (offload: {device})"
             self.remark("unresolved", text, name, affects=("memory",))
+        elif role == "fsdp_file":
+            text = "missing; it may switch on checkpointing or offloading"
+            self.remark("unresolved", text, name, affects=("memory", "time"))
         else:
             self._stop_missing(name)

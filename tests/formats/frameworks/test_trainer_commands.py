@@ -1,0 +1,205 @@
+"""Command lines of Trainer: the same job as the equivalent YAML, and edits as arguments."""
+
+from dataclasses import replace
+
+import pytest
+from config_edits import apply_changes
+
+import planner as pl
+from planner.formats.frameworks.configuration import Setup, Supplied
+from planner.formats.frameworks.reading import read_configuration
+from planner.models.base.errors import InputError
+
+MODEL = "--model_name_or_path Qwen/Qwen3-8B"
+ARGUMENTS = f"{MODEL} --per_device_train_batch_size 2 --bf16 True"
+LENGTH = "--model_max_length 512"
+OWN = f"torchrun train.py {ARGUMENTS} {LENGTH}"
+TRL = f"trl sft {ARGUMENTS}"
+SWIFT = "swift sft --model Qwen/Qwen3-8B --max_length 512"
+KEYS = "model_name_or_path: Qwen/Qwen3-8B\nper_device_train_batch_size: 2\nbf16: true\n"
+FILES = {
+    "trl.yaml": KEYS,
+    "factory.yaml": KEYS + "stage: sft\n",
+    "axolotl.yml": "base_model: Qwen/Qwen3-8B\nmicro_batch_size: 2\n",
+    "ds.json": '{"zero_optimization": {"stage": 2}}',
+    "launch.yaml": "distributed_type: DEEPSPEED\nnum_processes: 4\ndeepspeed_config.zero_stage: 3",
+    "common.sh": f'COMMON="{ARGUMENTS} {LENGTH}"',
+}
+
+
+@pytest.fixture
+def read(tmp_path):
+    for name, text in FILES.items():
+        (tmp_path / name).write_text(text)
+
+    def read_text(text, name="job.sh", **values):
+        (tmp_path / name).write_text(text)
+        return read_configuration(tmp_path / name, Supplied(values=values, root=tmp_path))[0]
+
+    return read_text
+
+
+@pytest.mark.parametrize(
+    ("script", "keys"),
+    [
+        (
+            f"{TRL} --use_peft --lora_target_modules q_proj up_proj --max-length=64",
+            KEYS + "use_peft: true\nlora_target_modules: [q_proj, up_proj]\nmax_length: 64",
+        ),
+        (f"{TRL} --no_gradient_checkpointing", KEYS + "gradient_checkpointing: false"),
+        (f"python sft.py {ARGUMENTS} --packing", KEYS + "packing: true"),
+        (OWN, KEYS + "model_max_length: 512"),
+        ("source common.sh\ntorchrun --nnodes 1 $ENTRY $COMMON", KEYS + "model_max_length: 512"),
+        ("trl sft --config trl.yaml --per_device_train_batch_size 4", KEYS.replace("2", "4")),
+        (
+            "accelerate launch --config_file launch.yaml sft.py trl.yaml",
+            KEYS + "accelerate_config: launch.yaml",
+        ),
+        ("llamafactory-cli train $ROOT/factory.yaml cutoff_len=64", KEYS + "cutoff_len: 64"),
+        (f"deepspeed src/train.py {ARGUMENTS} --finetuning_type lora", FILES["factory.yaml"]),
+        ("accelerate launch -m axolotl.cli.train axolotl.yml", FILES["axolotl.yml"]),
+        ("axolotl train axolotl.yml --micro-batch-size 4", FILES["axolotl.yml"].replace("2", "4")),
+        (SWIFT, "model: Qwen/Qwen3-8B\nmax_length: 512\ntuner_type: lora"),
+        (f"{TRL} --max_length 64", KEYS + "base: &base {max_length: 64, bf16: no}\n<<: *base"),
+    ],
+)
+def test_a_script_is_the_job_of_its_yaml(read, script, keys):
+    found, expected = read(script), read(keys, "job.yaml")
+    assert (found.program, found.layout) == (expected.program, expected.layout)
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        (OWN, {"recompute": "none", "loss": "full", "rank": None, "gpus": None}),
+        (OWN.replace("bf16", "fp16"), {"master_weights": True}),
+        (f"{OWN} --lora_rank 4 --bits 4", {"rank": 4, "frozen_precision": "nf4"}),
+        (f"{OWN} --lora_r 4 --use_lora False", {"rank": None}),
+        (f"python a.py {ARGUMENTS} --source_max_len 8 --target_max_len 4", {"sequence": 12}),
+        (f"{OWN} --fsdp 'shard_grad_op auto_wrap' > >(tee log)", {"sharding": "gradients"}),
+        (f"{OWN} --deepspeed $(pwd)/ds.json", {"sharding": "gradients"}),
+        (f"{OWN} --deepspeed zero2.json", {"sharding": "gradients", "offload": "none"}),
+        (
+            f"{OWN} --deepspeed stage1_offload.json",
+            {"sharding": "optimizer", "offload": "optimizer"},
+        ),
+        (
+            f"{OWN} --deepspeed stage3_no_offload.conf",
+            {"sharding": "parameters", "offload": "none"},
+        ),
+        (OWN.replace("torchrun", "torchrun --nnodes=2 --nproc-per-node 4"), {"gpus": 8}),
+        (OWN.replace("torchrun", "torchrun --nnodes $N --nproc_per_node 4"), {"gpus": None}),
+        (OWN.replace("torchrun", "torchrun --nproc_per_node auto"), {"gpus": None}),
+        (OWN.replace("torchrun", "deepspeed --include localhost:4,5,6"), {"gpus": 3}),
+        (
+            OWN.replace("torchrun", "accelerate launch --use_deepspeed --zero_stage 3"),
+            {"sharding": "parameters"},
+        ),
+        (OWN.replace("Qwen/", "$MODELS/") + " --output_dir $(date)", {"sequence": 512}),
+        (SWIFT, {"micro_batch": 1, "micro_batches": 16, "rank": 8, "recompute": "full"}),
+        (f"NPROC_PER_NODE=3 {SWIFT}", {"micro_batches": 6, "gpus": 3}),
+        (f"{SWIFT} --train_type full", {"rank": None, "master_weights": False}),
+        (f"{SWIFT} --deepspeed zero2", {"offload": "none", "overlap_gradients": False}),
+        (f"{SWIFT} --fsdp fsdp2", {"sharding": "parameters"}),
+        (f"{SWIFT} --quant_method bnb --quant_bits 4", {"frozen_precision": "nf4"}),
+        (SWIFT.replace("sft", "rlhf"), {"preference": "dpo"}),
+        (TRL.replace("sft", "dpo"), {"preference": "dpo"}),
+    ],
+)
+def test_each_program_has_its_own_names_and_defaults(read, script, expected):
+    found = read(script)
+    fields = found.job | {"rank": found.job.get("adapter", {}).get("rank"), "gpus": found.gpus}
+    assert {x: fields[x] if x in fields else getattr(found.layout, x) for x in expected} == expected
+
+
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [
+        (f"{OWN} --gradient_accumulation_steps $STEPS", "--define STEPS=VALUE"),
+        (f"{OWN} --use_lora", "--define lora_r="),
+        (f"{OWN} --deepspeed absent.json", "is missing"),
+        (f"{OWN} \\\n # --seed 1 \\\n --use_lora", "ends before --use_lora"),
+        (f"if [ $A = 1 ]; then\n{TRL} --use_peft\nelse\n{TRL}\nfi", "--define A=VALUE"),
+        (f"[ $A = 1 ] && {TRL} || {TRL} --use_peft", "--define A=VALUE"),
+        ("sed -i s/2/4/ trl.yaml\ntrl sft --config trl.yaml", "that the script writes"),
+        (TRL.replace("sft", "grpo"), "reinforcement learning"),
+        (
+            "python -m verl.trainer.main_ppo actor_rollout_ref.model.path=a",
+            "reinforcement learning",
+        ),
+        (f"{SWIFT} --tuner_backend unsloth", "Unsloth"),
+        ("tune run lora_finetune_single_device --config llama3/8B", "torchtune"),
+        (OWN.replace("Qwen/Qwen3-8B", "FacebookAI/xlm-roberta-base"), "encoder"),
+    ],
+)
+def test_one_error_says_what_is_wrong(read, script, words):
+    with pytest.raises(InputError) as caught:
+        read(script)
+    assert len(caught.value.findings) == 1
+    assert words in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [
+        (f"{TRL} $MORE", "$MORE may hold"),
+        (f"{OWN} --deepspeed zero3.json", "read by its name"),
+        (OWN, "32-bit weights"),
+        (f"{OWN} --lora_r 8", "chooses the adapter's modules"),
+        (SWIFT, "starts one process"),
+    ],
+)
+def test_what_the_script_leaves_open_qualifies_the_verdict(read, script, words):
+    assert any(words in each.text for each in read(script).remarks if "memory" in each.affects)
+
+
+def test_definitions_choose_the_command_and_replace_variables_and_arguments(read):
+    script = f"python evaluate.py {ARGUMENTS}\nfor n in 64 $1; do {TRL} --max_length $n; done"
+    assert read(script).job["sequence"] == 64
+    assert read(script, command="2", **{"1": "32"}).job["sequence"] == 32
+    assert read(script, n="16").job["sequence"] == 16
+    assert read(script, max_length="8").job["sequence"] == 8
+    with pytest.raises(InputError, match="not used by the script"):
+        read(script, LENGTH="8")
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        TRL,
+        f"{OWN} --torch_dtype float32",
+        f"{OWN} --deepspeed ds.json",
+        f"{SWIFT} --deepspeed zero2",
+        SWIFT,
+        "llamafactory-cli train factory.yaml per_device_train_batch_size=8",
+        OWN.replace("torchrun", "accelerate launch --use_deepspeed --zero_stage 1"),
+    ],
+)
+def test_an_edited_script_runs_the_wanted_layout(read, script, tmp_path):
+    found, path = read(script), tmp_path / "job.sh"
+    model, own = pl.Transformer.named("qwen3-8b"), replace(found.layout, data=4)
+    wanted = {"micro_batch": 4, "micro_batches": 3, "sharding": "parameters", "recompute": "full"}
+    current = Setup(model, found.job["sequence"], own, [model.layers])
+    apply_changes(path, found.changes(current, current._replace(layout=replace(own, **wanted))))
+    again = read(path.read_text())
+    assert {name: getattr(again.layout, name) for name in wanted} == wanted
+    assert again.layout.framework == own.framework
+    same = current._replace(layout=replace(again.layout, data=4))
+    assert not again.changes(same, same)
+
+
+def test_the_defaults_of_an_own_program_are_read_from_its_source(read, tmp_path):
+    (tmp_path / "train.py").write_text(
+        "raise SystemExit\n"
+        "class OwnArguments:\n"
+        "    max_seq_length: int = field(default=96)\n"
+        "    use_lora: bool = False\n"
+        "    lora_r: int = 64\n"
+        "    target_modules: list = field(default_factory=lambda: ['q_proj'])\n"
+        "parser.add_argument('--gradient-checkpointing', default=True)\n"
+    )
+    job = read(f"torchrun train.py {ARGUMENTS} --use_lora").job
+    assert (job["sequence"], job["adapter"]["rank"], job["adapter"]["targets"]) == (96, 64, ["q"])
+    found = read(f"{OWN} --lora_r 8")
+    assert (found.job["sequence"], found.layout.recompute) == (512, "full")
+    assert "adapter" not in found.job
