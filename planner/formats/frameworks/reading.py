@@ -94,7 +94,7 @@ def _read(path: Path, supplied: Supplied) -> Configuration:
 def _parent_model(checkpoint: str) -> str | None:
     """Return the model of the catalog from which a checkpoint derives, to judge by its name."""
     for pattern, template in KEYS["parents"].items():
-        for match in re.finditer(pattern, checkpoint.lower()[-_LONGEST_NAME:]):
+        for match in [*re.finditer(pattern, checkpoint.lower()[-_LONGEST_NAME:])][::-1]:
             if known := names.matches(match.expand(template), model_catalog()):
                 return known[0]
     return None

@@ -11,11 +11,11 @@ from planner.models.base.errors import InputError
 
 pytestmark = pytest.mark.skipif(not shutil.which("bash"), reason="needs Bash")
 
-COMMANDS = (
+MEGATRON = (
     "torchrun pretrain_gpt.py --num-layers 2 --hidden-size 64 --num-attention-heads 4 --bf16 "
-    "--vocab-size 128 --seq-length 64 --global-batch-size 64 --micro-batch-size",
-    "trl sft --model_name_or_path Qwen/Qwen3-8B --per_device_train_batch_size",
+    "--vocab-size 128 --seq-length 64 --global-batch-size 64 --micro-batch-size"
 )
+TRAINER = "trl sft --model_name_or_path Qwen/Qwen3-8B --per_device_train_batch_size"
 FOLLOWED = r"""
 export N=4
 N=4; export N
@@ -47,6 +47,8 @@ N=4 | cat
 echo 4 | read N
 N=4 & wait
 time N=4
+{ N=4; } 2>&1 | cat
+M=; [ -n $M ] && N=4
 while [[ "$1" != "" ]]; do N=$1; shift; done
 while getopts n: option; do N=$OPTARG; done
 conda() { :; }; eval "$(conda shell.bash hook)"
@@ -88,6 +90,14 @@ $(echo export N=4)
 trap N=4 DEBUG
 unset N; N=${N-4}
 N[0]=4
+export M=2 N=${M:-4}
+M="N=4"; : $((M))
+: ${A[N=4]}
+f4() { N=4; }; f$(echo 4)
+for each in *.env; do . $each; done
+[ -n "$PWD" ] && N=4
+M=$(false) || N=4
+shopt -s lastpipe; echo 4 | read N
 M=(2 4); N=${M[1]}
 M=4; name=M; N=${!name}
 M=n4; N=${M#n}
@@ -98,7 +108,11 @@ for N in 4 8; do for M in 1; do break 2; done; done
 """.strip().splitlines()
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=["megatron", "trainer"])
+@pytest.mark.parametrize(
+    "command",
+    [MEGATRON, pytest.param(TRAINER, marks=pytest.mark.slow)],
+    ids=["megatron", "trainer"],
+)
 @pytest.mark.parametrize("idiom", FOLLOWED + REFUSED)
 def test_an_idiom_agrees_with_bash_or_is_refused(idiom, command, tmp_path):
     (tmp_path / "job.env").write_text("N=4\n")

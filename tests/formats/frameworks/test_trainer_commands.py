@@ -72,6 +72,7 @@ def test_a_script_is_the_job_of_its_yaml(read, script, keys):
     ("script", "expected"),
     [
         (OWN, {"recompute": "none", "loss": "full", "rank": None, "gpus": None}),
+        (f"{OWN} --fsdp '' --deepspeed ''", {"sharding": "none"}),
         (OWN.replace("bf16", "fp16"), {"master_weights": True}),
         (f"{OWN} --lora_rank 4 --bits 4", {"rank": 4, "frozen_precision": "nf4"}),
         (f"{OWN} --lora_r 4 --use_lora False", {"rank": None}),
@@ -118,7 +119,7 @@ def test_each_program_has_its_own_names_and_defaults(read, script, expected):
         (f"{OWN} --gradient_accumulation_steps $STEPS", "--define STEPS=VALUE"),
         (f"{OWN} --use_lora", "--define lora_r="),
         (f"{OWN} --deepspeed absent.json", "is missing"),
-        (f"{OWN} \\\n # --seed 1 \\\n --use_lora", "ends before --use_lora"),
+        (f"{OWN} --deepspeed {{", "no valid JSON"),
         (f"if [ $A = 1 ]; then\n{TRL} --use_peft\nelse\n{TRL}\nfi", "--define A=VALUE"),
         (f"[ $A = 1 ] && {TRL} || {TRL} --use_peft", "--define A=VALUE"),
         ("sed -i s/2/4/ trl.yaml\ntrl sft --config trl.yaml", "that the script writes"),
@@ -144,6 +145,7 @@ def test_one_error_says_what_is_wrong(read, script, words):
     [
         (f"{TRL} $MORE", "$MORE may hold"),
         (f"{OWN} --deepspeed zero3.json", "read by its name"),
+        (f"{OWN} \\\n # --seed 1 \\\n --use_lora", "ends before --use_lora"),
         (OWN, "32-bit weights"),
         (f"{OWN} --lora_r 8", "chooses the adapter's modules"),
         (SWIFT, "starts one process"),

@@ -100,8 +100,7 @@ class Command(NamedValues):
                         message = f"${mark[1] or '(...)'} may hold further arguments"
                         self.remark("unresolved", message, self.place, affects=_BOTH)
             value = " ".join(words) or "true"
-            if not value.startswith("{"):  # A command in a string still has its quotes.
-                value = value.strip("'\"")
+            value = value.strip("'\"") or "null"  # A command in a string still has its quotes.
             yield MARK.sub("", flag), value + "".join(each[0] for each in MARK.finditer(flag))
 
 
@@ -117,8 +116,7 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
     for other, _ in shell.commands:
         if other.value.lstrip().startswith("--"):
             message = f"the command ends before {MARK.sub('', other.value).split()[0]}"
-            fix = "End each earlier line of it with \\, and move comments out of it."
-            source.stop("import-syntax", message, fix, line=other.line)
+            reader.remark("unresolved", f"{message}: a \\ is missing", other, affects=_BOTH)
     if not found:
         message = reader.explained(NO_COMMAND)
         source.stop("import-syntax", message, f"Give the script that starts the training, {TRACE}.")
@@ -154,7 +152,7 @@ def _either(
 def _parts(command: str) -> tuple[str, str, str]:
     """Return the launcher with its arguments, the program, and the program's arguments."""
     text = " ".join(word for word in command.split() if word != "\\")
-    text = re.split(r" (?:[\d&]?>|\| |&$)(?!.*--)", text)[0]
+    text = re.split(r"(?: [\d&]?>| \|+ | &|; )(?!.*--)", text)[0]
     head = re.split("--model|--per.device", text)[0]
     files = [*re.finditer(COMMANDS["file"], head)]
     if entry := re.search(COMMANDS["subcommand"], head) or (files[-1] if files else None):

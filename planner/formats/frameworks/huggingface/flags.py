@@ -30,7 +30,11 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
         name, new = "fsdp", json.dumps(both) if "fsdp" in wanted else None
     elif root != name and root != "accelerate":
         automatic = {f"deepspeed.{key}": "auto" for key in KEYS["automatic"]}
-        name, new = root, json.dumps(_nested(root, {**automatic, **wanted}))
+        if is_swift:  # Its default, which an argument replaces as a whole.
+            automatic["accelerator_config.dispatch_batches"] = "false"
+        presets = settings.table("presets").items()
+        same = (key.partition("=")[2] for key, x in presets if x == {root: _nested(root, wanted)})
+        name, new = root, next(same, json.dumps(_nested(root, {**automatic, **wanted})))
     old, line, file = settings.written.get(name, (None, None, settings.config_file))
     place = {"old": old, "line": line, "file": file}
     if not (command and is_flag):

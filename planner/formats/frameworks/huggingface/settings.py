@@ -30,7 +30,7 @@ MAPPING = "{...}"
 """The value of a setting that holds further ones."""
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0", "none", "null", "", "[]")
-_PYTHON = ("True", "False")
+_PYTHON = {"True": "true", "False": "false", "None": "null"}
 _ACCEPTED = ("duplicate-key", "yaml-merge", "key-not-text")
 """What our own files may not have, but the programs' YAML reader takes."""
 _STAGE = re.compile(r"(?i)(?:zero|stage|(?<![a-z])(?:z|ds))[-_]?([0-3])(?!\d)")
@@ -231,13 +231,14 @@ class Settings(NamedValues):
                 self.stop(name, "is not used by the script", "Name a variable or a setting.")
         for name, each in command.written.items():
             text = self.supplied.values.get(name, each.value)
-            self.written[name] = each._replace(value=text.lower() if text in _PYTHON else text)
-            if text == "None":
-                self.written[name] = each._replace(value="null")
-            elif text.startswith("{") and not MARK.search(text):
-                document = from_text(text, str(self.path))
+            self.written[name] = each._replace(value=_PYTHON.get(text, text))
+            if text.startswith("{") and not MARK.search(text):
+                try:
+                    data = from_text(text, "argument.yaml").data
+                except InputError:
+                    self.stop(name, "is no valid JSON", code="import-syntax")
                 self.written[name] = each._replace(value=MAPPING)
-                self._add(Document(data=document.data), document.data, "", (name,))
+                self._add(Document(data=data), data, "", (name,))
         self.written["script"] = command.place._replace(value=MARK.sub("", command.entry))
         if self.active(CONFIG):
             self.config_file = str(self._locate(CONFIG) or self._stop_missing(CONFIG))

@@ -4,6 +4,7 @@ A branch with a known condition is decided. Otherwise both arms are followed, an
 which they differ become unknown. So do those of a statement that may assign and is not understood.
 """
 
+import fnmatch
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -32,8 +33,10 @@ _ASSIGNING = re.compile(
 _EVALUATING = re.compile(r"(eval|alias|builtin|let|source|unset|command(?! -v)) |trap .*DEBUG")
 _REPOSITIONING = re.compile(r"shift\b|set (?:[-+]\w*o \w+ ?|[-+]\w+ ?)*+.")
 _WRITING = re.compile(r"(sed|yq) .*-i|(tee|cp|mv) ")
-_SET_UP = re.compile(r"eval \W*(\$\(|`)[^)]*(conda|mamba|pyenv|module|spack|brew|ssh-agent)")
-"""These set up the software, not the job."""
+_WITHOUT_EFFECT = re.compile(
+    r"eval \W*(\$\(|`)[^)]*(conda|mamba|pyenv|module|spack|brew|ssh-agent)|\[ -n \$\S+ \]$"
+)
+"""The set-up of software, and a test that always succeeds for lack of quotes."""
 _TRAINS = re.compile(r"\.py | (sft|train|rlhf|dpo) ")
 
 
@@ -45,6 +48,7 @@ class Shell:
         fixed = dict(supplied.values)
         arguments = {name: fixed.pop(name) for name in sorted(fixed) if name.isdecimal()}
         initial = dict.fromkeys("@*", " ".join(arguments.values())) | {"#": str(len(arguments))}
+        initial |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
         self.variables = Variables({**initial, **arguments, **environment}, fixed)
         self.commands: list[tuple[Written, str]] = []
         """Each with the marks of the conditions under which it runs."""
@@ -152,8 +156,15 @@ class Shell:
         before = {name: self.variables[name] for name in names}
         for word in prefix:
             self._assign(word)
-        if not values or _SET_UP.match(" ".join(word.text for word in rest)):
+        if not values:
+            return not any(re.search(r"\$\((?!\()|`", word.text) for word in prefix) or unknown()
+        if _WITHOUT_EFFECT.match(" ".join(word.text for word in rest)):
             return True
+        for at, word in enumerate(
+            rest[1:], 1
+        ):  # An empty value must not turn a flag into a switch.
+            if values[at - 1].startswith("--") and re.fullmatch(r"""['"][^@]*""", word.text):
+                values[at] = values[at] or "''"
         status = self._invoke(values, rest[0].line)
         self.variables.values |= before  # `NAME=1 command` sets it for that command only.
         return status
@@ -161,16 +172,20 @@ class Shell:
     def _declare(self, keyword: str, words: list[Word]) -> None:
         options = "".join(word.text for word in words if word.text.startswith("-"))
         is_local = keyword not in ("export", "readonly") and "g" not in options
+        earlier: set[str] = set()
         for word in words:
             name = word.text.partition("=")[0]
             if is_local and len(self._shadowed) > 1 and name not in self._shadowed[-1]:
                 self._shadowed[-1][name] = self.variables[name]
                 if name == word.text:
                     self.variables[name] = ""
-            if _ASSIGNMENT.fullmatch(word.text):
+            if earlier.intersection(re.findall(r"\$\{?(\w+)", word.text)):
+                self.variables.forget([name])  # Bash expands all words before it assigns any.
+            elif _ASSIGNMENT.fullmatch(word.text):
                 self._assign(word)
             elif not name.isidentifier():
                 self._forget_assigned([self._expand(word)])
+            earlier.add(name)
             if keyword == "readonly" or set(options) & set("rilu"):
                 self._guarded.add(name)
             if "n" in options and keyword != "export":  # Either name now changes the other.
@@ -214,6 +229,8 @@ class Shell:
             state = dict(self.variables.values), self._conditions
             self._jumps.setdefault(name, []).append(state)
             self._is_reachable = False
+        elif name == "shopt" and "lastpipe" in arguments:
+            raise ShellError("pipelines may assign", line)
         elif name == "exit":
             # A certain exit before the training is a check for arguments that we were not given.
             has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
@@ -249,10 +266,14 @@ class Shell:
             self.commands.append((command, self._conditions))
             self.command_places[command] = dict(self.places)
             self.environments[command] = {**self.variables.values, **self.variables.fixed}
-        elif _EVALUATING.match(text) or text == unknown():
+        elif _EVALUATING.match(text) or text == unknown() or self._may_be_function(name):
             names = set(NAME.findall(text))
             is_open = MARK.search(text) or names & {*self._functions, "source"} or "$" in text
             self.variables.forget(None if is_open or " . " in text else names)
+
+    def _may_be_function(self, name: str) -> bool:
+        pattern = MARK.sub("*", name)
+        return bool(pattern.strip("*") and fnmatch.filter(self._functions, pattern))
 
     def _assign(self, word: Word) -> None:
         if not (match := _ASSIGNMENT.fullmatch(word.text)):
@@ -288,7 +309,7 @@ class Shell:
         relative = MARK.split(name)[-1].lstrip("/")
         if re.search(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/", name):
             return  # These set up the software, not the job.
-        if relative in ("", "dev/stdin") or Path(name).name in self.outputs:
+        if re.search(r"^$|^dev/|\*", relative) or Path(name).name in self.outputs:
             self.variables.forget()
             return
         if not (path := self.supplied.locate(Path(relative), self.path)):

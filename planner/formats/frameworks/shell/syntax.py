@@ -161,6 +161,8 @@ class Parser:
 
     def _pipeline(self) -> Block:
         first = self._statement()
+        if _REDIRECTION.fullmatch(self._next):  # That of a group or loop.
+            first += self._simple()
         return [Subshell(first), Subshell(self._pipeline())] if self._accept("|", "|&") else first
 
     def _statement(self) -> Block:

@@ -116,6 +116,7 @@ class Variables:
 
     def _parameter(self, text: str) -> str:
         if not (match := _PARAMETER.fullmatch(text)):
+            self.arithmetic("".join(re.findall(r"\[(.*)\]", text)))  # An index may assign.
             return unknown()
         name, colon, action, alternative = match.groups()
         value = self[name]
@@ -134,8 +135,8 @@ class Variables:
 
     def arithmetic(self, text: str) -> str:
         """Return the value of an expanded integer expression."""
-        if _SIDE_EFFECT.search(text):
-            self.forget(NAME.findall(text))
+        for formula in (text, *(self[name] for name in NAME.findall(text))):
+            self.forget(NAME.findall(formula) if _SIDE_EFFECT.search(formula) else ())
         text = re.sub(rf"\b[A-Za-z_]\w*\b(?!{_END})", lambda name: f"({self[name[0]]})", text)
         try:
             return str(_integer(ast.parse(" ".join(text.split()), mode="eval").body))
