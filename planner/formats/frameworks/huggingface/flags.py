@@ -29,12 +29,7 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
         both = {"fsdp": "full_shard auto_wrap", "fsdp_config": _nested("fsdp_config", wanted)}
         name, new = "fsdp", json.dumps(both) if "fsdp" in wanted else None
     elif root != name and root != "accelerate":
-        automatic = {f"deepspeed.{key}": "auto" for key in KEYS["automatic"]}
-        if is_swift:  # Its default, which an argument replaces as a whole.
-            automatic["accelerator_config.dispatch_batches"] = "false"
-        presets = settings.table("presets").items()
-        same = (key.partition("=")[2] for key, x in presets if x == {root: _nested(root, wanted)})
-        name, new = root, next(same, json.dumps(_nested(root, {**automatic, **wanted})))
+        name, new = root, _inline(settings, root, wanted)
     old, line, file = settings.written.get(name, (None, None, settings.config_file))
     place = {"old": old, "line": line, "file": file}
     if not (command and is_flag):
@@ -48,6 +43,17 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
     elif new is not None:
         new = shlex.join(new[1:-1].split(", ") if new.startswith("[") else [new.strip("'")])
     return change.model_copy(update=place | {"name": flag, "new": new})
+
+
+def _inline(settings: Settings, name: str, wanted: Mapping[str, str]) -> str:
+    """Return a mapping as one argument: the name of the preset that equals it, or JSON."""
+    for setting, preset in settings.table("presets").items():
+        if preset == {name: _nested(name, wanted)}:
+            return setting.partition("=")[2]
+    implied = {f"deepspeed.{key}": "auto" for key in KEYS["automatic"]}
+    if settings.program == "ms-swift":  # Its default, which an argument replaces as a whole.
+        implied["accelerator_config.dispatch_batches"] = "false"
+    return json.dumps(_nested(name, {**implied, **wanted}))
 
 
 def _nested(name: str, values: Mapping[str, str]) -> Any:
