@@ -52,8 +52,10 @@ def converted(reference):
     """Return the whole weights of a `transformers` model by Megatron's names."""
     config, weights = reference.config, {}
     for name, weight in reference.state_dict().items():
-        if re.search(r"\.c_\w+\.weight$", name):
+        if config.model_type == "gpt2" and re.search(r"\.c_\w+\.weight$", name):
             weight = weight.T  # GPT-2 multiplies from the other side.
+        if config.model_type == "arcee":
+            name = name.replace("up_proj", "linear_fc1")
         if config.model_type == "nemotron_h":
             name = _of_single_block(name, config)
         for pattern, replacement in _NAMES.items():
