@@ -14,7 +14,8 @@ def by_kind(**others: Hook[Any]) -> Callable[[Hook[Value]], Hook[Value]]:
     def decorate(for_timetables: Hook[Value]) -> Hook[Value]:
         @functools.wraps(for_timetables)
         def hook(instance: Any, plan: Any, *rest: Any) -> Value:
-            return others.get(getattr(plan, "kind", ""), for_timetables)(instance, plan, *rest)
+            chosen: Hook[Value] = others.get(getattr(plan, "kind", ""), for_timetables)
+            return chosen(instance, plan, *rest)
 
         return hook
 

@@ -127,3 +127,9 @@ def test_a_stopped_solve_keeps_its_reservations():
     (row,) = work(Batch(data["problem"], (base,), Budget(), {}, (task,)), Run())
     result = unpack(row.document, base.read)
     assert (result.method, result.value) == ("reservations", 80)
+
+
+def test_infeasibility_names_the_budget_that_admits_all():
+    overrides = {"workload.demands[*].mandatory": True, "topology.qubit_budget": 30}
+    result = pl.solve(DUMBBELL, "reservations", overrides=overrides)
+    assert "a budget of 40 qubits" in result.headline

@@ -34,11 +34,13 @@ class RouteMemories(ArrayForm):
             raise CapabilityError(
                 f"the plan does not fit the instance: {given.violations[0].where}"
             )
-        candidates = (each for j in range(len(view.demands)) for each in candidates_of(view, j))
+        candidates = (
+            each.reservations for j in range(len(view.demands)) for each in candidates_of(view, j)
+        )
         routes = {
             (view.demands[each.demand].name, route_name(view, each)): _resized(each, 1)
-            for plan in (*candidates, around)
-            for each in plan.reservations
+            for group in (*candidates, around.reservations)
+            for each in group
         }
         self.axes, self._routes = {"reservation": list(routes)}, list(routes.values())
         held = [memories_held(view, [each]) for each in self._routes]

@@ -70,15 +70,11 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
 
 
 def mandatory_reasons(view: View) -> tuple[Reason, ...]:
-    """Return the mandatory demands that do not fit, each beside the smallest of the earlier."""
-    held, reasons = memories_held(view, ()), []
-    for demand in (j for j, spec in enumerate(view.demands) if spec.mandatory):
-        totals = (held + each.held for each in candidates_of(view, demand))
-        if (total := next(filter(view.network.affords, totals), None)) is None:
-            reasons.append(_rejection(view, demand, held))
-        else:
-            held = total
-    return tuple(reasons)
+    """Return the mandatory demands that do not fit alone, or else what admits the last one too."""
+    own = {j: candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory}
+    unserved = [j for j in own if not own[j]] or list(own)[-1:]
+    held = sum((own[j][0].held for j in own.keys() - unserved), memories_held(view, ()))
+    return tuple(_rejection(view, demand, held) for demand in unserved)
 
 
 def _rejection(view: View, demand: int, held: IntArray) -> Reason:

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -15,7 +15,11 @@ from planner.models.entanglement_scheduling.proofs.branching import Fixings
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.proofs.node_use import demand_values
 from planner.models.entanglement_scheduling.reservations.bound import Knapsack
-from planner.models.entanglement_scheduling.reservations.candidates import SCOPE, candidates_of
+from planner.models.entanglement_scheduling.reservations.candidates import (
+    SCOPE,
+    Candidate,
+    candidates_of,
+)
 from planner.models.entanglement_scheduling.reservations.evaluate import evaluate_reservations
 from planner.models.entanglement_scheduling.reservations.output import mandatory_reasons
 from planner.solvers.by_formulation import solve_model
@@ -38,6 +42,7 @@ ILP_SHARE, ILP_SECONDS = 0.7, 20.0
 """The ILP's share of a time limit, and its time without one."""
 MAX_TREE_COLUMNS = 60_000
 """Most leaves times columns of a tree, which bounds the effort independently of the clock."""
+_Key = tuple[str, int]
 
 
 def _build(instance: EntanglementScheduling) -> Formulation:
@@ -45,7 +50,7 @@ def _build(instance: EntanglementScheduling) -> Formulation:
 
     view, model = instance.view, pulp.LpProblem("reservations", pulp.LpMaximize)
     network, value = view.network, demand_values(view)
-    admitted, chosen, candidates = {}, {}, {}
+    admitted, chosen, candidates = {}, dict[_Key, Any](), dict[_Key, Candidate]()
     for j, spec in enumerate(view.demands):
         own = {(spec.name, k): each for k, each in enumerate(candidates_of(view, j))}
         candidates |= own
