@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
-from planner.models.base.rounding import COMBINATORIAL
+from planner.models.base.rounding import COMBINATORIAL, agrees
+from planner.models.entanglement_scheduling.defaults import SWAP_TIME
 from planner.models.entanglement_scheduling.evaluation.allocation import allocation_remark
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.kinds import by_kind
@@ -141,7 +142,11 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
     demands = range(len(view.demands))
     if view.instance._against_reservations() or len(demands) > MAX_COMPARED:
         return parts
-    plain, remarks = plain_plan(view, demands), []
+    instance, unplanned = view.instance, view
+    if not (instance._allows_reservations or instance._is_written("hardware.swap")):
+        # The default swap of version 1 is a slot, which must not slow a baseline without slots.
+        unplanned = replace(view, instance=instance._with_chosen("hardware", swap=SWAP_TIME))
+    plain, remarks = plain_plan(unplanned, demands), []
     unit = _UNITS[outcome.objective]
     if not admits_mandatory(view, plain.demand):
         remarks.append("Plain reservations reject a mandatory demand.")
@@ -155,11 +160,13 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
     if other is None and other_mode == "reservations":
         for demand in demands:
             candidates_of(view, demand)
-        other = best_answer(view, EMPTY, plain).objective
+        other = best_answer(view, EMPTY, plain_plan(view, demands)).objective
     if other and other > outcome.value * (1 + COMBINATORIAL):
         remarks.append(f"`--set mode={other_mode}` does better, with at least {other:,g}{unit}.")
     elif other and other_mode in outcome.baselines:
         remarks.append(f"The best plan found with `mode: {other_mode}` has {other:,g}{unit}.")
+    elif other and agrees(other, outcome.value):
+        remarks.append(f"`--set mode={other_mode}` does as well, and needs no common clock.")
     tight = plain_plan(view, demands, RATE_SHARE)
     is_better = value_of(view, tight) > max(outcome.value, other or 0) * (1 + COMBINATORIAL)
     if is_better and admits_mandatory(view, tight.demand):

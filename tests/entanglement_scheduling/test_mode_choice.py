@@ -133,3 +133,11 @@ def test_infeasibility_names_the_budget_that_admits_all():
     overrides = {"workload.demands[*].mandatory": True, "topology.qubit_budget": 30}
     result = pl.solve(DUMBBELL, "reservations", overrides=overrides)
     assert "a budget of 40 qubits" in result.headline
+
+
+def test_the_slot_of_version_1_does_not_slow_the_baseline():
+    """With swaps of 10 ms, each of these reservations would need two memories."""
+    links = [{"a": end, "b": "hub", "fidelity": 0.95, "rate": "400 Hz"} for end in "ab"]
+    data = one_link(80, 80, schema_version=1, protocols={"fidelity": "decohered", "most": 1})
+    result = pl.solve(data | {"topology": {"links": links, "communication_qubits": 4}})
+    assert "lower than plain reservations (160 ebit/s)" in result.headline

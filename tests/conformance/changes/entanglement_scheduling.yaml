@@ -34,4 +34,4 @@
 - {set: {objective: goodput}, objective: unused, says: objective throughput, slow: true}
 # A repeater with one communication qubit can hold no reservation.
 - {set: {mode: reservations}, objective: falls}
-- {set: {mode: timetable}, objective: same, limited_by: {topology.communication_qubits: 12, 'workload.demands[*].rate': 30 Hz}, slow: true}
+- {set: {mode: timetable}, objective: same, limited_by: {topology.communication_qubits: 2, 'workload.demands[6].rate': 75 Hz}, slow: true}
