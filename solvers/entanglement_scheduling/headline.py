@@ -142,11 +142,7 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
     demands = range(len(view.demands))
     if view.instance._against_reservations() or len(demands) > MAX_COMPARED:
         return parts
-    instance, unplanned = view.instance, view
-    if not (instance._allows_reservations or instance._is_written("hardware.swap")):
-        # The default swap of version 1 is a slot, which must not slow a baseline without slots.
-        unplanned = replace(view, instance=instance._with_chosen("hardware", swap=SWAP_TIME))
-    plain, remarks = plain_plan(unplanned, demands), []
+    plain, remarks = plain_plan(_without_slots(view), demands), []
     unit = _UNITS[outcome.objective]
     if not admits_mandatory(view, plain.demand):
         remarks.append("Plain reservations reject a mandatory demand.")
@@ -173,6 +169,14 @@ def _compared(view: View, parts: Headline, outcome: Outcome, other_mode: str) ->
         reached = f"{value_of(view, tight):,g}{unit}"
         remarks.append(f"With no margin on their rates, plain reservations may reach {reached}.")
     return _with_remarks(parts, *remarks)
+
+
+def _without_slots(view: View) -> View:
+    """Return the baseline's view: the default swap of version 1 is a slot, which it has not."""
+    instance = view.instance
+    if instance._allows_reservations or instance._is_written("hardware.swap"):
+        return view
+    return replace(view, instance=instance._with_chosen("hardware", swap=SWAP_TIME))
 
 
 def _with_remarks(parts: Headline, *remarks: str) -> Headline:
