@@ -56,6 +56,26 @@ def test_exports_are_the_accepted_files_and_come_back(given, tmp_path, format, n
     assert pl.solve(view.fields, "in_force").value == given().value
 
 
+def test_vllms_archive_numbers_the_decoder_layers_and_comes_back(given, tmp_path):
+    def current():
+        view = imported("sglang-recorder", FILES / "sglang_counts.json", placement=path)
+        return view.current.reshape(2, -1).tolist()
+
+    (path,) = pl.export(given(), "vllm", tmp_path / "map.npz")
+    with np.load(path) as arrays:
+        content = {name: array.tolist() for name, array in arrays.items()}
+    assert content == {"phys2log": ROWS, "layer_ids": [1, 2], "world_size": 2}
+    assert current() == ROWS
+    np.savez(path, phys2log=ROWS[::-1], layer_ids=[2, 1])
+    assert current() == ROWS
+    for layers in ({}, {"layer_ids": [1]}, {"layer_ids": [1, 1]}):
+        np.savez(path, phys2log=ROWS, **layers)
+        with pytest.raises(pl.InputError, match="layer_ids"):
+            current()
+    with pytest.raises(pl.CapabilityError, match="dense_layers"):
+        pl.export(given(experts=4), "vllm", path)
+
+
 @pytest.mark.parametrize("format", [*ACCEPTED, "eplb", "exflow"])
 def test_what_loaders_would_misread_is_refused(given, tmp_path, format):
     for rows, code in (

@@ -1,9 +1,10 @@
-"""SGLang and vLLM-Ascend load exported expert maps and have the balance that the export states."""
+"""Serving engines load exported expert maps and have the balance that the export states."""
 
 import importlib.util
 import json
 import re
 import runpy
+import shlex
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -48,12 +49,13 @@ def exported(tmp_path_factory, caplog):
             "split": split,
         }
         result = pl.solve(instance, method)
-        path = tmp_path_factory.mktemp("map") / "map.json"
+        path = tmp_path_factory.mktemp("map") / ("a map.npz" if format == "vllm" else "map.json")
         caplog.clear()
         pl.export(result, format, path, options=options)
         return SimpleNamespace(
             path=str(path),
-            flags="".join(re.findall("This plan is for (.*)", caplog.text)).split(),
+            flags=shlex.split("".join(re.findall("This plan is for (.*)", caplog.text))),
+            backend="".join(re.findall("`(--moe-backend .*?)`", caplog.text)).split(),
             stated=[float(ratio) for ratio in re.findall(r"takes ([\d.]+) times", caplog.text)],
             planned=result.metrics["peak_to_average"],
         )
@@ -111,6 +113,27 @@ def test_sglang_has_the_stated_balance_whatever_was_planned(exported, in_sglang)
     lp = exported("sglang", loads, {"gpus": 12, "nodes": 3}, "uneven", method="quick")
     *found, _ = in_sglang(loads, *launches, (lp.path, lp.flags, None))
     assert found == pytest.approx(stated, abs=PRINTED)
+
+
+def test_vllm_loads_the_placement(exported, run_worker, tmp_path):
+    peer_file("vllm", "distributed/eplb/initial_placement.py")
+    loads = log_normal(3, 32)
+    plan = exported("vllm", loads, {"gpus": 8}, "even", method="quick")
+    line = shlex.join(["MODEL", *plan.flags, *plan.backend])
+    lines = [line, line.replace("--data-parallel-size 8", "--data-parallel-size 4")]
+    path = tmp_path / "flags.json"
+    path.write_text(json.dumps({"lines": lines, "requests": {"experts": 32, "layers": [1, 2, 3]}}))
+    run_worker("server_flags.py", "vllm", path)
+    loaded, refused = json.loads(path.read_text())
+    assert "made for EP size 8" in refused["error"]
+    assert (loaded["redundant"], loaded["rebalance"]) == (8, False)
+    shares = [
+        (load / np.bincount(row))[row] for load, row in zip(loads, loaded["rows"], strict=True)
+    ]
+    received = np.reshape(shares, (3, 8, -1)).sum(axis=2)
+    found = (received.max(axis=1) / received.mean(axis=1)).mean()
+    assert found == pytest.approx(plan.planned, rel=1e-12)
+    assert [found] == pytest.approx(plan.stated, abs=PRINTED)
 
 
 @pytest.fixture

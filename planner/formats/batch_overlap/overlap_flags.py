@@ -44,7 +44,7 @@ FORMAT = Format(
     },
     target=Target(
         program="vLLM, SGLang",
-        loaded_in=("vLLM 0.35.0", "SGLang 1.0.1"),
+        loaded_in=("vLLM 0.36.0", "SGLang 1.0.1"),
         test="test_server_flags.py::test_vllm_overlaps_from_the_threshold",
         note="Both accept the flags; no server was started.",
     ),

@@ -10,7 +10,7 @@ import numpy as np
 
 from planner.formats.expert_placement.files import read_bytes, read_values, reading
 from planner.formats.options import MissingOptionError, Options
-from planner.loading.data_files.npz import read_npy
+from planner.loading.data_files.npz import read_npy, read_npz
 from planner.loading.documents.document import from_text
 from planner.loading.documents.text import decode
 from planner.loading.output import write_file
@@ -133,6 +133,15 @@ def from_yaml(path: Path) -> IntArray:
     return np.array([layers[layer] for layer in sorted(layers, key=int)])
 
 
+def from_npz(path: Path) -> IntArray:
+    """Return the rows of vLLM's initial placement, in the order of their layers."""
+    arrays = read_npz(read_bytes(path), path.name)[0]
+    rows, (layers, order) = arrays["phys2log"], np.unique(arrays["layer_ids"], return_index=True)
+    if not rows.shape[:1] == layers.shape == arrays["layer_ids"].shape:
+        raise ValueError("`layer_ids` must name a different layer for each row of `phys2log`")
+    return rows[order]
+
+
 def from_pattern(path: Path, slots: int | None = None) -> IntArray:
     """Return the rows of an `.npy` file: these themselves, or a pattern [GPUs, L, E] of 0 and 1."""
     array = read_npy(read_bytes(path), path.name)[0]["array"]
@@ -151,6 +160,7 @@ def read_placement(path: Path) -> IntArray:
         ".yaml": from_yaml,
         ".yml": from_yaml,
         ".npy": from_pattern,
+        ".npz": from_npz,
     }
     with reading(path, "a placement of SGLang, TensorRT-LLM, vLLM, EPLB or OmniPlacement"):
         rows = readers.get(path.suffix.lower(), from_json)(path)

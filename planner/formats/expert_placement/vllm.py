@@ -1,8 +1,13 @@
-"""The list [MoE layers, slots] that vLLM's pull request 49572 proposes to load."""
+"""vLLM's initial expert placement, the `.npz` file of `EPLBConfig.initial_placement`."""
 
+import io
+import json
 import logging
+import shlex
 from pathlib import Path
 from typing import Any
+
+import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
@@ -11,26 +16,43 @@ from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.expert_placement.instance import ExpertPlacement
 
+MODELS = (
+    "vLLM 0.36.0 loads a placement only for DeepSeek-V4.1 on AMD gfx950 GPUs, with "
+    "`--moe-backend aiter_mega_moe --all2all-backend mori`. Other models need the plug-in"
+)
 FORMAT = Format(
     name="vllm",
-    summary="A proposed expert map that vLLM 0.35.0 does not read; use the plug-in instead.",
+    summary="vLLM's `initial_placement` as `.npz`; `.json` is a plain list that it does not read.",
     problems=maps.PROBLEMS,
-    suffixes=(".json",),
+    suffixes=(".json", ".npz"),
     write=f"{__name__}:write",
-    target=Target(program="vLLM", note="No release up to 0.35.0 reads this format."),
-    is_deprecated=True,
+    options=maps.DENSE,
+    target=Target(
+        program="vLLM",
+        loaded_in=("vLLM 0.36.0",),
+        test="test_expert_engines.py::test_vllm_loads_the_placement",
+        note=f"Its parser and loader ran, but no model. {MODELS}.",
+    ),
 )
 
 log = logging.getLogger(__name__)
 
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
-    """Write the list; raises `CapabilityError`."""
+    """Write the archive, or under another suffix the list; raises `CapabilityError`."""
     view = instance.view
-    rows = maps.placement_of(result, view).reshape(view.layers, -1).tolist()
+    rows = maps.placement_of(result, view).reshape(view.layers, -1)
     maps.need_whole_model(view)
-    log.warning("No release of vLLM up to 0.35.0 reads a placement; pull request 49572 would.")
-    log.warning("Use the plug-in: install this package next to vLLM and set `PLANNER_REBALANCE=1`.")
-    written = maps.save(result, view, path, json_text(rows) + "\n", maps.from_json)
+    if path.suffix.lower() == ".npz":
+        archive, (layers, _) = io.BytesIO(), maps.decoder_rows(view, options)
+        np.savez_compressed(archive, phys2log=rows, layer_ids=layers, world_size=view.gpus)
+        written = maps.save(result, view, path, archive.getvalue(), maps.from_npz)
+        config = shlex.quote(json.dumps({"initial_placement": str(path), "rebalance": False}))
+        flags = f"--data-parallel-size {view.gpus} --enable-expert-parallel --enable-eplb"
+        log.warning("This plan is for %s --eplb-config %s", flags, config)
+    else:
+        written = maps.save(result, view, path, json_text(rows.tolist()) + "\n", maps.from_json)
+        log.warning("vLLM does not read this JSON list. Export to a file that ends in `.npz`.")
+    log.warning("%s: install this package next to vLLM and set `PLANNER_REBALANCE=1`.", MODELS)
     state_balance(view, result.plan, "In vLLM", "even")
     return written

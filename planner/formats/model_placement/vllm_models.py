@@ -26,7 +26,7 @@ FORMAT = Format(
     options={**NODE, "mode": "`lora` or `sleep` (default: `lora` if all nodes have `slots`)"},
     target=Target(
         program="vLLM",
-        loaded_in=("vLLM 0.35.0",),
+        loaded_in=("vLLM 0.36.0",),
         test="test_server_flags.py::test_vllm_grants_every_server_a_cache",
         note="It accepts the flags; no server was started.",
     ),

@@ -1,7 +1,8 @@
 """Give lines of flags to vLLM's or SGLang's parser and start-up checks, without a GPU.
 
 Usage: server_flags.py vllm|sglang FILE. FILE holds JSON with `lines` of flags and the adapter of
-each of some `requests`. It is overwritten with what the server made of each line.
+each of some `requests`; for an expert placement, the model's `experts` and MoE `layers` take their
+place. It is overwritten with what the server made of each line.
 """
 
 import argparse
@@ -62,9 +63,24 @@ def vllm_checker(requests):
             for decode in (True, False)
         ]
 
+    def placement(args):
+        from vllm.distributed.eplb import initial_placement
+
+        fields = ["enable_eplb", "eplb_config", "enable_expert_parallel", "data_parallel_size"]
+        with patch.object(CpuPlatform, "supports_eplb", return_value=True):
+            parallel = config.ParallelConfig(**{name: getattr(args, name) for name in fields})
+        experts, eplb = requests["experts"], parallel.eplb_config
+        parallel.compute_eplb_num_redundant_experts(experts)
+        plan = initial_placement.load(initial_placement.resolve(eplb.initial_placement))
+        sizes = experts, experts + eplb.num_redundant_experts, args.data_parallel_size
+        rows = [plan.row(layer, *sizes).tolist() for layer in requests["layers"]]
+        return {"rows": rows, "redundant": eplb.num_redundant_experts, "rebalance": eplb.rebalance}
+
     def check(words):
         args = parser.parse_args(words)
         cli_args.validate_parsed_serve_args(args)
+        if args.enable_eplb:
+            return placement(args)
         if args.enable_dbo:
             return {"splits_from": overlap(args)}
         if args.enable_lora:

@@ -101,6 +101,7 @@ def serve(case):
         num_expert_groups=case.groups,
         expert_weights=[[each] for each in weights],
         moe_layers=[],
+        initial_physical_to_logical_map=None,
     )
     with mock.patch.object(eplb_state, "hash_config_cached", return_value="model"):
         state.add_model(model, None, "model")
