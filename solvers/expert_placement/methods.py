@@ -2,10 +2,15 @@
 
 from collections.abc import Callable
 
-from planner.models.expert_placement.certificate import PartitionCertificate, WindowCertificate
+from planner.models.expert_placement.certificate import (
+    PartitionCertificate,
+    PeakCertificate,
+    WindowCertificate,
+)
 from planner.models.expert_placement.fields import LOAD_OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.proofs import packings, partitions, replica_sets, step_packings
+from planner.models.expert_placement.proofs.shared_replicas import check_seconds
 from planner.solvers.contract import Answer, Method
 
 _HERE = "planner.solvers.expert_placement"
@@ -66,7 +71,8 @@ def _fits_packing(instance: ExpertPlacement) -> str | None:
         steps = view.layers * view.profile.step_count
         is_small = view.gpus <= 4 and view.width <= 10 and steps <= 12
         if step_packings.applies(view) and not view.counts_moves:
-            is_small |= view.width <= 12 and steps <= 48 and (view.gpus <= 4 or view.splits_evenly)
+            has_few_orders = view.gpus <= 4 or (view.splits_evenly and len(view.gpu_classes) == 1)
+            is_small |= has_few_orders and view.width <= 12 and view.layers <= 4 and steps <= 48
     return "a layer has few enough slots for an exact search" if is_small else None
 
 
@@ -250,6 +256,8 @@ def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:
     if isinstance(proof, WindowCertificate):
         spectra = sum(window.prices is None for window in (*proof.gpus, *proof.nodes))
         seconds += (1.5e-9 * spectra * view.width + 5e-8 * view.layers) * view.width**2
+    if isinstance(proof, PeakCertificate) and proof.multipliers is not None:
+        seconds += check_seconds(view)
     if isinstance(proof, PartitionCertificate):
         seconds += 3e-9 * partitions.work(view)
     return seconds

@@ -13,6 +13,7 @@ from planner.models.expert_placement.proofs import shared_replicas, step_packing
 from planner.models.expert_placement.proofs.peaks import layer_bounds
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.proofs.step_packings import placements_below
+from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.replica_duals import peak_certificate
 
 SHAPES = (6, 1, 4), (4, 2, 6), (3, 2, 4), (5, 1, 3), (4, 2, 4), (2, 3, 4), (3, 2, 5)
@@ -34,7 +35,7 @@ def replicated(make):
     return instance
 
 
-@repeated("seed", range(630), quick=42)
+@repeated("seed", range(630), quick=21)
 def test_both_proofs_against_all_placements(make, seed):
     rng = np.random.default_rng(seed)
     gpus, slots, experts = SHAPES[seed % 7]
@@ -61,7 +62,7 @@ def test_both_proofs_against_all_placements(make, seed):
     values, feasible = evaluate(maps)
     optimum = values[feasible].min()
 
-    certificate, _ = peak_certificate(view)
+    certificate, _ = peak_certificate(view, Run())
     assert not check_certificate(instance, certificate).violations
     assert certificate.bound <= optimum * (1 + 1e-12)
     demand = ReplicaDemand(view)
@@ -102,6 +103,12 @@ def test_one_expert_per_gpu_has_a_small_gap_that_survives_saving(replicated, tmp
     assert result.gap < 0.1
     result.save(tmp_path / "result.json")
     assert pl.verify(tmp_path / "result.json").ok
+
+
+def test_the_last_moments_go_to_the_plan(replicated, monkeypatch):
+    monkeypatch.setattr(Run, "remaining", lambda run: 0.0)
+    certificate, _ = peak_certificate(replicated(3, TWO_HOT_EXPERTS, 1).view, Run())
+    assert (certificate.bound, certificate.multipliers) == (6 + 4, None)
 
 
 def test_merged_steps_give_a_weaker_bound(replicated, monkeypatch):

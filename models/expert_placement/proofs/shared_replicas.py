@@ -14,7 +14,12 @@ from planner.models.expert_placement.proofs.replica_sets import max_replicas
 from planner.models.expert_placement.view import View
 
 MAX_ENTRIES = 10_000_000
-"""Limit on layers x steps x slots, above which steps are merged. Stored bounds depend on it."""
+"""Steps are merged above this many loads, a spare slot counting as 16. Stored bounds rely on it."""
+
+
+def check_seconds(view: View) -> float:
+    """Return about how long checking the bound takes; finding it takes twice as long."""
+    return min(2e-7 * view.profile.step_count * view.layers * view.width, 0.7)
 
 
 class ReplicaDemand:
@@ -25,7 +30,8 @@ class ReplicaDemand:
 
     def __init__(self, view: View) -> None:
         self.view, self.spare = view, view.width - view.experts
-        self.steps = step_weights(view, max(MAX_ENTRIES // (view.layers * view.width), 1))
+        entries_per_step = view.layers * (view.experts + 16 * self.spare)
+        self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
         heavy_divisors, self.light_divisors = share_divisors(view, max_replicas(view))
         shares, extra = self.steps.copy(), np.zeros(self.steps.shape, dtype=np.int64)
         step, layer = np.indices(shares.shape[:2])

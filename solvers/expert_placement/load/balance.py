@@ -23,6 +23,8 @@ from planner.models.expert_placement.proofs.peaks import (
     assignment_bounds,
     experts_of,
     group_assignments,
+    layer_bounds,
+    load_bound,
     peak_bounds,
 )
 from planner.models.expert_placement.view import View
@@ -77,7 +79,7 @@ def quick(view: View, run: Run) -> Answer:
 @method
 def solve(view: View, run: Run) -> Answer:
     """Return the placement of `quick`, improved by local search."""
-    iterations, proof = int(ITERATIONS * effort(run)), counting_certificate(view)
+    iterations, proof = int(ITERATIONS * effort(run)), peak_certificate(view, run)[0]
     wants_steady = _steady_option(view, run)
     search_run = run.part(0.3 if view.counts_moves else 0.85)
     initial = quick_placement(view, search_run)
@@ -114,7 +116,7 @@ def _steady_option(view: View, run: Run) -> bool:
 
 def counting_certificate(view: View) -> PeakCertificate:
     """Return the certificate of the counting bound, which needs no enumeration."""
-    return peak_certificate(view)[0]
+    return PeakCertificate(bound=load_bound(view, layer_bounds(view)))
 
 
 def finish_answer(

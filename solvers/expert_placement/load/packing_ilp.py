@@ -111,7 +111,7 @@ class _LayerBounds:
 
     def __init__(self, view: View, run: Run) -> None:
         self.view, self.run = view, run
-        self.counting, self.lower = peak_certificate(view)
+        self.counting, self.lower = peak_certificate(view, run)
         self.exhausted = np.zeros(view.layers)
 
     def branch_and_bound(self, placed: IntArray) -> IntArray:

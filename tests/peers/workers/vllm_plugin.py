@@ -4,6 +4,7 @@ The model, the group coordinator, and the accelerator's streams and events are s
 """
 
 # ruff: noqa: E402
+import functools
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -115,6 +116,8 @@ def serve(case):
     state.device_index = 0
     mock.patch("torch.Stream", return_value=None).start()
     mock.patch("torch.accelerator.set_device_index").start()
+    # On a busy machine, the subprocess needs more than vLLM's 60 s to import vLLM.
+    async_worker.EplbPolicyProcess = functools.partial(async_worker.EplbPolicyProcess, timeout=400)
     state.start_async_loop()
     state.step(is_dummy=True, is_profile=True)
     state.expert_rearrangement_step = 0
