@@ -131,6 +131,7 @@ def _family_bytes(setting: Setting, widths: Widths) -> float:
         elements.update(routed=passed * experts.width, dispatched=passed * experts.token)
         elements["router"] = widths.hidden
     tables = [family["saved"]] + [family["saved_if_trained"]] * (recipe.adapter is None)
+    tables += [family["saved_if_wide"]] * is_wide
     saved: float = sum(size * elements[name] for table in tables for name, size in table.items())
     saved -= is_wide * (MASTER_BYTES - ACTIVATION_BYTES) * elements["narrow_norms"]
     # The inputs of trained matrices that no other term holds.
@@ -178,8 +179,8 @@ def _with_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
     recipe = setting.layout.recipe
     normalised = setting.own_tokens * (widths.norms * widths.hidden + widths.further_norms)
     is_fused = recipe.effective_kernels == "fused"
-    # No saving is assumed from Liger in routed experts.
-    if widths.experts and (not is_fused or recipe.follows_family):
+    has_own_code = recipe.follows_family and "own_experts" in family_of(widths.model)
+    if widths.experts and (has_own_code or not is_fused):
         # Weighting and combining their results saves two more copies of the routed tokens.
         results = 2 * _experts_passed(setting, widths) * widths.experts.token
         whole = whole._replace(
