@@ -96,9 +96,9 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     )
     if layout.recipe.adapter or layout.uses_autocast:
         whole = _with_saved_inputs(setting, widths, whole, input_bytes)
-    if layout.recipe.follows_family:
-        further = own * _family_bytes(setting, widths) + _weight_copies(setting, widths)
-        whole = whole._replace(further=further)
+    if layout.recipe.uses_trainer:
+        per_token = _family_bytes(setting, widths) if layout.recipe.follows_family else 0.0
+        whole = whole._replace(further=own * per_token + _weight_copies(setting, widths))
     return _with_kernels(setting, widths, whole) if layout.recipe.fine_tuning_options else whole
 
 

@@ -40,6 +40,8 @@ def setting(sequence=1, **fields):
         ("mixtral-8x7b", ["w2"], {}, 32 * 8 * 18432),
         ("gpt-oss-20b", "all-linear", {}, OSS_ATTENTION),
         ("qwen3-next-80b", ["in_proj_ba"], {}, 36 * 2112),
+        ("qwen3-vl-30b", "all-linear", {}, QWEN_ATTENTION),
+        ("phi-2", ["default"], {}, 32 * (2 * 5120 + 2 * 12800)),
         ("phi-4", ["q_proj", "v_proj"], {}, 0),
         ("llama-3-8b", r".*\.3\d\..*q_proj", {}, 2 * 8192),
         ("llama-3-8b", ["lm_head"], {}, 128256 + 4096),

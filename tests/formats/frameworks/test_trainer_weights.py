@@ -90,3 +90,12 @@ def test_trl_cannot_adapt_the_output_layer(tmp_path):
 def test_unvalidated_activations_warn():
     warnings = planned("nemotron-3-nano", "H200:1").result.warnings
     assert "model-code-differs" in [each.code for each in warnings]
+
+
+def test_edits_for_other_weights(tmp_path):
+    job_of(AXOLOTL + "load_in_8bit: true", tmp_path)
+    overrides = {"job.quantised_experts": True, "job.frozen_precision": "nf4"}
+    text = str(pl.diagnose(tmp_path / "job.yaml", "RTX-5090:1", overrides=overrides))
+    assert "add quantize_moe_experts: true" in text
+    assert "remove load_in_8bit" in text
+    assert "remove lora_target_linear" in text
