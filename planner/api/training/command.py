@@ -60,9 +60,10 @@ def _job_options(job: dict[str, Any]) -> Iterator[tuple[str, str]]:
         if name in job:
             yield option, str(job.pop(name))
     if job.get("adapter", {}).keys() == {"rank"}:
-        if is_nf4 := job.get("frozen_precision") == "nf4":
-            del job["frozen_precision"]
-        yield "--qlora" if is_nf4 else "--lora", str(job.pop("adapter")["rank"])
+        option = "--qlora" if job.get("frozen_precision") == "nf4" else "--lora"
+        if job.get("frozen_precision") != "int8":
+            job.pop("frozen_precision", None)
+        yield option, str(job.pop("adapter")["rank"])
     for name, value in job.items():
         yield "--set", f"job.{name}={_yaml(value)}"
 

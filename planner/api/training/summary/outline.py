@@ -103,8 +103,8 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
     if closest and closest.stages[0].peak_moment == "loading":
         yield (
             "no plan",
-            "With the loader of `transformers`, as in TRL, each GPU loads the whole 4-bit model "
-            "before it is sharded, so more GPUs do not help. Axolotl can shard it while loading: "
+            "In TRL, each GPU loads the whole 4-bit model before it is sharded, so more GPUs do "
+            "not help; the same is assumed of other programs. Axolotl can shard it while loading: "
             "plan that with `--set job.sharded_loading=true`.",
         )
     elif closest and not summary.remedies and summary.enough is None:
