@@ -3,14 +3,34 @@
 import logging
 import time
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import numpy as np
 
 from planner.solvers.rebalancing import FloatArray, IntArray
-from planner.solvers.rebalancing.policy import move_counts, peak_sums, rebalance
+from planner.solvers.rebalancing.history import sampled, weighted_steps
+from planner.solvers.rebalancing.policy import move_counts, next_map, peak_sums
 
-STEPS_PER_WINDOW = 32
-GOLDEN_RATIO = 1.618033988749895  # Unlike equal strides, its multiples avoid periodic patterns.
+SAME_MIX = 0.02
+SAME_BALANCE = 0.003
+"""Changes in the experts' shares (summed) and in max/mean that do not warrant another search."""
+
+
+class _Situation(NamedTuple):
+    """What a search started from."""
+
+    placement: IntArray
+    mix: FloatArray
+    balance: float
+    drift: float
+
+    def resembles(self, earlier: "_Situation") -> bool:
+        return bool(
+            np.array_equal(self.placement, earlier.placement)
+            and np.abs(self.mix - earlier.mix).sum() < SAME_MIX
+            and self.balance < earlier.balance * (1 + SAME_BALANCE)
+            and self.drift > earlier.drift / 2
+        )
 
 
 @dataclass
@@ -22,28 +42,33 @@ class Balancer:
     max_moves_per_gpu: int | None = None
     spread_groups: bool = False
     windows: int = 16
-    decay: float = 0.7  # The weight of a window relative to the next.
     # Latest first. vLLM does not name the model, so a draft model is known by its shape.
     history: dict[tuple[int, ...], list[FloatArray]] = field(default_factory=dict)
+    fruitless: dict[tuple[int, ...], _Situation] = field(default_factory=dict)
 
     def place(self, loads: IntArray, old: IntArray, gpus: int, nodes: int, groups: int) -> IntArray:
         """Return the next map for `loads` [steps, layers, experts]; `old` after an error."""
-        if not loads.any():  # A profile run, or an idle server.
-            return old
         try:
-            start = time.perf_counter()
-            earlier = self.history.get(loads.shape[1:], [])[: self.windows - 1]
-            windows = [_sample(loads), *(self.decay * window for window in earlier)]
-            steps = np.concatenate(windows)
+            start, model = time.perf_counter(), loads.shape[1:]
+            earlier = self.history.get(model, [])[: self.windows - 1]
+            windows = [sampled(window, age) for age, window in enumerate([loads, *earlier])]
+            if not len(windows[0]):  # A profile run, or an idle server.
+                return old
+            steps, drift = weighted_steps(windows)
             if self.spread_groups or groups % nodes:
                 nodes = 1
-            new = rebalance(steps, old, gpus, nodes, groups, self.max_moves, self.max_moves_per_gpu)
-            self.history[loads.shape[1:]] = windows
-            maps = np.reshape([old, new], (2, len(old), gpus, -1))
-            before, after = (peak_sums(steps, np.arange(len(old)), each).sum() for each in maps)
-            mean, moves = steps.sum() / gpus, move_counts(*maps).sum()
+            new, placed, mix = old, old.reshape(len(old), gpus, -1).copy(), steps.sum(axis=0)
+            now = _Situation(placed, mix / mix.sum(), _balance(steps, placed), drift)
+            if not (earlier and model in self.fruitless and now.resembles(self.fruitless[model])):
+                limits = self.max_moves, self.max_moves_per_gpu
+                new = next_map(steps, old, gpus, nodes, groups, *limits, drift)
+                if np.array_equal(new, old):
+                    self.fruitless[model] = now
+            self.history[model] = windows
+            moves = move_counts(placed, new.reshape(placed.shape)).sum()
+            after = _balance(steps, new.reshape(placed.shape)) if moves else now.balance
             self.log.info(
-                f"topoplan: max/mean {before / mean:.3f} -> {after / mean:.3f} on {len(windows)} "
+                f"topoplan: max/mean {now.balance:.3f} -> {after:.3f} on {len(windows)} "
                 f"window(s), {moves} moves, {time.perf_counter() - start:.2f} s"
             )
             return new
@@ -52,11 +77,6 @@ class Balancer:
             return old
 
 
-def _sample(loads: IntArray) -> FloatArray:
-    """Draw steps in proportion to their tokens. Sums of steps would hide how steps differ."""
-    tokens = loads.sum(axis=(1, 2))
-    if np.count_nonzero(tokens) <= STEPS_PER_WINDOW:
-        return np.asarray(loads[tokens != 0], dtype=float)
-    quantiles = np.arange(1, STEPS_PER_WINDOW + 1) * GOLDEN_RATIO % 1
-    drawn = np.searchsorted(tokens.cumsum(), quantiles * tokens.sum())
-    return np.asarray(loads[drawn] * (tokens.sum() / len(drawn) / tokens[drawn, None, None]))
+def _balance(steps: FloatArray, placed: IntArray) -> float:
+    peaks = peak_sums(steps, np.arange(len(placed)), placed)
+    return float(peaks.sum() * placed.shape[1] / steps.sum())

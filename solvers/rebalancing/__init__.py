@@ -1,10 +1,10 @@
 """Local search for the expected per-step peak load of an expert placement, on plain arrays.
 
-Read `forecast` (the load model), `chernoff` (the surrogate objective), `neighbourhood` (changes to
-one layer), `search` (descent over all layers), `groups` (hierarchical placement), and then `policy`
-(the entry point, `rebalance`).
+Read `forecast` (the load model), `replicas` (their counts), `chernoff` (the surrogate objective),
+`neighbourhood` and `search` (the descent), `groups`, and then `policy` (the entry point).
 
-Serving engines import this package into their own environment, so it may import numpy only.
+Serving engines import this package, so it may import numpy only. Their ranks must agree bit for
+bit: sorts are stable, operands of BLAS and `einsum` lie on a binary grid, and LAPACK is not used.
 """
 
 import numpy as np

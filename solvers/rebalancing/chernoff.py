@@ -1,97 +1,128 @@
-"""A Chernoff bound on the expected peak GPU load of one layer, and how changes affect it.
+"""A Chernoff bound on each layer's expected peak GPU load, updated as its placement changes.
 
 If the time of GPU g is normal with mean m_g and variance v_g, then for every b > 0
 
     E[max time] <= log(sum_g exp(b m_g + b^2 v_g / 2)) / b.
 
-Each GPU has its own term, so one matrix product scores all swaps, and the effects of changes on
-different GPUs add up. The *growth* of a term is its increase relative to the present sum.
+A GPU's exponent is the dot product of a vector for one of its replicas (`replica`) and a vector for
+all its others (`rest`), so a matrix product scores every replica in every slot. At equal speeds
+these products are exact: they lie on a grid of 2^-14 and stay below 2^10.
 """
 
 import numpy as np
 
 from planner.solvers.rebalancing import Float32Array, FloatArray, IntArray
-from planner.solvers.rebalancing.forecast import Forecast
+from planner.solvers.rebalancing.forecast import Forecast, on_grid
 
 SHARPNESS = 2.0
 """b times the standard deviation of the GPUs' mean times, if loads do not vary. If variation
 dominates, b is one over its standard deviation; a larger b overrates it, as GPUs are correlated."""
+RESCALE = 1.4
+"""Factor by which b may lag behind the improving balance."""
+MAX_MEAN, MAX_DEVIATION = 128, 8
+"""Limits on b times a replica's mean and standard deviation, which keep the products exact."""
+GRID_BITS = 14
+SQUARINGS = 5
+ONE, MEAN, VARIANCE, FACTORS = 0, 1, 2, slice(3, None)
+"""The components of a replica's vector."""
 
 
-def _fast_exp(exponents: FloatArray) -> Float32Array:
-    """Return (1 + x / 128)^128, which ranks changes as exp(x) does, but is faster.
+def fast_exp(exponents: Float32Array) -> Float32Array:
+    """Return (1 + x / 32)^32 in place. It ranks as exp(x) does, and is equal on all processors."""
+    exponents *= 2.0**-SQUARINGS
+    exponents += 1
+    exponents.clip(0.25, 2, out=exponents)  # Terms beyond these limits decide nothing.
+    for _ in range(SQUARINGS):
+        np.square(exponents, out=exponents)
+    return exponents
 
-    Single precision also drops the digits that differ between processors and would break ties.
-    """
-    powers = exponents.astype(np.float32)
-    powers *= 1 / 128
-    powers += 1
-    powers.clip(0.75, 1.2, out=powers)  # Terms beyond these limits decide nothing.
-    for _ in range(7):
-        powers *= powers
-    return powers
+
+def dot(left: Float32Array, right: Float32Array) -> Float32Array:
+    """Return the dot products along the last axis."""
+    return np.asarray(np.einsum("...k,...k->...", left, right))
 
 
 class ChernoffBound:
-    """The bound for a layer whose `slots` [G, c] take `shares` [G, c] of their experts' tokens.
+    """The bounds of L layers whose `slots` [L, G, c] take `shares` of their experts' tokens.
 
-    `slots` holds the expert in each of the c slots of G GPUs. A GPU's time is its load / `speed`.
+    A GPU's time is its load / `speed` [G]. After a change, call `read` and `update`.
     """
 
     def __init__(
         self, forecast: Forecast, slots: IntArray, shares: FloatArray, speed: FloatArray
     ) -> None:
-        self.forecast, self.slots, self.shares = forecast, slots, shares
-        replicas = forecast.of_replicas(slots, shares)
-        self.gpus = Forecast(*(part.sum(axis=1) for part in replicas))
-        """The distribution of each GPU's load."""
-        time, variance = self.gpus.mean / speed, self.gpus.variance / speed**2
-        scale = np.sqrt(time.var() / SHARPNESS**2 + variance.mean())
-        self.beta = 1 / (max(scale, 1e-5 * time.mean()) or 1.0)
-        self._per_token = self.beta / speed
-        self._per_variance = self._per_token**2 / 2
-        exponents = self.beta * time + self.beta**2 / 2 * variance
-        self.log_terms = exponents - np.logaddexp.reduce(exponents)
-        """[G] logarithm of each GPU's part of the sum."""
-        self._terms = _fast_exp(self.log_terms)
-
-    def exchanged(self, gpu: IntArray, old: Forecast, new: Forecast) -> Float32Array:
-        """Return the growth [n, m] if a GPU [n] replaces its replica `old` [n] by a `new` [m]."""
-        per_token, per_variance = self._per_token[gpu], self._per_variance[gpu]
-        others = self.gpus.factors[gpu] - old.factors
-        old_variance = old.variance + 2 * (others * old.factors).sum(axis=1)
-        without = self.log_terms[gpu] - per_token * old.mean - per_variance * old_variance
-        # The new exponent is bilinear in what remains on the GPU and in the new replica.
-        left = np.column_stack(
-            [without, per_token, per_variance, 2 * per_variance[:, None] * others]
+        self.forecast, self.slots, self.shares, self.speed = forecast, slots, shares, speed
+        self.replica, self.rest = np.empty(
+            (2, *slots.shape, FACTORS.start + forecast.factors.shape[2]), np.float32
         )
-        right = np.column_stack([np.ones_like(new.mean), new.mean, new.variance, new.factors])
-        return self._growth(gpu[:, None], left @ right.T)
+        self.load = np.empty(slots.shape)
+        """[L, G, c]: the mean load of each slot."""
+        self.terms = np.zeros(slots.shape[:2], np.float32)
+        """[L, G]: each GPU's term of the sum, divided by the exponential of its layer's offset."""
+        layers = np.arange(len(slots))
+        cells = layers[:, None, None], slots
+        load, variance = forecast.mean[cells] * shares, forecast.variance[cells] * shares**2
+        self._time, self._variance = load.sum(axis=2) / speed, variance.sum(axis=2) / speed**2
+        scales = np.maximum(load / MAX_MEAN, np.sqrt(variance) / MAX_DEVIATION).max(axis=(1, 2))
+        self._min_scale = np.where(scales > 0, scales / speed.mean(), 1.0)
+        self.beta, self._offset = np.zeros((2, len(slots)))
+        self.rescale(layers)
 
-    def resized(self, shares: FloatArray) -> Float32Array:
-        """Return the growth [G, c] if each slot alone changes its share to that in `shares`."""
-        added = self.forecast.of_replicas(self.slots, shares - self.shares)
-        covariance = np.einsum("gcr,gr->gc", added.factors, self.gpus.factors)
-        covariance += self.forecast.own[self.slots] * self.shares * (shares - self.shares)
-        gpu = np.arange(len(shares))[:, None]
-        return self._growth_after_adding(gpu, added.mean, added.variance + 2 * covariance)
+    def rescale(self, layers: IntArray) -> IntArray:
+        """Raise b in those `layers` whose balance has improved enough; return them."""
+        spread, variance = self._time[layers].var(axis=1), self._variance[layers].mean(axis=1)
+        beta = 1 / np.maximum(np.sqrt(spread / SHARPNESS**2 + variance), self._min_scale[layers])
+        is_stale = (beta > RESCALE * self.beta[layers]) | (self.terms[layers].max(axis=1) < 1e-3)
+        layers, gpus = layers[is_stale], np.arange(len(self.speed))
+        if len(layers):
+            self.beta[layers] = np.maximum(beta[is_stale], self.beta[layers])
+            self.read(layers[:, None], gpus)
+            self.update(layers[:, None], gpus, normalise=True)
+        return layers
 
-    def changed(self, experts: IntArray, before: FloatArray, after: FloatArray) -> Float32Array:
-        """Return the growth [n, G] if the GPUs' shares [n, 2, G] of two `experts` [n, 2] change."""
-        mean, factors, own = (part[experts] for part in self.forecast)
-        added = after - before
-        covariance = 2 * factors @ self.gpus.factors.T + factors @ factors.swapaxes(1, 2) @ added
-        variance = added * covariance + own[:, :, None] * (after**2 - before**2)
-        load = (added * mean[:, :, None]).sum(axis=1)
-        return self._growth_after_adding(np.arange(len(self.slots)), load, variance.sum(axis=1))
+    def vectors(self, layers: IntArray, experts: IntArray, shares: FloatArray) -> Float32Array:
+        """Return the vectors of replicas that take `shares` of the tokens of `experts`."""
+        cells, scale = layers * self.forecast.mean.shape[1] + experts, self.beta[layers] * shares
+        mean, factors, own = self.forecast
+        factors = factors.reshape(mean.size, -1).take(cells, axis=0)
+        factors *= scale[..., None]
+        vectors = np.empty((*cells.shape, self.replica.shape[3]), np.float32)
+        vectors[..., FACTORS] = common = on_grid(factors.astype(np.float32), GRID_BITS // 2)
+        vectors[..., ONE] = 1
+        vectors[..., MEAN] = on_grid(mean.take(cells) * scale, GRID_BITS)
+        variance = own.take(cells) * scale**2 + dot(common, common)
+        vectors[..., VARIANCE] = on_grid(variance, GRID_BITS - 1)
+        return vectors
 
-    def _growth_after_adding(
-        self, gpu: IntArray, load: FloatArray, variance: FloatArray
-    ) -> Float32Array:
-        added = self._per_token[gpu] * load + self._per_variance[gpu] * variance
-        return self._growth(gpu, self.log_terms[gpu] + added)
+    def read(self, layers: IntArray, gpus: IntArray) -> None:
+        """Recompute the replicas of some GPUs from `slots` and `shares`."""
+        experts, shares = self.slots[layers, gpus], self.shares[layers, gpus]
+        self.replica[layers, gpus] = self.vectors(layers[..., None], experts, shares)
+        self.load[layers, gpus] = self.forecast.mean[layers[..., None], experts] * shares
 
-    def _growth(self, gpu: IntArray, log_terms: FloatArray) -> Float32Array:
-        terms = _fast_exp(log_terms)
-        terms -= self._terms[gpu]
-        return terms
+    def update(self, layers: IntArray, gpus: IntArray, *, normalise: bool = False) -> None:
+        """Sum some GPUs anew. `normalise` takes whole layers, and makes their largest term 1."""
+        at, beta, pace = (layers, gpus), self.beta[layers], 1 / self.speed[gpus]
+        replica = self.replica[at]
+        rest = np.einsum("...ck->...k", replica)[..., None, :] - replica
+        covariance = dot(rest[..., FACTORS], replica[..., FACTORS])
+        time = replica[..., MEAN].sum(axis=-1, dtype=float) * pace
+        variance = (replica[..., VARIANCE] + covariance).sum(axis=-1, dtype=float) * pace**2
+        self._time[at], self._variance[at] = time / beta, variance / beta**2
+        exponent = time + variance / 2
+        if normalise:
+            self._offset[layers] = exponent.max(axis=1, keepdims=True)
+        exponent = np.maximum(exponent - self._offset[layers], -2 * MAX_MEAN).astype(np.float32)
+        rest[..., ONE], rest[..., VARIANCE] = 0, 0.5
+        rest *= (pace**2).astype(np.float32)[:, None, None]
+        rest[..., MEAN] = pace[:, None]
+        rest[..., ONE] = exponent[..., None] - dot(rest, replica)
+        self.rest[at], self.terms[at] = rest, fast_exp(exponent)
+
+    def resized(self, layers: IntArray, ratios: FloatArray) -> Float32Array:
+        """Return the growth [..., n, G, c] of a GPU's term if one slot's share is scaled."""
+        rest, replica, ratio = self.rest[layers], self.replica[layers], ratios.astype(np.float32)
+        quadratic = rest[..., VARIANCE] * replica[..., VARIANCE]
+        linear = dot(rest, replica) - rest[..., ONE] - quadratic
+        terms = fast_exp(rest[..., ONE] + ratio * (linear + ratio * quadratic))
+        return terms - self.terms[layers, :, None]

@@ -1,14 +1,15 @@
-"""Gaussian factor model of one layer's expert loads in a future step.
+"""Gaussian factor model of each layer's expert loads in a future step.
 
 The covariance is low-rank plus diagonal. It is fitted to T recorded steps of E experts, and then
 inflated for drift that the recording does not show.
 """
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
 
-from planner.solvers.rebalancing import FloatArray, IntArray
+from planner.solvers.rebalancing import FloatArray
 
 RANK = 16
 """Maximum number of fitted factors."""
@@ -16,68 +17,92 @@ OWN_VARIANCE = 0.1
 """Variance added to each expert, relative to its recorded one: few steps overstate correlation."""
 DRIFT = 0.05
 """Further standard deviation of each expert relative to its mean, for changes not yet seen."""
-SKEW_DRIFT = 0.15
-"""Standard deviation of a shift of all loads towards, or away from, equal loads."""
-GROUP_DRIFT = 0.1
-"""Relative standard deviation of a routing group's load; its experts drift together."""
+SKEW_DRIFT = 3
+"""The same for a shift of all loads towards, or away from, equal loads, in multiples of it."""
+GROUP_DRIFT = 2
+"""The same for a routing group's load; its experts drift together."""
+GRID_BITS = 25
+"""Products of vectors on this grid are exact in double precision if their norms are below 2."""
+BLOCK = 200_000
+"""Loads that are fitted together, so that they stay in the processor's cache."""
+
+
+def on_grid(values: np.ndarray, bits: int = GRID_BITS) -> np.ndarray:
+    """Round in place to multiples of 2^-bits, so that sums of products are exact in any order."""
+    values *= 2.0**bits
+    np.rint(values, out=values)
+    values *= 2.0**-bits
+    return values
 
 
 class Forecast(NamedTuple):
     """Loads with the covariance `factors @ factors.T + diag(own)`, scaled to the recorded total."""
 
     mean: FloatArray
-    """[E]."""
+    """[L, E]."""
     factors: FloatArray
-    """[E, rank]: variation that experts have in common."""
+    """[L, E, rank]: variation that experts have in common."""
     own: FloatArray
-    """[E]: independent variance."""
+    """[L, E]: independent variance."""
 
     @classmethod
     def exact(cls, loads: FloatArray) -> "Forecast":
-        """Return the forecast that the `loads` [E] recur unchanged."""
-        return cls(loads, np.zeros((len(loads), 0)), np.zeros(len(loads)))
+        """Return the forecast that the `loads` [L, E] recur unchanged."""
+        return cls(loads, np.zeros((*loads.shape, 0)), np.zeros(loads.shape))
 
     @classmethod
-    def fitted(cls, steps: FloatArray, groups: int = 1) -> "Forecast":
-        """Return the forecast from `steps` [T, E], each weighted by its tokens."""
-        mean, tokens = steps.sum(axis=0), steps.sum(axis=1)
-        if not mean.any():
-            return cls.exact(mean)
-        # A step that is merely larger loads all GPUs alike, so only its mix of experts counts.
-        weights = tokens[tokens > 0, None] / tokens.sum()
-        deviations = (steps[tokens > 0] / weights - mean) * np.sqrt(weights)
-        variance = np.einsum("te,te->e", deviations, deviations)
-        factors = _leading_factors(deviations).T
-        remainder = np.maximum(variance - (factors**2).sum(axis=1), 0.0)
-        own = remainder + OWN_VARIANCE * variance + (DRIFT * mean) ** 2
-        drift_factors = [SKEW_DRIFT * (mean - mean.mean())]
+    def fitted(
+        cls, layers: Sequence[FloatArray], groups: int = 1, drift: float = DRIFT, rank: int = RANK
+    ) -> "Forecast":
+        """Return the forecast from each layer's steps [T, E], weighted by their tokens."""
+        size = max(BLOCK // layers[0].size, 1)
+        blocks = (np.array(layers[i : i + size], float) for i in range(0, len(layers), size))
+        parts = zip(*(_recorded(block, rank) for block in blocks), strict=True)
+        mean, factors, own = map(np.concatenate, parts)
+        shifts = [SKEW_DRIFT * drift * (mean - mean.mean(axis=1, keepdims=True))]
         if groups > 1:
-            group = np.arange(len(mean)) * groups // len(mean)
-            drift_factors += [GROUP_DRIFT * mean * (group == index) for index in range(groups)]
-        return cls(mean, np.column_stack([factors, *drift_factors]), own)
+            group = np.arange(mean.shape[1]) * groups // mean.shape[1]
+            shifts += [GROUP_DRIFT * drift * mean * (group == index) for index in range(groups)]
+        return cls(mean, np.dstack([factors, *shifts]).copy(), own + (drift * mean) ** 2)
 
     @property
     def variance(self) -> FloatArray:
         """The total variance of each load."""
-        return np.asarray(np.einsum("...r,...r->...", self.factors, self.factors) + self.own)
-
-    def of_replicas(self, experts: IntArray, shares: FloatArray) -> "Forecast":
-        """Return the forecast for replicas that take `shares` of the tokens of `experts`."""
-        factors = self.factors[experts] * shares[..., None]
-        return Forecast(self.mean[experts] * shares, factors, self.own[experts] * shares**2)
+        return np.asarray((self.factors**2).sum(axis=2) + self.own)
 
     def of_groups(self, groups: int) -> "Forecast":
         """Return the forecast for equal groups of consecutive experts."""
-        size = len(self.mean) // groups
-        return Forecast(*(part.reshape(groups, size, *part.shape[1:]).sum(axis=1) for part in self))
+        shape = len(self.mean), groups, self.mean.shape[1] // groups
+        return Forecast(*(part.reshape(*shape, *part.shape[2:]).sum(axis=2) for part in self))
 
 
-def _leading_factors(deviations: FloatArray) -> FloatArray:
-    """Return at most `RANK` rows with most of the covariance, by subspace iteration."""
-    if len(deviations) <= RANK:
-        return deviations
-    starts = np.arange(RANK) * len(deviations) // RANK
-    factors = np.add.reduceat(deviations, starts)
-    for _ in range(2):
-        factors = np.linalg.qr(deviations @ factors.T)[0].T @ deviations
-    return np.asarray(factors)
+def _recorded(steps: FloatArray, rank: int) -> Forecast:
+    """Return the distribution of `steps` [n, T, E], which are overwritten."""
+    mean, tokens = steps.sum(axis=1), steps.sum(axis=2, keepdims=True)
+    total = _nonzero(tokens.sum(axis=1, keepdims=True))
+    # A step that is merely larger loads all GPUs alike, so only its mix of experts counts.
+    steps -= tokens / total * mean[:, None]
+    steps *= 1 / (total * _nonzero(np.sqrt(tokens / total)))
+    factors = deviations = on_grid(steps)
+    if steps.shape[1] > rank:  # Subspace iteration finds the leading factors.
+        factors = deviations[:, np.arange(rank) * steps.shape[1] // rank]
+        for _ in range(2):
+            factors = on_grid(_orthonormal(factors @ deviations.swapaxes(1, 2)) @ deviations)
+    variance, common = (np.einsum("nte,nte->ne", rows, rows) for rows in (deviations, factors))
+    own = np.maximum(variance - common, 0.0) + OWN_VARIANCE * variance
+    return Forecast(mean, total * factors.swapaxes(1, 2), total[:, 0] ** 2 * own)
+
+
+def _orthonormal(rows: FloatArray) -> FloatArray:
+    """Apply modified Gram-Schmidt to `rows` [n, rank, T]; dependent rows become zero."""
+    negligible = 1e-9 * np.abs(rows).max(axis=(1, 2), keepdims=True)
+    for index in range(rows.shape[1]):
+        row, later = rows[:, index, None], rows[:, index + 1 :]
+        norm = np.sqrt((row**2).sum(axis=2, keepdims=True))
+        row /= np.where(norm > negligible, norm, np.inf)
+        later -= (later * row).sum(axis=2, keepdims=True) * row
+    return on_grid(rows)
+
+
+def _nonzero(divisor: FloatArray) -> FloatArray:
+    return np.where(divisor > 0, divisor, 1.0)

@@ -4,66 +4,46 @@ Balancing groups over nodes is the same problem as balancing experts over GPUs, 
 local search. A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers.
 """
 
-from collections.abc import Sequence
-
 import numpy as np
 
 from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast
-from planner.solvers.rebalancing.neighbourhood import LayerConstraints, LayerSearch
+from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
+from planner.solvers.rebalancing.replicas import holds, occurrences, tally
 from planner.solvers.rebalancing.search import descend
 
 GROUP_PRICE = 0.005
 """Minimum gain for which a group changes its node, relative to the mean load of a node."""
 
 
-def group_counts(slots: IntArray, nodes: int, groups: int) -> IntArray:
-    """Return [nodes, groups]: the replicas of each group that a node of a layer [G, c] holds."""
-    group = slots.reshape(nodes, -1) // ((slots.max() + 1) // groups)
-    return np.array([np.bincount(row, minlength=groups) for row in group])
+def group_counts(placed: IntArray, nodes: int, groups: int) -> IntArray:
+    """Return [L, nodes, groups]: the replicas of each group that a node holds."""
+    return tally(placed.reshape(len(placed), nodes, -1) // ((placed.max() + 1) // groups), groups)
 
 
-def group_mask(is_on_node: BoolArray, gpus: int, experts: int) -> BoolArray:
-    """Expand `is_on_node` [nodes, groups] to [G, E]: whether a GPU may hold an expert."""
-    nodes, groups = is_on_node.shape
-    return is_on_node.repeat(gpus // nodes, axis=0).repeat(experts // groups, axis=1)
+def group_mask(placed: IntArray, nodes: int, groups: int) -> BoolArray:
+    """Return [L, G, E]: whether a GPU's node holds some of an expert's group."""
+    by_node = (group_counts(placed, nodes, groups) > 0).repeat((placed.max() + 1) // groups, axis=2)
+    return by_node.repeat(placed.shape[1] // nodes, axis=1)
 
 
 def reassign_groups(
-    forecasts: Sequence[Forecast],
-    placed: IntArray,
-    speed: FloatArray,
-    groups: int,
-    max_moves: int | None,
+    forecast: Forecast, placed: IntArray, speed: FloatArray, groups: int, max_moves: int | None
 ) -> IntArray:
     """Return [L, G, c] with whole groups on the nodes of `speed` [nodes], balanced between them.
 
     At most `max_moves` groups leave the node that holds most of their replicas in `placed`.
     """
-    nodes, layers = len(speed), []
-    for forecast, slots in zip(forecasts, placed, strict=True):
-        assignment = _current_assignment(group_counts(slots, nodes, groups))
-        is_move = ~holds(assignment, groups)
-        rules = LayerConstraints(speed=speed, allowed=np.ones_like(is_move), is_move=is_move)
-        layers.append(LayerSearch(forecast.of_groups(groups), rules, assignment))
-    mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / speed.sum()
-    descend(layers, max_moves, GROUP_PRICE * float(mean_load))
-    return np.array(
-        [
-            _repair_greedily(holds(layer.slots, groups), slots, forecast.mean)
-            for layer, slots, forecast in zip(layers, placed, forecasts, strict=True)
-        ]
-    )
-
-
-def holds(slots: IntArray, items: int) -> BoolArray:
-    """Return [n, items]: whether each row of `slots` [n, c] contains an item.
-
-    The evaluator's `holdings` cannot be used here, because importing it loads more than numpy.
-    """
-    held = np.zeros((len(slots), items), dtype=bool)
-    np.put_along_axis(held, slots, True, axis=1)
-    return held
+    nodes, experts = len(speed), forecast.mean.shape[1]
+    start = np.array([_current_assignment(row) for row in group_counts(placed, nodes, groups)])
+    is_move = ~holds(start, groups)
+    rules = Constraints(speed=speed, allowed=np.ones_like(is_move), is_move=is_move)
+    price = GROUP_PRICE * forecast.mean.sum(axis=1).mean() / speed.sum()
+    state = Neighbourhood(forecast.of_groups(groups), rules, start)
+    is_on_node = holds(descend(state, max_moves=max_moves, price=price), groups)
+    is_member = is_on_node.reshape(-1, groups).repeat(experts // groups, axis=1)
+    by_node = placed.reshape(len(is_member), -1, placed.shape[2])
+    return _repair(by_node, is_member, forecast.mean.repeat(nodes, axis=0)).reshape(placed.shape)
 
 
 def _current_assignment(counts: IntArray) -> IntArray:
@@ -79,29 +59,25 @@ def _current_assignment(counts: IntArray) -> IntArray:
     return np.array(assigned)
 
 
-def _repair_greedily(is_on_node: BoolArray, slots: IntArray, loads: FloatArray) -> IntArray:
-    """Return a layer [G, c] with every replica on its group's node, by greedy repair.
+def _repair(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> IntArray:
+    """Return nodes [n, GPUs, c] that hold exactly the experts of `is_member` [n, E].
 
-    Misplaced replicas are evicted, and experts left without one are inserted, heaviest first. The
-    remaining slots replicate the experts with the highest load per replica.
+    Missing experts are dealt to the GPUs, heaviest first, into the slots of evicted and then of
+    redundant replicas. The slots left over replicate the experts with the largest replicas.
     """
-    allowed = group_mask(is_on_node, len(slots), len(loads))
-    result = np.where(np.take_along_axis(allowed, slots, axis=1), slots, -1)
-    replicas = np.bincount(result[result >= 0], minlength=len(loads))
-    for expert in sorted(np.flatnonzero(replicas == 0), key=lambda expert: -loads[expert]):
-        # An empty slot is taken before a redundant one, and on the lightest GPU that has one.
-        is_empty = result < 0
-        load = np.where(is_empty, 0.0, loads[result] / np.maximum(replicas[result], 1)).sum(axis=1)
-        is_free = is_empty & allowed[:, expert, None]
-        if not is_free.any():
-            is_free = (replicas[result] > 1) & allowed[:, expert, None]
-        slot = np.where(is_free, load[:, None], np.inf).argmin()
-        if not is_empty.flat[slot]:
-            replicas[result.flat[slot]] -= 1
-        result.flat[slot], replicas[expert] = expert, 1
-    for gpu, slot in np.argwhere(result < 0):
-        need = np.where(allowed[gpu], loads / replicas, -2.0)
-        need[result[gpu][result[gpu] >= 0]] = -1.0  # A second replica on this GPU comes last.
-        result[gpu, slot] = expert = need.argmax()
-        replicas[expert] += 1
-    return result
+    (count, gpus, _), experts = placed.shape, loads.shape[1]
+    slots = placed.swapaxes(1, 2).reshape(count, -1).copy()  # Slot i is on GPU i % gpus.
+    is_free = ~np.take_along_axis(is_member, slots, axis=1)
+    is_missing = is_member & ~holds(slots, experts)
+    targets = np.lexsort((occurrences(slots) == 0, ~is_free))
+    node, rank = np.nonzero(np.arange(experts) < is_missing.sum(axis=1, keepdims=True))
+    filled = node, targets[node, rank]
+    slots[filled], is_free[filled] = np.lexsort((-loads, ~is_missing))[node, rank], False
+    while len(node := np.flatnonzero(is_free.any(axis=1))):
+        slot, rows = is_free[node].argmax(axis=1), slots[node]
+        need = loads[node] / np.maximum(tally(rows, experts), 1)
+        on_gpu = rows.reshape(len(node), -1, gpus)[np.arange(len(node)), :, slot % gpus]
+        need[holds(on_gpu, experts)] = -1.0  # A second replica on this GPU comes last.
+        slots[node, slot] = np.where(is_member[node], need, -2.0).argmax(axis=1)
+        is_free[node, slot] = False
+    return slots.reshape(count, -1, gpus).swapaxes(1, 2)

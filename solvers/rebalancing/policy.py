@@ -1,32 +1,38 @@
 """Online expert rebalancing: the next expert map, from recent loads and the current map.
 
-`rebalance` fits a Gaussian load model to each layer, assigns expert groups to nodes, and runs a
-greedy descent on the expected peak GPU load within a budget of moves (replicas to fetch). It
+`rebalance` fits a Gaussian load model, assigns expert groups to nodes, apportions the replicas, and
+descends on the expected peak GPU load within a budget of moves (replicas to fetch). It
 accepts a new layer if that lowers the peaks of the recorded steps, or gathers spread groups.
 """
 
-import itertools
 from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
-from planner.solvers.rebalancing.forecast import Forecast
-from planner.solvers.rebalancing.groups import group_counts, group_mask, holds, reassign_groups
-from planner.solvers.rebalancing.neighbourhood import LayerConstraints, LayerSearch, even_shares
-from planner.solvers.rebalancing.search import descend
+from planner.solvers.rebalancing.forecast import DRIFT, Forecast
+from planner.solvers.rebalancing.groups import group_counts, group_mask, reassign_groups
+from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
+from planner.solvers.rebalancing.replicas import apportion, even_shares, holds, occurrences
+from planner.solvers.rebalancing.search import Effort, descend, swap_in_teams
 
 MIN_GAIN = 0.01
 """Relative gain in the summed peak loads below which the current map is kept."""
-MOVE_PRICE = 3e-5
+MOVE_PRICE = 7e-5
 """Minimum gain of a move, relative to the mean load of a GPU in a layer."""
 REGROUPING = 0.75
 """Share of `max_moves` that may go to moving groups between nodes."""
-ROUNDS_PER_GPU = 0.75
-"""Search rounds per GPU of a layer. They are few: the engine waits, and the next call resumes."""
-ROUNDS = 3000
-"""Limit on the rounds of all layers. Unlike a clock, a count cannot make the ranks disagree."""
+APPORTIONING = 0.25
+"""Share of `max_moves` that new replica counts may take."""
+FEW_MOVES = 16
+SMALL_LAYER = 48
+"""Up to these moves, or slots, per layer, the descent also tries other replica counts."""
+HYSTERESIS, LIMITED_HYSTERESIS = 0.01, 0.05
+"""Minimum gain of a change in the replica counts, relative to the mean load of a GPU."""
+RANK = 8
+EFFORT = Effort(patience=2, partners=288, replaces=False)
+"""The forecast and the search are smaller than in `solve`, because the engine waits."""
 
 
 def rebalance(
@@ -69,44 +75,75 @@ def rebalance(
     """
     steps, rows = _by_number(loads), _by_number(current)
     steps = steps[None] if steps.ndim == 2 else steps
+    return next_map(steps, rows, gpus, nodes, groups, max_moves, max_moves_per_gpu, DRIFT)
+
+
+def next_map(
+    steps: FloatArray,
+    rows: IntArray,
+    gpus: int,
+    nodes: int,
+    groups: int,
+    max_moves: int | None,
+    max_moves_per_gpu: int | None,
+    drift: float,
+) -> IntArray:
+    """Return `rebalance` for a known `drift`. On steadier loads, smaller gains count."""
     _check_arguments(steps, rows, gpus, nodes, groups, (max_moves, max_moves_per_gpu))
-    result, experts = rows.astype(np.int64), steps.shape[2]
-    busy = np.flatnonzero(steps.any(axis=(0, 2)))
+    result, busy = rows.astype(np.int64), np.flatnonzero(steps.max(axis=0, initial=0).any(axis=1))
     if not len(busy):
         return result
-    old = result[busy].reshape(len(busy), gpus, -1)
-    forecasts = [Forecast.fitted(steps[:, layer].astype(np.float64), groups) for layer in busy]
-    starts, moves_left = old.copy(), max_moves
+    starts = old = result[busy].reshape(len(busy), gpus, -1)
+    forecast = Forecast.fitted([steps[:, layer] for layer in busy], groups, drift, RANK)
     if nodes > 1 and groups % nodes == 0:
-        starts = _affordable_regrouping(forecasts, old, nodes, groups, max_moves, max_moves_per_gpu)
+        starts = _affordable_regrouping(forecast, old, nodes, groups, max_moves, max_moves_per_gpu)
     else:
         nodes = groups = 1
-    layers = []
-    for forecast, slots, start in zip(forecasts, old, starts, strict=True):
-        rules = LayerConstraints(
-            speed=np.ones(gpus),
-            allowed=group_mask(group_counts(start, nodes, groups) > 0, gpus, experts),
-            is_move=~holds(slots, experts),
-            moves_per_gpu=max_moves_per_gpu,
-        )
-        layers.append(LayerSearch(forecast, rules, start))
-    if max_moves is not None:
-        moves_left = max_moves - int(move_counts(old, starts).sum())
-    mean_load = np.mean([forecast.mean.sum() for forecast in forecasts]) / gpus
-    rounds = itertools.count()
-    price = MOVE_PRICE * float(mean_load)
-    descend(layers, moves_left, price, lambda: next(rounds) > ROUNDS, ROUNDS_PER_GPU)
-    new = preserve_slots(np.array([layer.slots for layer in layers]), old)
+    rules = Constraints(
+        speed=np.ones(gpus),
+        allowed=group_mask(starts, nodes, groups),
+        is_move=~holds(old, steps.shape[2]),
+        nodes=nodes,
+        moves_per_gpu=max_moves_per_gpu,
+    )
+    new = preserve_slots(_search(forecast, rules, starts, max_moves, drift), old)
 
     before, after = (peak_sums(steps, busy, placed) for placed in (old, new))
     is_accepted = after < before * (1 - 1e-9)
     # With a tight limit each call gains little, but the gains of many calls add up.
     is_limited = max_moves is not None and move_counts(old, new).sum() >= max_moves - 1
-    is_accepted &= is_limited or (before - after)[is_accepted].sum() >= MIN_GAIN * before.sum()
+    min_gain = MIN_GAIN * np.sqrt(drift / DRIFT) * before.sum()
+    is_accepted &= is_limited or (before - after)[is_accepted].sum() >= min_gain
     # Bringing spread groups together saves traffic, so it may cost balance.
     is_accepted |= _are_spread(old, nodes, groups) & (starts != old).any(axis=(1, 2))
     result[busy[is_accepted]] = new[is_accepted].reshape(-1, rows.shape[1])
     return result
+
+
+def _search(
+    forecast: Forecast, rules: Constraints, start: IntArray, max_moves: int | None, drift: float
+) -> IntArray:
+    """Return `start` [L, G, c] after apportionment and the descent."""
+    layers, gpus, per_gpu = start.shape
+    limit = np.inf if max_moves is None or max_moves >= start.size else max_moves
+    spent = np.take_along_axis(rules.is_move, start, axis=2).sum(axis=2)
+    budget = (limit - spent.sum()) * (APPORTIONING if per_gpu > 1 else 1)
+    gpu_limit = per_gpu if rules.moves_per_gpu is None else rules.moves_per_gpu
+    # A GPU keeps half of its moves for swaps.
+    by_gpu = gpu_limit // 2 - spent if gpu_limit < per_gpu else None
+    hysteresis = (HYSTERESIS if limit == np.inf else LIMITED_HYSTERESIS) * drift / DRIFT
+    start = apportion(forecast, start, rules.allowed, hysteresis, budget, by_gpu)
+    if per_gpu == 1:
+        return start
+    price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
+    state = Neighbourhood(forecast, rules, start)
+    is_tight = limit <= FEW_MOVES * layers or gpu_limit == 1
+    effort = EFFORT._replace(replaces=is_tight or gpus * per_gpu <= SMALL_LAYER)
+    if limit == np.inf and by_gpu is None:
+        swap_in_teams(state, price)
+    else:
+        effort = effort._replace(patience=EFFORT.patience + gpus // 8)
+    return descend(state, effort, limit - np.take_along_axis(rules.is_move, start, 2).sum(), price)
 
 
 def _by_number(table: Any) -> NDArray[Any]:
@@ -139,8 +176,9 @@ def _check_arguments(
             f"`gpus` ({gpus}) must divide the {width} slots, `nodes` ({nodes}) the GPUs, and "
             f"`groups` ({groups}) the {experts} experts"
         )
-    for layer, row in enumerate(rows):
-        if not np.array_equal(np.unique(row), np.arange(experts)):
+    expected = set(range(experts))
+    for layer, row in enumerate(rows.tolist()):
+        if set(row) != expected:
             raise ValueError(
                 f"layer {layer} of `current` must hold each of the experts 0 to {experts - 1}, "
                 "and nothing else"
@@ -151,16 +189,16 @@ def _check_arguments(
 
 def move_counts(old: IntArray, new: IntArray) -> IntArray:
     """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
-    return np.asarray((new[..., None] != old[..., None, :]).all(axis=3).sum(axis=2))
+    return np.asarray((~np.take_along_axis(holds(old, old.max() + 1), new, axis=2)).sum(axis=2))
 
 
 def _are_spread(placed: IntArray, nodes: int, groups: int) -> BoolArray:
     """Return [L]: whether some group is on several nodes."""
-    return np.array([np.count_nonzero(group_counts(row, nodes, groups)) > groups for row in placed])
+    return np.asarray(np.count_nonzero(group_counts(placed, nodes, groups), axis=(1, 2)) > groups)
 
 
 def _affordable_regrouping(
-    forecasts: list[Forecast],
+    forecast: Forecast,
     old: IntArray,
     nodes: int,
     groups: int,
@@ -172,7 +210,7 @@ def _affordable_regrouping(
     max_groups = None if budget is None else budget * groups // old[0].size
     if budget is not None and _are_spread(old, nodes, groups).any():
         max_groups = 0  # Gathering them takes the moves first.
-    new = reassign_groups(forecasts, old, np.ones(nodes), groups, max_groups)
+    new = reassign_groups(forecast, old, np.ones(nodes), groups, max_groups)
     moves = (new != old).sum(axis=2)
     is_accepted = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
@@ -186,19 +224,18 @@ def peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArr
     """Return [n]: the load of the busiest GPU in some layers [n, G, c], summed over the steps."""
     sums = []
     for layer, slots, shares in zip(layers, placed, even_shares(placed), strict=True):
-        sums.append(np.einsum("tgc,gc->tg", steps[:, layer][:, slots], shares).max(axis=1).sum())
+        by_slot = steps[:, layer].T.take(slots.T, axis=0) * shares.T[..., None]
+        sums.append(by_slot.sum(axis=0).max(axis=0).sum())
     return np.array(sums)
 
 
 def preserve_slots(placed: IntArray, current: IntArray) -> IntArray:
     """Reorder each GPU's experts so that those it already holds keep their `current` slot."""
     slots = placed.shape[2]
-    rows = placed.reshape(-1, slots).tolist()
-    for new, old in zip(rows, current.reshape(len(rows), -1).tolist(), strict=True):
-        staying = {}
-        for slot, expert in enumerate(old[:slots]):
-            if expert in new:
-                staying[slot] = new.pop(new.index(expert))
-        for slot, expert in staying.items():
-            new.insert(slot, expert)
-    return np.array(rows).reshape(placed.shape)
+    # The k-th replica of an expert on a GPU is matched with the k-th that it had.
+    new, old = (each * slots + occurrences(each) for each in (placed, current[..., :slots]))
+    is_match, is_kept = new[..., None] == old[..., None, :], np.zeros(placed.shape, dtype=bool)
+    is_kept[..., : old.shape[2]] = is_match.any(axis=2)
+    result = np.empty_like(placed)
+    result[is_kept], result[~is_kept] = current[is_kept.nonzero()], placed[~is_match.any(axis=3)]
+    return result

@@ -1,5 +1,6 @@
 """The plug-ins' settings, history and error handling. tests/peers runs them in the engines."""
 
+import itertools
 import logging
 import os
 import pickle
@@ -13,6 +14,7 @@ import pytest
 from planner import plugins
 from planner.plugins import balancer
 from planner.plugins.balancer import Balancer
+from planner.solvers.expert_placement.load.greedy import eplb
 
 LOG = logging.getLogger("engine")
 CONTIGUOUS = np.array([[0, 1, 2, 3]])
@@ -27,7 +29,7 @@ def window(*loads):
 def searched(monkeypatch):
     """Replace the search by one that keeps the map and records its arguments."""
     search = mock.Mock(side_effect=lambda loads, current, *sizes: current)
-    monkeypatch.setattr(balancer, "rebalance", search)
+    monkeypatch.setattr(balancer, "next_map", search)
     return search
 
 
@@ -94,10 +96,9 @@ def test_each_model_keeps_its_last_16_windows(searched):
     for tokens in range(1, 21):
         state.place(np.ones((1, 2, 4)), CONTIGUOUS.repeat(2, axis=0), *TWO_GPUS)
         state.place(window(0, 0, 0, 0), CONTIGUOUS, *TWO_GPUS)
-        state.place(window(tokens, 0, 0, 0), CONTIGUOUS, *TWO_GPUS)
-    assert searched.call_count == 40
+        state.place(np.roll(window(tokens, 0, 0, 0), tokens), CONTIGUOUS, *TWO_GPUS)
     expected = [(20 - age) * 0.7**age for age in range(16)]
-    assert searched.call_args.args[0][:, 0, 0] == pytest.approx(expected)
+    assert searched.call_args.args[0].sum(axis=(1, 2)) == pytest.approx(expected)
 
 
 def test_many_steps_are_sampled_by_their_tokens(searched):
@@ -107,8 +108,8 @@ def test_many_steps_are_sampled_by_their_tokens(searched):
     Balancer(LOG).place(steps, CONTIGUOUS, *TWO_GPUS)
     sample = searched.call_args.args[0]
     assert np.count_nonzero(sample, axis=2).tolist() == [[1]] * 32
-    assert sample.sum() == pytest.approx(steps.sum())
-    assert sample[..., 0].sum() / sample.sum() == pytest.approx(0.75, abs=0.1)
+    assert sample.sum(axis=0) == pytest.approx(steps.sum(axis=0))
+    assert np.count_nonzero(sample[..., 0]) == pytest.approx(24, abs=3)
 
 
 def test_an_error_keeps_the_map_and_the_window_is_forgotten(caplog):
@@ -119,23 +120,77 @@ def test_an_error_keeps_the_map_and_the_window_is_forgotten(caplog):
     assert (state.place(window(90, 80, 20, 10), CONTIGUOUS, *TWO_GPUS) != CONTIGUOUS).any()
 
 
-def test_the_search_is_limited_in_rounds(monkeypatch):
-    monkeypatch.setattr("planner.solvers.rebalancing.policy.ROUNDS", 1)
-    loads, current = window(90, 80, 20, 10).repeat(3, axis=1), CONTIGUOUS.repeat(3, axis=0)
-    assert (Balancer(LOG).place(loads, current, *TWO_GPUS) != current).any(axis=1).sum() == 2
+def test_older_windows_keep_fewer_steps_but_all_tokens(searched):
+    state, steps = Balancer(LOG), np.ones((200, 1, 4), dtype=int)
+    steps[1:, 0, 3] = 0
+    for _ in range(6):
+        state.place(steps, CONTIGUOUS, *TWO_GPUS)
+    assert [len(kept) for kept in state.history[1, 4]] == [32, 16, 16, 8, 8, 4]
+    assert state.history[1, 4][-1].sum(axis=(0, 1)) == pytest.approx([200, 200, 200, 1])
+
+
+@pytest.mark.parametrize(
+    ("loads", "placement", "windows", "searches"),
+    [
+        ((901, 800, 200, 100), CONTIGUOUS, 16, 0),
+        ((901, 800, 200, 100), CONTIGUOUS, 1, 1),  # Ranks may have missed calls.
+        ((900, 800, 200, 100), CONTIGUOUS[:, ::-1], 16, 1),
+        ((800, 900, 200, 100), CONTIGUOUS, 16, 1),
+        ((918, 800, 182, 100), CONTIGUOUS, 16, 1),  # A similar mix, but a higher peak.
+    ],
+)
+def test_a_fruitless_search_is_repeated_after_a_change(
+    searched, loads, placement, windows, searches
+):
+    state = Balancer(LOG, windows=windows)
+    for _ in range(2):
+        state.place(window(900, 800, 200, 100), CONTIGUOUS, *TWO_GPUS)
+    state.place(window(*loads), placement, *TWO_GPUS)
+    assert searched.call_count == 2 + searches
+
+
+@pytest.mark.parametrize(("gpus", "per_gpu"), [(8, 36), (32, 9), (144, 2), (320, 1)])
+def test_it_matches_eplb_from_the_second_steady_window(gpus, per_gpu):
+    def peaks(loads, placement):
+        pairs = zip(loads, placement.reshape(3, -1), strict=True)
+        slots = [(load / np.bincount(row))[row] for load, row in pairs]
+        return np.reshape(slots, (3, gpus, -1)).sum(axis=2).max(axis=1).sum()
+
+    rng = np.random.default_rng(0)
+    kinds = 4000 * rng.lognormal(0, 0.7, (5, 3, 256))
+    state, placement = Balancer(LOG), np.tile(np.arange(gpus * per_gpu) % 256, (3, 1))
+    for previous, kind in itertools.pairwise([None, 0, 0, 1, 1, 2, 3, 4, 4]):
+        seen, following = rng.poisson(kinds[[kind, kind]])
+        placement = state.place(seen[None], placement, gpus, 1, 1)
+        if kind == previous:
+            assert peaks(following, placement) < 1.01 * peaks(following, eplb(seen, gpus, per_gpu))
+
+
+def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
+    def latest_weight(offsets):
+        state = Balancer(LOG)
+        for offset in offsets:
+            state.place(window(100 + offset, 100 - offset, 1, 1), CONTIGUOUS, *TWO_GPUS)
+        steps = searched.call_args.args[0]
+        return steps[0].sum() / steps.sum()
+
+    assert latest_weight([0, 5, 10, 15, 20]) > 0.9
+    assert latest_weight([0, 8, 0, 8, 0]) < 0.5
 
 
 RANK = """
 import logging, numpy as np
 from planner.plugins.balancer import Balancer
+from planner.solvers.rebalancing.forecast import Forecast
 rng = np.random.default_rng(0)
 usual = rng.integers(1, 30, (1, 256)) ** 2
-for groups in (1, 8):
-    state, placement = Balancer(logging.getLogger()), np.arange(288)[None] % 256
+for gpus, groups, limit in (32, 1, None), (32, 8, None), (144, 1, None), (8, 1, 10):
+    state, placement = Balancer(logging.getLogger(), limit), np.arange(288)[None] % 256
     for steps in (1, 100, 100):
         loads = usual * rng.integers(1, 4, (steps, 1, 256))
-        placement = state.place(loads, placement, 32, 4, groups)
+        placement = state.place(loads, placement, gpus, 4, groups)
         print(placement.tolist())
+print([part.tolist() for part in Forecast.fitted([loads[:, 0]])])
 """
 
 

@@ -1,5 +1,6 @@
 """`planner.rebalance` and its search, scored by plain loops that share no code with them."""
 
+import itertools
 import subprocess
 import sys
 from collections import Counter
@@ -10,9 +11,9 @@ from repeats import repeated
 
 import planner as pl
 from planner.solvers.expert_placement.load.greedy import eplb
-from planner.solvers.rebalancing.chernoff import ChernoffBound
 from planner.solvers.rebalancing.forecast import Forecast
-from planner.solvers.rebalancing.neighbourhood import even_shares
+from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
+from planner.solvers.rebalancing.policy import preserve_slots
 
 
 def balance(steps, rows, gpus):
@@ -143,52 +144,73 @@ def test_it_imports_only_numpy():
 
 
 def test_consecutive_experts_drift_together():
-    factors = Forecast.fitted(np.full((1, 4), 20.0), groups=2).factors
+    factors = Forecast.fitted([np.full((1, 4), 20.0)], groups=2).factors[0]
     # One step of equal loads leaves only the groups' drift: 10 % of 20 tokens, squared.
     covariance = [[4, 4, 0, 0], [4, 4, 0, 0], [0, 0, 4, 4], [0, 0, 4, 4]]
     np.testing.assert_allclose(factors @ factors.T, covariance)
 
 
-def test_half_of_an_experts_load_has_a_quarter_of_its_variance():
-    expert = Forecast(mean=np.array([10.0]), factors=np.array([[2.0]]), own=np.array([8.0]))
-    replica = expert.of_replicas(np.array([0]), np.array([0.5]))
-    assert (replica.mean.item(), replica.variance.item()) == (5, (2**2 + 8) / 4)
+def test_replicas_that_stay_keep_their_slots():
+    current = np.array([[[5, 0, 5, -1], [1, 2, 3, 3]]])
+    placed = np.array([[[7, 5, 5, 0], [3, 3, 3, 1]]])
+    assert preserve_slots(placed, current).tolist() == [[[5, 0, 5, 7], [1, 3, 3, 3]]]
+
+
+def test_a_layers_map_does_not_depend_on_the_number_of_layers():
+    steps = mixtures(4, layers=1)
+    maps = [pl.rebalance(steps.repeat(n, axis=1), initial(n, 80, 64), 16) for n in (1, 400)]
+    assert (maps[0] != initial(1, 80, 64)).any()
+    assert (maps[1] == maps[0]).all()
+
+
+def test_one_expert_per_gpu_minimises_the_largest_replica():
+    (row,) = pl.rebalance([[10, 20, 90, 50]], initial(1, 7, 4), 7)
+    assert np.bincount(row).tolist() == [1, 1, 3, 2]
 
 
 def test_the_forecast_has_the_recorded_covariance_of_many_steps():
     steps = mixtures(200, layers=1)[:, 0].astype(float)
     steps *= 50_000 / steps.sum(axis=1, keepdims=True)
-    forecast = Forecast.fitted(steps)
+    forecast = Forecast.fitted([steps])
     recorded = np.cov(200 * steps.T, bias=True)
-    common = forecast.factors[:, :-1]  # The last factor is the drift of the skew.
+    common = forecast.factors[0, :, :-1]  # The last factor is the drift of the skew.
     mutual = ~np.eye(64, dtype=bool)
     assert np.abs(common @ common.T - recorded)[mutual].max() < 0.01 * recorded.max()
     assert (forecast.variance > recorded.diagonal()).all()
 
 
-def test_scores_of_changes_equal_the_bound_from_a_full_covariance():
-    rng = np.random.default_rng(0)
-    forecast = Forecast(rng.uniform(5, 9, 5), rng.normal(size=(5, 2)), rng.uniform(size=5))
-    covariance = forecast.factors @ forecast.factors.T + np.diag(forecast.own)
-    slots, speed = np.array([[0, 1], [2, 3], [4, 0]]), np.array([1.0, 0.9, 1.2])
-    bound = ChernoffBound(forecast, slots, even_shares(slots[None])[0], speed)
+@pytest.mark.parametrize("seed", range(8))
+def test_the_best_changes_equal_brute_force_on_a_full_covariance(seed):
+    rng = np.random.default_rng(seed)
+    mean, factors, own = rng.uniform(2, 19, 8), rng.normal(size=(8, 2)), rng.uniform(0, 9, 8)
+    slots, speed = np.arange(9) % 8, np.array([1.0, 0.8, 1.3])
+    anywhere = np.ones((1, 3, 8), dtype=bool)
+    rules = Constraints(speed=speed, allowed=anywhere, is_move=~anywhere)
+    forecast = Forecast(mean[None], factors[None], own[None])
+    state = Neighbourhood(forecast, rules, slots.reshape(1, 3, 3))
 
-    def terms(shares):
-        scaled = bound.beta * shares / speed[:, None]
-        return np.exp(scaled @ forecast.mean + np.diag(scaled @ covariance @ scaled.T) / 2)
+    def exponents(row):
+        held = np.array([np.bincount(gpu, minlength=8) for gpu in row.reshape(3, 3)])
+        scaled = state.bound.beta * held / held.sum(axis=0) / speed[:, None]
+        return scaled @ mean + np.diag(scaled @ (factors @ factors.T + np.diag(own)) @ scaled.T) / 2
 
-    def growth(shares):
-        return pytest.approx((terms(shares) - terms(before)) / terms(before).sum(), rel=0.05)
+    def gain(positions, experts):
+        row = slots.copy()
+        row[positions] = experts
+        if any(len(set(gpu)) < 3 for gpu in row.reshape(3, 3)):
+            return 0
+        before, after = (exponents(each) - exponents(slots).max() for each in (slots, row))
+        return ((1 + before / 32) ** 32 - (1 + after / 32) ** 32).sum()
 
-    before = np.array([[0.5, 1, 0, 0, 0], [0, 0, 1, 1, 0], [0.5, 0, 0, 0, 1]])
-    # GPU 2 replaces its replica of expert 0 by one of expert 2.
-    after = np.array([[1, 1, 0, 0, 0], [0, 0, 0.5, 1, 0], [0, 0, 0.5, 0, 1]])
-    pair = np.array([[0, 2]])
-    assert bound.changed(pair, before.T[pair], after.T[pair])[0] == growth(after)
-    resized = bound.resized(np.array([[1, 1], [0.5, 1], [1, 0.5]]))
-    old, new = (forecast.of_replicas(np.array([expert]), np.array([0.5])) for expert in (0, 2))
-    exchanged = bound.exchanged(np.array([2]), old, new)
-    assert [resized[0, 0], resized[1, 0], exchanged[0, 0]] == growth(after)
+    layer, source = np.array([0]), exponents(slots).argmax(keepdims=True)
+    pairs = itertools.product(3 * source + np.arange(3), range(9))
+    best = max(gain([i, j], slots[[j, i]]) for i, j in pairs)
+    (swap,) = state.swaps(layer, source, (source[:, None] + np.array([1, 2])) % 3)
+    assert max(swap["gain"], 0) == pytest.approx(best, abs=0.01)
+    # GPU 1 holds no redundant replica, so the effects on the three GPUs add up exactly.
+    (replacement,) = state.replacements(layer, np.array([1]))
+    best = max(gain(slot, expert) for slot in (0, 8) for expert in (3, 4, 5))
+    assert max(replacement["gain"], 0) == pytest.approx(max(best, 0), abs=0.01)
 
 
 @pytest.mark.parametrize(

@@ -48,14 +48,12 @@ from planner.solvers.expert_placement.load.swaps import (
 from planner.solvers.expert_placement.pins import pinned_group_mask, repair_layer_pins, repair_pins
 from planner.solvers.expert_placement.symmetry import relabelled
 from planner.solvers.rebalancing.policy import preserve_slots
-from planner.solvers.rebalancing.search import DEFAULT_ROUNDS_PER_GPU
+from planner.solvers.rebalancing.search import THOROUGH, Effort
 
 ITERATIONS = 120
 """Iterations of the local search at `effort` 1."""
-QUICK_ROUNDS = 0.35
-"""Rounds per GPU of the step search in `quick`; five times as many gain about 0.4 %."""
-QUICK_MOVE_ROUNDS = 36
-"""Rounds per GPU, for all layers together, if moves are limited or penalised."""
+QUICK = Effort(patience=4)
+"""The descent of `quick`."""
 RULE_GAP = 1e-4
 """Gap at which a large layer stops under a replica rule (slow iterations), unless `effort` > 1."""
 GROUP_ASSIGNMENTS = 8
@@ -71,9 +69,8 @@ def quick(view: View, run: Run) -> Answer:
     """Return EPLB's placement after a few swaps, or with several steps after a short descent."""
     placed = quick_placement(view, run)
     if view.sums_steps and not view.counts_moves:
-        placed = minimise_step_load(view, [placed], run, rounds_per_gpu=QUICK_ROUNDS)
-    rounds_per_gpu = max(QUICK_MOVE_ROUNDS / view.layers, QUICK_ROUNDS)
-    return finish_answer(view, placed, counting_certificate(view), run, rounds_per_gpu)
+        placed = minimise_step_load(view, [placed], run, depth=QUICK)
+    return finish_answer(view, placed, counting_certificate(view), run, QUICK)
 
 
 @method
@@ -120,16 +117,12 @@ def counting_certificate(view: View) -> PeakCertificate:
 
 
 def finish_answer(
-    view: View,
-    placed: IntArray,
-    proof: PeakCertificate,
-    run: Run,
-    rounds_per_gpu: float = DEFAULT_ROUNDS_PER_GPU,
+    view: View, placed: IntArray, proof: PeakCertificate, run: Run, depth: Effort = THOROUGH
 ) -> Answer:
     """Apply the limits on moves to a placement that was planned without them; return the answer."""
     placed = relabelled(view, placed)
     if view.counts_moves:
-        migrated = plan_migration(view, placed, run, rounds_per_gpu=rounds_per_gpu)
+        migrated = plan_migration(view, placed, run, depth=depth)
         if migrated is None:
             kept = "the groups on their nodes" if view.groups else "every expert"
             kept = kept if view.allowed is None else "`pin`"
@@ -245,8 +238,6 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
     """Return `initial` [L, G, c], the result of `quick_placement`, improved by local search."""
     if not view.sums_steps:
         return _search_total_loads(view, initial, iterations, run)
-    if iterations <= ITERATIONS and _one_descent_suffices(view):
-        return minimise_step_load(view, [initial], run)
     # The last digits of the totals' balance are lost in the variation between steps.
     start = _search_total_loads(view, initial, iterations // 5, run.part(0.3))
     if view.counts_moves and not view.groups:
@@ -254,17 +245,6 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
     # Small layers have poor local optima, and cheap restarts.
     restarts = min(iterations // 10, 20 * iterations // (view.layers * view.width))
     return minimise_step_load(view, [initial, start], run, restarts=restarts)
-
-
-def _one_descent_suffices(view: View) -> bool:
-    """Return whether further starts gain too little for the default effort.
-
-    Synthetic loads follow the factor model that the descent assumes. Recordings do not, and
-    constrained or small layers have poor local optima.
-    """
-    is_constrained = view.counts_moves or view.groups or view.planning_rule or view.slots <= 2
-    is_large = view.width >= LARGE_LAYER_SLOTS
-    return view.fields.workload.is_synthetic and is_large and not is_constrained
 
 
 def _search_total_loads(view: View, initial: IntArray, iterations: int, run: Run) -> IntArray:

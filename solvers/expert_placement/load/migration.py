@@ -12,12 +12,13 @@ from planner.models.expert_placement.costs import moves, split_peaks, step_peaks
 from planner.models.expert_placement.evaluate import surplus_groups
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run
-from planner.solvers.expert_placement.load.step_search import layer_searches, step_forecasts
+from planner.solvers.expert_placement.load.step_search import constraints, step_forecast
 from planner.solvers.expert_placement.pins import assign_groups, repair_layer_pins
 from planner.solvers.expert_placement.symmetry import linear_assignment
 from planner.solvers.rebalancing.forecast import Forecast
-from planner.solvers.rebalancing.neighbourhood import even_shares
-from planner.solvers.rebalancing.search import DEFAULT_ROUNDS_PER_GPU, descend
+from planner.solvers.rebalancing.neighbourhood import Neighbourhood
+from planner.solvers.rebalancing.replicas import even_shares
+from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
 SPARE_MOVES = 3
 """Moves per layer by which the descent on exact loads may exceed `limits.moves`.
@@ -31,7 +32,7 @@ def plan_migration(
     fresh: IntArray,
     run: Run,
     starts: IntArray | None = None,
-    rounds_per_gpu: float = DEFAULT_ROUNDS_PER_GPU,
+    depth: Effort = THOROUGH,
 ) -> IntArray | None:
     """Return a placement with low peaks plus move penalties; `None` if none meets the limits.
 
@@ -40,13 +41,14 @@ def plan_migration(
     """
     starts = repair_current(view, fresh) if starts is None else starts
     limits, weights = view.fields.limits, view.profile.weights
-    forecasts = step_forecasts(view) if view.sums_steps else list(map(Forecast.exact, weights))
+    forecast = step_forecast(view) if view.sums_steps else Forecast.exact(weights)
     budget = limits.moves
     if budget is not None:
         budget += 0 if view.sums_steps else SPARE_MOVES * view.layers
         budget -= int(moves(view, starts).sum())
-    layers = layer_searches(view, forecasts, starts, held=view.held)
-    paths = descend(layers, budget, view.price, run.stopping, rounds_per_gpu)
+    state = Neighbourhood(forecast, constraints(view, starts, view.held), starts)
+    paths = [[start] for start in starts]
+    descend(state, depth, budget, view.price, run.stopping, paths)
     options, counts, costs = [], [], []
     for layer, path in enumerate(paths):
         # Evaluating every placement of a path on every step would take longer than the descent.

@@ -15,9 +15,10 @@ from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.load.greedy import eplb_placement
 from planner.solvers.rebalancing.forecast import Forecast
-from planner.solvers.rebalancing.groups import group_counts, group_mask, reassign_groups
-from planner.solvers.rebalancing.neighbourhood import LayerConstraints, LayerSearch, even_shares
-from planner.solvers.rebalancing.search import DEFAULT_ROUNDS_PER_GPU, descend
+from planner.solvers.rebalancing.groups import group_mask, reassign_groups
+from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
+from planner.solvers.rebalancing.replicas import apportion, even_shares
+from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
 STEADY_SLACK = 0.005
 """Share by which the option `steady` may raise a layer's `load`."""
@@ -25,39 +26,31 @@ RESTART_NOISE = 0.7
 """Standard deviation of the logarithm of the factors that perturb loads for a restart."""
 
 
-def step_forecasts(view: View) -> list[Forecast]:
-    """Return each layer's forecast from the steps of the profile."""
-    layers = map(view.profile.by_step, range(view.layers))
-    return [Forecast.fitted(steps, view.model.groups or 1) for steps in layers]
+def step_forecast(view: View) -> Forecast:
+    """Return the forecast from the steps of the profile."""
+    layers = [view.profile.by_step(layer) for layer in range(view.layers)]
+    return Forecast.fitted(layers, view.model.groups or 1)
 
 
-def layer_searches(
-    view: View,
-    forecasts: list[Forecast],
-    placed: IntArray,
-    *,
-    held: BoolArray | None = None,
-    caps: FloatArray | None = None,
-) -> list[LayerSearch]:
-    """Return the search state of each layer, starting from `placed` [L, G, c].
+def constraints(
+    view: View, placed: IntArray, held: BoolArray | None = None, caps: FloatArray | None = None
+) -> Constraints:
+    """Return the constraints on a descent from `placed` [L, G, c].
 
     Moves count only from a placement `held` [L, G, E]. `caps` [L] limit the peaks of the totals.
     """
-    limits, layers = view.fields.limits, []
     nodes, groups = (view.nodes, view.groups) if view.groups else (1, 1)
-    for index, slots in enumerate(placed):
-        allowed = group_mask(group_counts(slots, nodes, groups) > 0, view.gpus, view.experts)
-        rules = LayerConstraints(
-            speed=view.speed,
-            allowed=allowed if view.allowed is None else allowed & view.allowed[index],
-            is_move=np.zeros_like(allowed) if held is None else ~held[index],
-            moves_per_gpu=limits.moves_per_gpu,
-            distinct=limits.distinct_gpus,
-            max_time=None if caps is None else float(caps[index]),
-            shares=view.planning_rule.shares if view.planning_rule else even_shares,
-        )
-        layers.append(LayerSearch(forecasts[index], rules, slots))
-    return layers
+    allowed = group_mask(placed, nodes, groups)
+    return Constraints(
+        speed=view.speed,
+        allowed=allowed if view.allowed is None else allowed & view.allowed,
+        is_move=np.zeros_like(allowed) if held is None else ~held,
+        nodes=nodes,
+        moves_per_gpu=view.fields.limits.moves_per_gpu,
+        distinct=view.fields.limits.distinct_gpus,
+        max_time=caps,
+        shares=view.planning_rule.shares if view.planning_rule else even_shares,
+    )
 
 
 def minimise_step_load(
@@ -66,33 +59,36 @@ def minimise_step_load(
     run: Run,
     *,
     restarts: int = 0,
-    rounds_per_gpu: float = DEFAULT_ROUNDS_PER_GPU,
+    depth: Effort = THOROUGH,
     caps: FloatArray | None = None,
 ) -> IntArray:
     """Descend from each start; return, layer by layer, the candidate of lowest `step_load`.
 
     A restart first descends on randomly perturbed loads, to leave the local optimum.
     """
-    forecasts, candidates = step_forecasts(view), list(starts)
+    forecast, candidates = step_forecast(view), list(starts)
     if view.groups > view.nodes > 1 and view.allowed is None and caps is None:
         speed = view.speed.reshape(view.nodes, -1).sum(axis=1)
-        candidates[-1] = reassign_groups(forecasts, starts[-1], speed, view.groups, None)
+        candidates[-1] = reassign_groups(forecast, starts[-1], speed, view.groups, None)
 
-    def descended(forecasts: list[Forecast], start: IntArray) -> IntArray:
-        layers = layer_searches(view, forecasts, start, caps=caps)
-        descend(layers, should_stop=run.stopping, rounds_per_gpu=rounds_per_gpu)
-        return np.array([layer.slots for layer in layers])
+    def descended(forecast: Forecast, start: IntArray, depth: Effort = depth) -> IntArray:
+        state = Neighbourhood(forecast, constraints(view, start, caps=caps), start)
+        return descend(state, depth, should_stop=run.stopping)
 
-    candidates += [descended(forecasts, start) for start in candidates if not run.stopping()]
+    starts = list(candidates)
+    if caps is None:
+        apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
+        starts[0] = descended(forecast, apportioned, depth._replace(replaces=False))
+        candidates.append(starts[0])
+    candidates += [descended(forecast, start) for start in starts if not run.stopping()]
     rng = run.rng("steps")
     for _ in range(restarts):
         if not run.stopping():
-            noisy = [
-                Forecast.exact(f.mean * rng.lognormal(0, RESTART_NOISE, len(f.mean)))
-                for f in forecasts
-            ]
+            noisy = Forecast.exact(
+                forecast.mean * rng.lognormal(0, RESTART_NOISE, forecast.mean.shape)
+            )
             candidates.append(descended(noisy, candidates[-1]))
-            candidates.append(descended(forecasts, candidates[-1]))
+            candidates.append(descended(forecast, candidates[-1]))
     values = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
     return np.asarray(np.array(candidates)[np.argmin(values, axis=0), np.arange(view.layers)])
 

@@ -50,6 +50,6 @@ def run_cases(path, replay, serve):
 def _run(function, case, path):
     os.environ |= case.variables
     if case.fail:
-        mock.patch("planner.plugins.balancer.rebalance", side_effect=KeyError("injected")).start()
+        mock.patch("planner.plugins.balancer.next_map", side_effect=KeyError("injected")).start()
     result = function(case) | {"imported": "planner.plugins.balancer" in sys.modules}
     path.with_suffix(f".{torch.distributed.get_rank()}").write_text(json.dumps(result))

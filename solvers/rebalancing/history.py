@@ -1,0 +1,54 @@
+"""Exponential smoothing of load windows [steps, L, E], latest first, with change detection."""
+
+import numpy as np
+
+from planner.solvers.rebalancing import FloatArray
+from planner.solvers.rebalancing.forecast import DRIFT
+
+STEPS_PER_WINDOW = 32
+"""Steps kept of the latest window. The number halves every second window, as the weight does."""
+GOLDEN_RATIO = 1.618033988749895  # Unlike equal strides, its multiples avoid periodic patterns.
+DECAYS = 0.7, 0.3, 0.02
+"""Weight of a window relative to the next: the first, unless steady traffic allows a backtest."""
+JUMP = 5
+"""A change between windows this many times the usual one makes the earlier windows obsolete."""
+MIN_DRIFT = 0.005
+
+
+def sampled(window: np.ndarray, age: int) -> FloatArray:
+    """Draw steps in proportion to their tokens, and scale them to each expert's total."""
+    count, tokens = max(STEPS_PER_WINDOW >> (age + 1) // 2, 1), window.sum(axis=(1, 2))
+    if np.count_nonzero(tokens) <= count:
+        return np.asarray(window[tokens != 0], dtype=float)
+    quantiles = np.arange(1, count + 1) * GOLDEN_RATIO % 1
+    drawn = np.searchsorted(tokens.cumsum(), quantiles * tokens.sum())
+    steps = window[drawn] / tokens[drawn, None, None]
+    steps += ~steps.any(axis=0)  # An expert that the sample missed is spread over all steps.
+    steps *= window.sum(axis=0) / steps.sum(axis=0)
+    return np.asarray(steps)
+
+
+def weighted_steps(windows: list[FloatArray]) -> tuple[FloatArray, float]:
+    """Return the weighted steps that predict the next window, and the drift to expect."""
+    mixes = np.array([window.sum(axis=0).ravel() for window in windows])
+    mixes /= mixes.sum(axis=1, keepdims=True)
+    changes, drift, decay = np.abs(np.diff(mixes, axis=0)).sum(axis=1), DRIFT, DECAYS[0]
+    if len(changes):
+        usual = min(changes[0], np.median(changes))
+        count = 1 + np.append(changes > JUMP * max(usual, MIN_DRIFT), True).argmax()
+        windows, drift = windows[:count], float(np.clip(usual / 2, MIN_DRIFT, DRIFT))
+        if drift < DRIFT:
+            decay = min(DECAYS, key=lambda decay: _backtest(mixes[:count], decay))
+    steps, weights = np.concatenate(windows), np.cumprod([1] + [decay] * (len(windows) - 1))
+    steps *= weights.repeat([len(window) for window in windows])[:, None, None]
+    return steps, drift
+
+
+def _backtest(mixes: FloatArray, decay: float) -> float:
+    """Return the discounted error of predicting each of `mixes` from those before it."""
+    level, weight, error = mixes[-1], 1.0, 0.0
+    for mix in mixes[-2::-1]:
+        error = DECAYS[0] * error + np.abs(mix - level).sum()
+        weight = decay * weight + 1
+        level = level + (mix - level) / weight
+    return error

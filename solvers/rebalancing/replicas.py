@@ -1,0 +1,89 @@
+"""Replica counts of placements [L, G, c], and their apportionment by EPLB's greedy rule."""
+
+import numpy as np
+
+from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
+from planner.solvers.rebalancing.forecast import Forecast
+
+RISK = 1.0
+"""Standard deviations that are added to an expert's mean load when replicas are apportioned."""
+TIE_BREAK = 1e-3
+"""Weight of a GPU's other load in the choice of the slot for a new replica."""
+
+
+def tally(items: IntArray, size: int, weights: np.ndarray | None = None) -> np.ndarray:
+    """Return [..., size]: the count, or total weight, of each item along the last axis."""
+    rows = items.reshape(-1, items.shape[-1])
+    cells = (rows + size * np.arange(len(rows))[:, None]).ravel()
+    totals = np.bincount(cells, None if weights is None else weights.ravel(), size * len(rows))
+    return totals.reshape(*items.shape[:-1], size)
+
+
+def holds(slots: IntArray, size: int) -> BoolArray:
+    """Return [..., size]: whether each item occurs along the last axis."""
+    held = np.zeros((*slots.shape[:-1], size), dtype=bool)
+    np.put_along_axis(held, slots, True, axis=-1)
+    return held
+
+
+def occurrences(slots: IntArray) -> IntArray:
+    """Return how often each slot's expert occurs before it along the last axis."""
+    order, counts = slots.argsort(kind="stable"), np.empty_like(slots)
+    is_first = np.diff(np.take_along_axis(slots, order, -1), prepend=0) != 0
+    index = np.arange(slots.shape[-1])
+    np.put_along_axis(counts, order, index - np.maximum.accumulate(index * is_first, -1), -1)
+    return counts
+
+
+def even_shares(placed: IntArray) -> FloatArray:
+    """Return [n, G, c]: one over the number of replicas of each slot's expert."""
+    cells = placed + (placed.max() + 1) * np.arange(len(placed))[:, None, None]
+    return np.asarray(1 / np.bincount(cells.ravel())[cells])
+
+
+def apportion(
+    forecast: Forecast,
+    placed: IntArray,
+    allowed: BoolArray,
+    hysteresis: float = 1e-9,
+    max_moves: float = np.inf,
+    gpu_moves: IntArray | None = None,
+) -> IntArray:
+    """Give the least needed redundant slot to the expert with the largest replicas, repeatedly.
+
+    GPUs receive only experts that they lack and are `allowed` [L, G, E]. The larger replica of the
+    two experts must shrink by `hysteresis` times a GPU's mean load. At most `max_moves` slots
+    change, and `gpu_moves` [L, G] on each GPU.
+    """
+    (count, gpus, per_gpu), experts = placed.shape, allowed.shape[2]
+    load = forecast.mean + RISK * np.sqrt(forecast.variance)
+    min_gain = hysteresis * forecast.mean.sum(axis=1) / gpus
+    slots, layers = placed.reshape(count, -1).copy(), np.arange(count)
+    counts, is_open = tally(slots, experts), allowed & ~holds(placed, experts)
+    left = np.full((count, gpus), np.inf) if gpu_moves is None else gpu_moves.astype(float)
+
+    def size_without_one(load: FloatArray, counts: IntArray) -> FloatArray:
+        return np.where(counts > 1, load / np.maximum(counts - 1, 1), np.inf)
+
+    size, grown = load / counts, size_without_one(load, counts)
+    by_slot = size[layers[:, None, None], placed]
+    tie_break = TIE_BREAK * (by_slot.sum(axis=2, keepdims=True) - by_slot).reshape(slots.shape)
+    while max_moves >= 1 and len(
+        layers := np.flatnonzero(size.max(axis=1) - grown.min(axis=1) > min_gain)
+    ):
+        taker = size[layers].argmax(axis=1)
+        cost = grown.take(slots[layers] + experts * layers[:, None])
+        cost[~(is_open[layers, :, taker] & (left[layers] > 0)).repeat(per_gpu, axis=1)] = np.inf
+        slot = (cost + tie_break[layers]).argmin(axis=1)
+        is_good = size[layers, taker] - cost[np.arange(len(slot)), slot] > min_gain[layers]
+        is_good &= is_good.cumsum() <= max_moves
+        max_moves -= is_good.sum()
+        size[layers, taker] = 0  # An expert that finds no slot is not tried again.
+        layers, taker, slot = layers[is_good], taker[is_good], slot[is_good]
+        both = layers, np.array([taker, slots[layers, slot]])
+        counts[both] += [[1], [-1]]
+        size[both] = load[both] / counts[both]
+        grown[both] = size_without_one(load[both], counts[both])
+        slots[layers, slot], is_open[layers, slot // per_gpu, taker] = taker, False
+        left[layers, slot // per_gpu] -= 1
+    return slots.reshape(placed.shape)
