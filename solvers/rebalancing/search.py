@@ -37,12 +37,16 @@ class Effort(NamedTuple):
     """Slots with which a GPU may swap."""
     replaces: bool = True
     """Whether the replica counts may change."""
+    sources: int = 1
+    """Busiest GPUs among whose changes a round picks the best; more of them save moves."""
 
 
-THOROUGH = Effort()
+THOROUGH, QUICK = Effort(), Effort(patience=4)
 
 
-def swap_in_teams(state: Neighbourhood, price: float) -> None:
+def swap_in_teams(
+    state: Neighbourhood, price: float = 0.0, should_stop: Callable[[], object] = lambda: None
+) -> None:
     """Remove most of the imbalance cheaply, if shares are even and the moves in all are unlimited.
 
     A round deals each node's GPUs into teams, and the busiest of each team swaps within it.
@@ -51,7 +55,7 @@ def swap_in_teams(state: Neighbourhood, price: float) -> None:
     size = max(TEAM_SLOTS // per_gpu, 2)
     teams, active = gpus // nodes // size, np.arange(count)
     priority, success = np.ones((count, gpus)), np.ones(count)
-    while teams * nodes > 1 and len(active):
+    while teams * nodes > 1 and len(active) and not should_stop():
         order = (
             (state.bound.terms * priority)[active]
             .reshape(len(active), nodes, -1)
@@ -86,16 +90,19 @@ def descend(
     state.moves_left = np.inf if max_moves is None else max_moves
     changes, gain = np.zeros(count, CHANGE), np.zeros(count)
     failures, is_settled = np.zeros(count, int), np.zeros((count, gpus), bool)
+    sources = min(effort.sources, gpus)
     while (is_active := failures < min(effort.patience, gpus)).any() and not should_stop():
         gain[changes["moves"] > state.moves_left] = 0
         layers = np.flatnonzero(is_active & (gain == 0))
-        source = np.where(is_settled[layers], -1, bound.terms[layers]).argmax(axis=1)
-        others = _partners(state, layers, source, max(effort.partners // per_gpu, 2))
-        found = _best_changes(state, layers, source, others, replaces=effort.replaces)
-        changes[layers] = found
-        gain[layers] = _gains(state, layers, found, price)
-        is_good = gain[layers] > 0
-        is_settled[layers, source], failures[layers] = ~is_good, (failures[layers] + 1) * ~is_good
+        busy = np.where(is_settled[layers], 1, -bound.terms[layers]).argsort(kind="stable")
+        rows, source = layers.repeat(sources), busy[:, :sources].ravel()
+        others = _partners(state, rows, source, max(effort.partners // per_gpu, 2))
+        found = _best_changes(state, rows, source, others, replaces=effort.replaces)
+        gains = _gains(state, rows, found, price)
+        best = gains.reshape(-1, sources).argmax(axis=1) + sources * np.arange(len(layers))
+        changes[layers], gain[layers] = found[best], gains[best]
+        is_settled[rows, source] = gains == 0
+        failures[layers] = (failures[layers] + sources) * (gain[layers] == 0)
 
         layers = np.flatnonzero(gain)
         if state.moves_left < np.inf and len(layers):

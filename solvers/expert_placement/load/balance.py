@@ -48,12 +48,10 @@ from planner.solvers.expert_placement.load.swaps import (
 from planner.solvers.expert_placement.pins import pinned_group_mask, repair_layer_pins, repair_pins
 from planner.solvers.expert_placement.symmetry import relabelled
 from planner.solvers.rebalancing.policy import preserve_slots
-from planner.solvers.rebalancing.search import THOROUGH, Effort
+from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort
 
 ITERATIONS = 120
 """Iterations of the local search at `effort` 1."""
-QUICK = Effort(patience=4)
-"""The descent of `quick`."""
 RULE_GAP = 1e-4
 """Gap at which a large layer stops under a replica rule (slow iterations), unless `effort` > 1."""
 GROUP_ASSIGNMENTS = 8

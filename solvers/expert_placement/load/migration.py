@@ -20,6 +20,12 @@ from planner.solvers.rebalancing.neighbourhood import Neighbourhood
 from planner.solvers.rebalancing.replicas import even_shares
 from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
 
+SOURCES = 4
+"""See `Effort.sources`."""
+DISCOUNT = 0.5
+"""Share of the move penalty that the descent charges; the knapsack then decides where to stop."""
+CHECKPOINTS = 8
+"""Placements of a descent that are evaluated on every step; all of them would take too long."""
 SPARE_MOVES = 3
 """Moves per layer by which the descent on exact loads may exceed `limits.moves`.
 
@@ -48,11 +54,13 @@ def plan_migration(
         budget -= int(moves(view, starts).sum())
     state = Neighbourhood(forecast, constraints(view, starts, view.held), starts)
     paths = [[start] for start in starts]
-    descend(state, depth, budget, view.price, run.stopping, paths)
+    descend(
+        state, depth._replace(sources=SOURCES), budget, DISCOUNT * view.price, run.stopping, paths
+    )
     options, counts, costs = [], [], []
     for layer, path in enumerate(paths):
-        # Evaluating every placement of a path on every step would take longer than the descent.
-        placed = np.array([*((path[0], path[-1]) if view.sums_steps else path), fresh[layer]])
+        stride = len(path) // CHECKPOINTS + 1 if view.sums_steps else 1
+        placed = np.array([*path[:-1:stride], path[-1], fresh[layer]])
         by_gpu = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
         cost = _candidate_costs(view, layer, placed) + view.price * by_gpu.sum(axis=1)
         if limits.moves_per_gpu is not None:

@@ -18,7 +18,7 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.groups import group_mask, reassign_groups
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
 from planner.solvers.rebalancing.replicas import apportion, even_shares
-from planner.solvers.rebalancing.search import THOROUGH, Effort, descend
+from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort, descend, swap_in_teams
 
 STEADY_SLACK = 0.005
 """Share by which the option `steady` may raise a layer's `load`."""
@@ -73,14 +73,19 @@ def minimise_step_load(
 
     def descended(forecast: Forecast, start: IntArray, depth: Effort = depth) -> IntArray:
         state = Neighbourhood(forecast, constraints(view, start, caps=caps), start)
+        if not view.planning_rule:
+            swap_in_teams(state, should_stop=run.stopping)
         return descend(state, depth, should_stop=run.stopping)
 
     starts = list(candidates)
-    if caps is None:
+    if caps is None and not run.stopping():
         apportioned = apportion(forecast, starts[0], constraints(view, starts[0]).allowed)
-        starts[0] = descended(forecast, apportioned, depth._replace(replaces=False))
-        candidates.append(starts[0])
-    candidates += [descended(forecast, start) for start in starts if not run.stopping()]
+        # The bound can misjudge replica counts, so each stage is a candidate.
+        swapped = descended(forecast, apportioned, QUICK._replace(replaces=False))
+        starts[0] = descended(forecast, swapped, QUICK)
+        candidates += [swapped, starts[0]]
+    if depth != QUICK:
+        candidates += [descended(forecast, start) for start in starts if not run.stopping()]
     rng = run.rng("steps")
     for _ in range(restarts):
         if not run.stopping():
