@@ -70,15 +70,15 @@ def routes(
     segments, drawn = place[ends], np.zeros(len(ends))
     strands = np.bincount([link for _, own in named for link in own], minlength=len(ends))
     mark(axes, segments[strands == 0], color=GREY, linewidth=0.8, linestyle=":", label="unused")
-    inches = axes.figure.bbox.size / axes.figure.dpi
+    inches = np.array(axes.figure.bbox.size) / axes.figure.dpi
     normal = 1j * np.sign((segments[:, 1] - segments[:, 0]) * inches @ [1, 1j])
-    spacing = 0.036 * np.c_[normal.real, normal.imag] / inches
+    spacing = 0.05 * np.c_[normal.real, normal.imag] / inches
     names = list(dict(named))
     for name, own in named:
         shifted = segments + ((drawn - (strands - 1) / 2)[:, None] * spacing)[:, None]
         is_dashed, colour = divmod(names.index(name), len(COLOURS))
         style = "--" if is_dashed else "-"
-        mark(axes, shifted[own], color=COLOURS[colour], lw=1.6, linestyle=style, label=name)
+        mark(axes, shifted[own], color=COLOURS[colour], lw=2, linestyle=style, label=name)
         drawn[own] += 1
 
 

@@ -32,12 +32,11 @@ def even(instance: EntanglementScheduling, run: Run) -> Answer:
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
-    """Return the best allocation found, which is never worse than the even one."""
+    """Return the best allocation found from two starts: by load, and even if that is better."""
     network, traffic = instance.view.network, instance.view.traffic
     if network.even is None:
         return even(instance, run)
     answer, best = even(instance, run), -1.0
-    run.report("exchange", answer=answer)
     by_load = _by_load(traffic, network.minimum, int(network.even.communication.sum()))
     with suppress(StoppedError):
         for start in (by_load, network.even.communication):
@@ -60,6 +59,8 @@ def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
     of_caller = np.maximum.reduceat(needs, traffic.first)[traffic.caller]
     needs = np.where(traffic.arrivals[:, None], needs, of_caller)
     base = minimum
+    if (for_all := np.maximum(minimum, needs.max(axis=0))).sum() <= budget:
+        base = for_all
     while True:
         cost = (needs - base).clip(0).sum(axis=1)
         affordable = np.flatnonzero((cost > 0) & (cost <= budget - base.sum()))
@@ -67,7 +68,7 @@ def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
             break
         cheapest = affordable[np.argmin((cost / traffic.offered)[affordable])]
         base = np.maximum(base, needs[cheapest])
-    load = traffic.load * needs[cost == 0].any(axis=0)
+    load = traffic.load * needs[cost == cost.min()].any(axis=0)
     # Memories are of use only in multiples of the sizes' common divisor.
     unit = np.gcd.reduce(traffic.sizes)
     units = -(-base // unit)

@@ -189,7 +189,6 @@ METHODS = (
         proves="heuristic",
         summary="Exchange search on a Kaufman-Roberts fixed point: memories for random requests.",
         entry=f"{_PACKAGE}.exchange:solve",
-        is_quick=lambda instance: instance.view.network.communication.max() <= 2_000,
         refuses=sizes.requests_only,
         fits=lambda instance: "requests arrive at random",
         wins_on="random_requests",

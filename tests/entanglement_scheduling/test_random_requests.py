@@ -12,6 +12,7 @@ from repeats import repeated
 import planner as pl
 from planner.models.entanglement_scheduling.plan import AllocationPlan
 from planner.models.entanglement_scheduling.requests.loss_network import kaufman_roberts
+from planner.pictures import pictures_of
 
 LINE = ["ab", "bc"]
 ACROSS = {"from": "a", "to": "c", "size": 3}
@@ -88,6 +89,14 @@ def test_a_small_budget_serves_the_caller_that_it_can():
     assert pl.solve(data, method="even").value == 0 < result.value
 
 
+def test_links_carry_the_grants_of_both_directions():
+    result = pl.solve(requests(LINE, {"size": 1}, communication_qubits=5))
+    # All callers fit at once. Four of the six routes cross each link.
+    carried = [grants for *_, grants in result.to_networkx().edges(data="grants")]
+    assert carried == pytest.approx([2 * 3600 / 16.45] * 2)
+    assert "3 routes on 2 of 2 links" in pictures_of(result)[0].caption
+
+
 def test_an_ample_budget_says_what_is_needed():
     result = pl.solve(requests(LINE, ACROSS, qubit_budget=40))
     assert result.value == pytest.approx(3600 / 16.45)
@@ -107,6 +116,9 @@ def test_plans_for_demands_share_out_the_rest_by_use(mode):
     result = pl.solve(data)
     named = dict(zip(result.metrics["routers"], result.metrics["full_allocation"], strict=True))
     assert named == {"a": 10, "b": 20, "c": 10, "d": 1}
+    assert [rate for *_, rate in result.to_networkx().edges(data="admitted_rate")] == [40, 40, 0]
+    drawn = next(each for each in pictures_of(result) if each.name == "map").svg()
+    assert all(label in drawn for label in ("b: 2", "a-c (40 Hz)", "unused"))
     assert "needs 5 of 41 qubits" in result.headline
 
 

@@ -92,10 +92,12 @@ def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[P
     streams, nodes = np.nonzero(need > memories)
     if len(streams):
         route, node = view.traffic.routes[streams[0]], nodes[0]
+        least = np.maximum(need.max(axis=0), view.network.minimum).sum()
         message = (
             f"No request fits on {len(set(streams)):,} of {len(need):,} routes, and retries there "
             f"never end: `{route[0]}` to `{route[-1]}` needs {need[streams[0], node]} "
-            f"memories at `{view.network.names[node]}`, which has {memories[node]}."
+            f"memories at `{view.network.names[node]}`, which has {memories[node]}. "
+            f"Serving every route takes {least:,} in all."
         )
         yield PlanWarning(code="requests-never-fit", field=_field(view), message=message)
     if not has_converged:
@@ -127,9 +129,9 @@ def allocation_table(instance: EntanglementScheduling, plan: AllocationPlan) -> 
 def explain_allocation(
     instance: EntanglementScheduling, plan: AllocationPlan, _: object
 ) -> Iterator[Reason]:
-    """Yield the three routers that refuse the largest share of their requests."""
+    """Yield the three routers that refuse the most load."""
     view, (_, _, refused, _) = instance.view, allocation_table(instance, plan).columns
-    for node in np.argsort(-refused.values, kind="stable")[:3]:
+    for node in np.argsort(-refused.values * view.traffic.load, kind="stable")[:3]:
         if share := refused.values[node]:
             message = (
                 f"With {plan.memories[node]:,} memories it refuses {100 * share:.3g} % of first "
@@ -155,8 +157,9 @@ class Memories(ArrayForm):
     def score(self, plans: IntArray) -> Scores:
         """Predict the grants per hour of `plans[plan, router]`."""
         network = self._network
-        suits = ((network.minimum <= plans) & (plans <= network.communication)).all(axis=1)
-        grants = per_hour(equilibrium(self._traffic, plans * suits[:, None]).grants.sum(axis=1))
+        allowed = plans.clip(network.minimum, network.communication)
+        suits = (plans == allowed).all(axis=1)
+        grants = per_hour(equilibrium(self._traffic, allowed).grants.sum(axis=1))
         return Scores(np.where(suits, grants, np.nan), suits & network.affords(plans))
 
     def plan(self, array: IntArray) -> AllocationPlan:

@@ -10,9 +10,9 @@ from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.input.workload import Callers, Requests
 from planner.models.entanglement_scheduling.network import Network
 
-MAX_ROUTERS, MAX_CLASSES = 200, 1_000_000
+MAX_ROUTERS, MAX_MEMORIES, MAX_CLASSES = 200, 20_000, 1_000_000
 TAIL = 4
-"""Standard deviations above the mean use at which, with two more requests, hardly any is refused."""
+"""Standard deviations above the mean use at which, plus two requests, hardly any is refused."""
 
 INPUT_ERRORS = {
     "requests-invalid": (
@@ -36,9 +36,9 @@ class Traffic:
         self.caller = np.repeat(np.arange(len(callers)), [len(ends) for _, ends in callers])
         self.first = np.unique(self.caller, return_index=True)[1]
         """The first stream of each caller."""
-        self.use = np.array(
-            [[(name in route) + (name in route[1:-1]) for name in paths] for route in self.routes]
-        )
+        node = {name: index for index, name in enumerate(paths)}
+        holders = ([node[name] for name in route + route[1:-1]] for route in self.routes)
+        self.use = np.array([np.bincount(own, minlength=len(node)) for own in holders])
         """(R, n): memories per unit of size, which are one at an end and two at a swap."""
         self.roles = csr_array(
             (self.use[..., None] == (1, 2)).reshape(len(groups), -1), dtype=float
@@ -81,8 +81,9 @@ def find_request_issues(network: Network, workload: Requests) -> Iterator[Issue]
     def issue(message: str, fix: str, *loc: str | int) -> Issue:
         return Issue(code="requests-invalid", loc=("workload", *loc), message=message, fix=fix)
 
-    if len(network.names) > MAX_ROUTERS:
-        yield issue(f"requests are limited to {MAX_ROUTERS} routers", "Plan each region alone.")
+    if len(network.names) > MAX_ROUTERS or network.communication.max() > MAX_MEMORIES:
+        limits = f"{MAX_ROUTERS} routers and a budget of {MAX_MEMORIES:,}"
+        yield issue(f"requests are limited to {limits}", "Plan each region alone.")
         return
     paths, ends = _shortest_paths(network), _end_nodes(network)
     streams = 0
