@@ -4,6 +4,7 @@ import itertools
 import math
 import random
 
+import networkx as nx
 import numpy as np
 import pytest
 from random_requests import requests, simulate
@@ -149,3 +150,19 @@ def test_invalid_allocations(routers, memories, code):
 def test_invalid_callers(caller, message):
     with pytest.raises(pl.InputError, match=message):
         pl.load(requests([*LINE, "xy"], caller))
+
+
+@pytest.mark.parametrize("budget", [110, 171])
+def test_no_single_transfer_improves_the_allocation(budget):
+    data = requests(RING, {"size": [3, 9]}, qubit_budget=budget)
+    result = pl.solve(data)
+    moves = [to - source for to, source in itertools.permutations(np.eye(8, dtype=int), 2)]
+    values, _ = pl.evaluator(data)(result.plan.memories + moves)
+    assert values.max() <= result.value * (1 + 1e-4)
+
+
+def test_ties_follow_networkx_from_the_lesser_name_as_in_sequence():
+    ring = ["ab", "de", "bc", "cd", "ef", "fa"]
+    graph = nx.Graph(list(map(tuple, ring)))
+    for route in pl.load(requests(ring)).view.traffic.routes:
+        assert min(route, route[::-1]) == nx.dijkstra_path(graph, *sorted((route[0], route[-1])))

@@ -15,6 +15,8 @@ with warnings.catch_warnings(action="ignore"):  # 1.3.1 has invalid escapes in i
     from sequence.app.random_request import RandomRequestApp
     from sequence.topology.router_net_topo import RouterNetTopo
 
+# RandomRequestApp itself calls this method.
+pytestmark = pytest.mark.filterwarnings("ignore:get_throughput is deprecated")
 EXAMPLE = Path(__file__).parents[2] / "instances/entanglement_scheduling/random_requests.yaml"
 SECOND = 10**12
 PAPER = {
