@@ -152,9 +152,11 @@ def test_invalid_callers(caller, message):
         pl.load(requests([*LINE, "xy"], caller))
 
 
-@pytest.mark.parametrize("budget", [110, 171])
-def test_no_single_transfer_improves_the_allocation(budget):
-    data = requests(RING, {"size": [3, 9]}, qubit_budget=budget)
+@repeated("seed", range(6), quick=1)
+def test_no_single_transfer_improves_the_allocation(seed):
+    rng = random.Random(seed)
+    links = [(f"r{i}", f"r{rng.randrange(i)}") for i in range(1, 8)]
+    data = requests(links, {"size": [1, 3]}, qubit_budget=61)
     result = pl.solve(data)
     moves = [to - source for to, source in itertools.permutations(np.eye(8, dtype=int), 2)]
     values, _ = pl.evaluator(data)(result.plan.memories + moves)
