@@ -94,6 +94,11 @@ def test_replicating_a_light_expert_can_be_best(replicated):
     assert demand.bounds(np.ones(demand.shape)) == pytest.approx(2 * (50 + 4))
 
 
+def test_one_spare_replica_cannot_halve_both_an_expert_and_its_companion(replicated):
+    demand = ReplicaDemand(replicated(3, [[[100, 8, 8, 8, 8]]] * 2, 1).view)
+    assert demand.bounds(np.ones(demand.shape)) == pytest.approx(2 * (50 + 8))
+
+
 def test_one_expert_per_gpu_has_a_small_gap_that_survives_saving(replicated, tmp_path):
     rng = np.random.default_rng(0)
     loads = np.rint(rng.lognormal(6, 0.7, (3, 64)) * rng.lognormal(0, 0.4, (8, 3, 64)))
