@@ -68,7 +68,7 @@ def quick(view: View, run: Run) -> Answer:
     placed = quick_placement(view, run)
     if view.sums_steps and not view.counts_moves:
         placed = minimise_step_load(view, [placed], run, depth=QUICK)
-    return finish_answer(view, placed, counting_certificate(view), run, QUICK)
+    return finish_answer(view, placed, peak_certificate(view, run)[0], run, QUICK)
 
 
 @method
