@@ -30,7 +30,8 @@ weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
 
 For `entanglement_scheduling`, SeQUeNCe runs the exported script, with competing demands and
 decoherence. `quantum_simulation` defines plain reservations, and when a demand is served. Metro's
-repeaters have one communication qubit, which is too few for any reservation.
+repeaters have one communication qubit, which is too few for any reservation. Chicago is a file of
+version 1, whose swaps take 10 ms; in version 2 they take 1 ms.
 """
 
 import contextlib
@@ -165,6 +166,13 @@ def delivered_pairs(figures: Figures) -> Iterator[Row]:
         )
 
 
+def granted_requests(figures: Figures) -> Iterator[Row]:
+    (run,) = figures
+    value = "random requests granted in 1,000 s, nine routers with 450 memories"
+    practice = f"{run['paper']:.0f} with the allocation of arXiv 2009.12000, {run['even']:.0f} even"
+    yield Row(value, f"{run['ours_predicted']:.0f}", f"{run['ours']:.0f}", practice)
+
+
 def _listed(figures: Figures, plans: tuple[str, ...], key: str, unit: float = 1) -> str:
     by_plan = {each["plan"]: each for each in figures}
     return " / ".join(f"{by_plan[plan][key] / unit:.0f}" for plan in plans)
@@ -197,6 +205,7 @@ CHECKS: dict[str, list[Check]] = {
     "gossip_rates": [Check("PyTorch over gloo", "torch", "gossip_loop", gossip_rounds)],
     "entanglement_scheduling": [
         Check("SeQUeNCe", "sequence", "sequence_plans", delivered_pairs),
+        Check("SeQUeNCe", "sequence", "sequence_requests", granted_requests),
     ],
 }
 UNMEASURED = {"heterogeneous_training": Row("step time", "", "not run: needs GPUs")}

@@ -139,10 +139,10 @@ def test_bell_diagonal_swaps_have_only_gate_noise(imported):
 def test_round_trips_slow_links_and_swaps(imported, key):
     """With 40 ms one way, an attempt takes 80 ms and 1.495 rounds of 100.05 ms."""
     table = {"labels": ["r0", "r1"], "table": [[0, 8e10], [8e10, 0]]}
-    ((setting,),) = pl.load(imported(**chain(2), **{key: table})).view.network.settings
+    data = imported(**chain(2), **{key: table})
+    ((setting,),) = pl.load(data).view.network.settings
     assert setting.rate == pytest.approx(0.405 / 0.229575, rel=1e-5)
-    fast = imported({"link_rate": "1 kHz"}, **chain(2), **{key: table})
-    assert fast["hardware"]["swap"] == "120 ms"
+    assert data["hardware"]["swap"] == "120 ms"
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ try:
     from sequence.resource_management.resource_manager import ResourceManager
     from sequence.topology.router_net_topo import RouterNetTopo
 except ImportError as error:
-    sys.exit(f"{error}. With Python 3.12 or later, run `pip install sequence==1.3.1`.")
+    sys.exit(f"`{error.name}` is missing: run `pip install sequence==1.3.1` in Python 3.12.")
 
 Json = dict[str, Any]
 SECOND, TICK = 10**12, 1000

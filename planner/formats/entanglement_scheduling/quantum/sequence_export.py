@@ -3,6 +3,7 @@
 import json
 import logging
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ from planner.formats.entanglement_scheduling.quantum import reservations
 from planner.formats.entanglement_scheduling.quantum.planned import planned
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.formats.entanglement_scheduling.quantum.sequence_notes import deviations
-from planner.formats.entanglement_scheduling.quantum.sequence_script import script
+from planner.formats.entanglement_scheduling.quantum.sequence_script import check_runnable, script
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.quantities import DURATION
@@ -45,7 +46,10 @@ def write(
     if path.suffix == ".py":
         if "reserve" in options:
             raise options.refuse("reserve", "a script runs the plan itself", "Write a .json file.")
-        return write_file(path, script(result, instance, duration))
+        check_runnable(result, instance)
+        # A trial export skips generated content, which takes seconds for a long cycle.
+        text = partial(script, result, instance, duration)
+        return write_file(path, lambda file: file.write(text().encode()))
     if isinstance(plan, AllocationPlan):
         topology = SimulatedNetwork(view.network, ()).topology(plan.memories.tolist())
         values: dict[str, Any] = {"notes": [], "topology": topology, "requests": []}

@@ -46,7 +46,7 @@ DEFAULT_FIDELITY = 0.6
 
 _COMMENTS = {
     "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
-    "hardware": "Slot and operation times are assumed. `swap_error` reproduces SeQUeNCe's swaps.",
+    "hardware": "The slot is assumed. `swap` and `swap_error` reproduce SeQUeNCe's swaps.",
     "workload": "The file has no demands: replace these random ones with your own.",
 }
 
@@ -77,7 +77,7 @@ def read(source: Path, options: Options) -> InstanceData:
     lifetimes = (each.lifetime(topology.is_bell_diagonal) for each in memories.values())
     coherence = min(NO_DECOHERENCE, *lifetimes)
     slot, link_success = _timing(links, coherence)
-    operation = max(slot, SWAP_MESSAGES * max(each.delay for each in links))
+    operation = max(SHORTEST_SLOT, SWAP_MESSAGES * max(each.delay for each in links))
     load = f"{DEFAULT_LOAD / slot:g} Hz"
     # A link that is slower than the longest period would make the whole instance invalid.
     links = [each for each in links if -math.expm1(-each.rate * slot * MAX_PERIOD) > LINK_SUCCESS]

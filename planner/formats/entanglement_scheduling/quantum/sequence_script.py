@@ -11,7 +11,7 @@ from planner.formats.entanglement_scheduling.quantum.sequence_network import che
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.link_settings import FIBRE_SPEED
-from planner.models.entanglement_scheduling.plan import ReservationPlan
+from planner.models.entanglement_scheduling.plan import PreemptedPlan, ReservationPlan
 from planner.models.entanglement_scheduling.reservations.candidates import memories_held, nodes_of
 from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
@@ -25,14 +25,27 @@ SHORTEST_SLOT = 1e-6
 _HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
 
 
-def script(result: Result, instance: EntanglementScheduling, seconds: float | None) -> str:
-    """Return the script; raises `CapabilityError` for a plan that SeQUeNCe cannot carry out."""
-    metrics: Json = dict(result.metrics)
-    if not metrics.get("delivered_rate"):
+def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
+    """Raise `CapabilityError` for a plan that SeQUeNCe cannot carry out."""
+    if not result.metrics.get("delivered_rate"):
         raise CapabilityError(
             "the plan has no admitted demand with known operations to simulate; "
             "write a .json file for its topology and requests"
         )
+    if isinstance(result.plan, PreemptedPlan):
+        raise CapabilityError("SeQUeNCe cannot pause protocols; solve with `--method auto`")
+    if isinstance(result.plan, ReservationPlan):
+        return
+    if instance.view.slot < SHORTEST_SLOT:
+        raise CapabilityError("the slot is too short for SeQUeNCe; set `hardware.slot` to 1 us")
+    operations = (op for each in planned(result, instance).protocols for op in each.operations)
+    if any(each.kind == "distil" and each.scheme == "epl" for each in operations):
+        raise CapabilityError("SeQUeNCe has no `epl`; take it out of `protocols.distillation`")
+
+
+def script(result: Result, instance: EntanglementScheduling, seconds: float | None) -> str:
+    """Return the script of a runnable plan."""
+    metrics: Json = dict(result.metrics)
     if isinstance(result.plan, ReservationPlan):
         plan, generation_rate = _reservations(instance.view, result.plan)
     else:
@@ -94,18 +107,10 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
 def _timetable(found: Planned) -> tuple[Json, float]:
     """Return the driver's plan, and its generations per second."""
     view, hardware = found.view, found.view.instance.hardware
-    if view.slot < SHORTEST_SLOT:
-        raise CapabilityError("the slot is too short for SeQUeNCe; set `hardware.slot` to 1 us")
     qubits: dict[str, dict[str, float]] = {}
     steps: dict[tuple[object, ...], Json] = {}
     links = set()
     for event in events(found):
-        if event.operation == "hold":
-            raise CapabilityError("SeQUeNCe cannot pause protocols; solve without preemption")
-        if event.scheme == "epl":
-            raise CapabilityError(
-                "SeQUeNCe has no `epl` distillation; take it out of `protocols.distillation`"
-            )
         for qubit in event.qubits:
             is_storage = qubit.startswith(f"{event.node}-S")
             lifetime = hardware.storage_time if is_storage else hardware.communication_time
