@@ -130,7 +130,12 @@ def _timetable(found: Planned) -> tuple[Json, float]:
         shift = view.hyperperiod * -((event.start - event.offset) // view.hyperperiod)
         step["slot"] = event.start + shift
         if event.delivery_qubit:
-            last = {"slot": event.delivery + shift, "kind": "deliver", **attempt, "qubits": []}
+            last: Json = {
+                "slot": event.delivery + shift,
+                "kind": "deliver",
+                **attempt,
+                "qubits": [],
+            }
             last = steps.setdefault((event.demand, event.repetition), last)
             last["qubits"] = sorted({*last["qubits"], event.delivery_qubit})
     generations = sum(step["kind"] == "link" for step in steps.values())
