@@ -1,5 +1,5 @@
 problem: entanglement_scheduling
-schema_version: 1
+schema_version: 2
 name: chicago
 description: >
   Memory allocation: seven routers around Chicago share 105 communication qubits. An even allocation

@@ -7,8 +7,10 @@ import pytest
 
 import planner as pl
 from planner.api.running import Finished
+from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling import instance as instance_module
 from planner.solvers.contract import Budget, Run
+from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import any_protocol_bound
 from planner.studies.batch import Batch, Task, unpack, work
 from planner.studies.cases import Base
 
@@ -141,3 +143,11 @@ def test_the_slot_of_version_1_does_not_slow_the_baseline():
     data = one_link(80, 80, schema_version=1, protocols={"fidelity": "decohered", "most": 1})
     result = pl.solve(data | {"topology": {"links": links, "communication_qubits": 4}})
     assert "lower than plain reservations (160 ebit/s)" in result.headline
+
+
+@pytest.mark.parametrize(("mode", "is_general"), [("timetable", True), ("auto", False)])
+def test_a_bound_on_all_protocols_is_none_on_reservations(mode, is_general):
+    instance = pl.load(one_link(80, mode=mode, hardware={"slot": "50 ms"}))
+    proof = any_protocol_bound(instance.view, Run())
+    assert proof.bound < 80
+    assert (check_certificate(instance, proof.certificate).scope is None) == is_general

@@ -212,3 +212,12 @@ def test_arrays_score_as_plans_do(seed):
     assert (value[0], feasible[0]) == (result.value, True)
     assert value.tolist() == [each.objective.value for each in found]
     assert feasible.tolist() == [not each.violations for each in found]
+
+
+def test_the_end_far_from_a_slow_link_requests_the_reservation():
+    """The last link is swapped once and the others twice, so fewer of its pairs are lost."""
+    rates = {"ab": "10 Hz", "bc": "200 Hz", "cd": "200 Hz"}
+    links = [{"a": a, "b": b, "fidelity": 0.99, "rate": rate} for (a, b), rate in rates.items()]
+    instance = triangle(("a", "d", 3), links=links, communication_qubits=2)
+    result = pl.solve(instance, overrides={"hardware.swap_success": 0.5})
+    assert result.to_frame()["route"].tolist() == ["d > c > b > a"]
