@@ -3,14 +3,15 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import planner as pl
 from planner.api.running import Finished
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling import instance as instance_module
+from planner.models.entanglement_scheduling.proofs.certificate import NodeUseCertificate
 from planner.solvers.contract import Budget, Run
-from planner.solvers.entanglement_scheduling.bounds.utilisation_lp import any_protocol_bound
 from planner.studies.batch import Batch, Task, unpack, work
 from planner.studies.cases import Base
 
@@ -148,6 +149,8 @@ def test_the_slot_of_version_1_does_not_slow_the_baseline():
 @pytest.mark.parametrize(("mode", "is_general"), [("timetable", True), ("auto", False)])
 def test_a_bound_on_all_protocols_is_none_on_reservations(mode, is_general):
     instance = pl.load(one_link(80, mode=mode, hardware={"slot": "50 ms"}))
-    proof = any_protocol_bound(instance.view, Run())
-    assert proof.bound < 80
-    assert (check_certificate(instance, proof.certificate).scope is None) == is_general
+    # One attempt per slot gives at most 20 Hz, while a reservation serves the demand.
+    proof = NodeUseCertificate(value=0.0, price=np.array([20.0, 0.0]))
+    checked = check_certificate(instance, proof)
+    assert checked.bounds == {"throughput": 0}
+    assert (checked.scope is None) == is_general
