@@ -3,7 +3,6 @@
 import logging
 import time
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 import numpy as np
 
@@ -16,20 +15,23 @@ SAME_BALANCE = 0.003
 """Changes in the experts' shares (summed) and in max/mean that do not warrant another search."""
 
 
-class _Situation(NamedTuple):
-    """What a search started from."""
+@dataclass
+class _Finished:
+    """A search that left nothing to do. Repeating it would only move experts to fit noise."""
 
-    placement: IntArray
+    placed: IntArray
     mix: FloatArray
-    balance: float
     drift: float
+    calls_left: int  # It expires, because correlations can change while the mix does not.
 
-    def resembles(self, earlier: "_Situation") -> bool:
+    def covers(self, placed: IntArray, mix: FloatArray, drift: float) -> bool:
+        self.calls_left -= 1
         return bool(
-            np.array_equal(self.placement, earlier.placement)
-            and np.abs(self.mix - earlier.mix).sum() < SAME_MIX
-            and self.balance < earlier.balance * (1 + SAME_BALANCE)
-            and self.drift > earlier.drift / 2
+            self.calls_left > 0
+            and drift > self.drift / 2
+            and np.array_equal(placed, self.placed)
+            and np.abs(mix - self.mix).sum() < SAME_MIX
+            and _balance(mix, placed) < _balance(self.mix, placed) * (1 + SAME_BALANCE)
         )
 
 
@@ -44,7 +46,7 @@ class Balancer:
     windows: int = 16
     # Latest first. vLLM does not name the model, so a draft model is known by its shape.
     history: dict[tuple[int, ...], list[FloatArray]] = field(default_factory=dict)
-    fruitless: dict[tuple[int, ...], _Situation] = field(default_factory=dict)
+    finished: dict[tuple[int, ...], _Finished] = field(default_factory=dict)
 
     def place(self, loads: IntArray, old: IntArray, gpus: int, nodes: int, groups: int) -> IntArray:
         """Return the next map for `loads` [steps, layers, experts]; `old` after an error."""
@@ -57,21 +59,22 @@ class Balancer:
             steps, drift = weighted_steps(windows)
             if self.spread_groups or groups % nodes:
                 nodes = 1
-            new, placed, mix = old, old.reshape(len(old), gpus, -1).copy(), steps.sum(axis=0)
-            now = _Situation(placed, mix / mix.sum(), _balance(steps, placed), drift)
-            if not (earlier and model in self.fruitless and now.resembles(self.fruitless[model])):
+            new = placed = old.reshape(len(old), gpus, -1)
+            mix, moves = steps.sum(axis=0, keepdims=True) / steps.sum(), 0
+            if not (model in self.finished and self.finished[model].covers(placed, mix, drift)):
                 limits = self.max_moves, self.max_moves_per_gpu
-                new = next_map(steps, old, gpus, nodes, groups, *limits, drift)
-                if np.array_equal(new, old):
-                    self.fruitless[model] = now
+                new = next_map(steps, old, gpus, nodes, groups, *limits, drift).reshape(new.shape)
+                moves = move_counts(placed, new).sum()
+                if not moves or limits == (None, None):
+                    self.finished[model] = _Finished(new.copy(), mix, drift, self.windows)
             self.history[model] = windows
-            moves = move_counts(placed, new.reshape(placed.shape)).sum()
-            after = _balance(steps, new.reshape(placed.shape)) if moves else now.balance
+            before = _balance(steps, placed)
+            after = _balance(steps, new) if moves else before
             self.log.info(
-                f"topoplan: max/mean {now.balance:.3f} -> {after:.3f} on {len(windows)} "
+                f"topoplan: max/mean {before:.3f} -> {after:.3f} on {len(windows)} "
                 f"window(s), {moves} moves, {time.perf_counter() - start:.2f} s"
             )
-            return new
+            return new.reshape(old.shape)
         except Exception:
             self.log.exception("topoplan: rebalancing failed, so the experts stay where they are")
             return old

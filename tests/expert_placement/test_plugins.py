@@ -166,6 +166,13 @@ def test_it_matches_eplb_from_the_second_steady_window(gpus, per_gpu):
             assert peaks(following, placement) < 1.01 * peaks(following, eplb(seen, gpus, per_gpu))
 
 
+def test_calls_under_a_limit_go_on_until_all_layers_are_balanced():
+    state, placement = Balancer(LOG, max_moves=2), CONTIGUOUS.repeat(5, axis=0)
+    for calls in range(1, 6):
+        placement = state.place(window(90, 80, 20, 10).repeat(5, axis=1), placement, *TWO_GPUS)
+        assert (placement != CONTIGUOUS).any(axis=1).sum() == calls
+
+
 def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
     def latest_weight(offsets):
         state = Balancer(LOG)
