@@ -66,6 +66,7 @@ def read(tmp_path):
 def test_a_script_is_the_job_of_its_yaml(read, script, keys):
     found, expected = read(script), read(keys, "job.yaml")
     assert (found.program, found.layout) == (expected.program, expected.layout)
+    assert "unknown setting" not in str([*found.remarks, *expected.remarks])
 
 
 @pytest.mark.parametrize(
@@ -104,6 +105,7 @@ def test_a_script_is_the_job_of_its_yaml(read, script, keys):
         (f"{SWIFT} --fsdp fsdp2", {"sharding": "parameters"}),
         (f"{SWIFT} --quant_method bnb --quant_bits 4", {"frozen_precision": "nf4"}),
         (SWIFT.replace("sft", "rlhf"), {"preference": "dpo"}),
+        (f"{OWN} --beta 0.1", {"preference": "dpo"}),
         (TRL.replace("sft", "dpo"), {"preference": "dpo"}),
     ],
 )

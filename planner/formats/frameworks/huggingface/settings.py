@@ -295,6 +295,9 @@ class Settings(NamedValues):
             data = yaml.safe_load(text) if document.findings else document.data
         except (yaml.YAMLError, ValueError):
             raise InputError(document.findings) from None
+        if isinstance(data, dict) and any(each.code == "yaml-merge" for each in document.findings):
+            merged = [key for key, x in data.items() if isinstance(x, dict) and {*x} <= {*data}]
+            data = {key: value for key, value in data.items() if key not in merged}
         self._add(document, data, prefix)
         for each in document.findings:
             if first := self.written.get(prefix + each.path):
