@@ -117,7 +117,7 @@ def test_public_configurations():
         pytest.skip(f"public data model_configs is not in {DATA}; set PLANNER_DATA")
     for name, answer in json.loads((folder / "answers.json").read_text()).items():
         if answer["expect"] != "read":
-            with pytest.raises(pl.InputError, match=r"architecture-unknown.*by hand"):
+            with pytest.raises(pl.InputError, match=r"architecture-unknown.*(by hand|an encoder)"):
                 pl.import_("hf-config", folder / name)
             continue
         model = read(json.loads((folder / name).read_text()))
@@ -168,7 +168,7 @@ def test_what_is_left_out_is_noted():
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ({"model_type": "bert"}, "`bert` is not known"),
+        ({"model_type": "rwkv"}, "`rwkv` is not known"),
         ({"model_type": None}, "no `model_type`"),
         ({"add_cross_attention": True}, "cross-attention"),
         ({"model_type": "glm4_moe", "moe_latent_size": 64, **ROUTED}, "moe_latent_size"),
@@ -265,3 +265,8 @@ def test_only_a_repository_id_is_fetched(write, monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "huggingface_hub", None)
     with pytest.raises(pl.InputError, match="extra `hub`"):
         pl.import_("hf-config", "owner/model")
+
+
+def test_an_encoder_is_refused_as_such():
+    with pytest.raises(ValueError, match="`roberta` is an encoder"):
+        read_hf_config({"model_type": "roberta"})

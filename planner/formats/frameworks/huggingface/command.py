@@ -126,8 +126,8 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
         source.stop("import-unresolved", "the script has no such training command", fix)
     command, conditions = found[number - 1]
     if len(found) > 1 and "command" not in supplied.values:
-        text = f"the first of {len(found)} training commands; `--define command=2` reads the next"
-        reader.remark("assumed", text, command.place)
+        text = f"this is the first of {len(found)} training commands; `--define command=2` is next"
+        reader.premise(text)
         # Any other may be the first to run, except a later round of the same loop.
         for other, _ in found[1:] if conditions else ():
             if (other.place.line, other.spelled) != (command.place.line, command.spelled):
