@@ -41,7 +41,7 @@ from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.documents.paths import format_path
 from planner.models.base.errors import InputError, StoppedError, refuse
-from planner.models.descriptions.job import TRAINER_FRAMEWORKS
+from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, RunLength
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.accuracy import needs_fp16
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -54,7 +54,7 @@ from planner.solvers.heterogeneous_training.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.layouts.narrowing import narrowed, pinned_fields
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
-_DATA = ("mean_sequence", "sequence_variation", "frozen_encoder", "samples", "epochs", "steps")
+_DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing")
 """Fields of `job` that describe the data, and so apply to the file's own layout too."""
 _RECOMMENDED_ONLY = re.compile(r"search\b|(job|training)\.(?!memory_share|global_batch|sequence)")
 _TIE = 0.005

@@ -298,9 +298,6 @@ def edits(proposal):
         (TRL + "use_peft: true", "dtype: bfloat16"),
         (TRL + "use_peft: true\nfp16: true", "dtype: float16"),
         (LORA + "load_in_4bit: true", "adapter: qlora"),
-        (LORA + "activation_offloading: true", "activation_offloading: false"),
-        (LORA + "gradient_checkpointing: offload", "gradient_checkpointing: true"),
-        (FACTORY + "use_unsloth_gc: true", "use_unsloth_gc: false"),
         (AXOLOTL + "optimizer: paged_adamw_32bit", "optimizer: adamw_torch_fused"),
     ],
 )
@@ -308,6 +305,13 @@ def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting
     found = diagnose(text, "H100:1")
     assert f"job.yaml with `{setting}` fits" in found.verdict
     assert [each.setting for each in found.assumed_settings] == [setting]
+
+
+@pytest.mark.parametrize("line", ["activation_offloading: true", "gradient_checkpointing: offload"])
+def test_offloaded_activations_are_named_and_left_alone(diagnose, line):
+    found = diagnose(f"{LORA}sample_packing: true\n{line}", "H100:1")
+    assert found.verdict.startswith(f"Memory and time may differ: `{line}`")
+    assert (found.recommended, found.assumed_settings) == (None, ())
 
 
 def test_another_rank_keeps_the_rest_of_the_adapter(tmp_path):

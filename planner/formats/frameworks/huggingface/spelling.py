@@ -30,9 +30,8 @@ _LIGER_PLUGIN = "axolotl.integrations.liger.LigerPlugin"
 
 
 def priced_settings(settings: Settings, own: Layout) -> Edits:
-    """Return the edits that make a file run as it is priced: widths of tensors, no offloading."""
-    edits: Edits = dict.fromkeys(settings.names("priced_as_off"), False)
-    edits |= dict.fromkeys(settings.active("gradient_checkpointing=(offload.*|unsloth)"), True)
+    """Return the edits that make a file run with the priced widths of tensors."""
+    edits: Edits = {}
     if "dtype" in settings.roles and own.recipe.adapter and not settings.is_on("half_weights"):
         edits[settings.name("dtype")] = DTYPES[settings.precision]
     if own.recipe.frozen_precision == "nf4":  # Axolotl ignores `load_in_4bit` beside `lora`.
