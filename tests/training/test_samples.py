@@ -125,3 +125,25 @@ def test_the_export_trains_what_was_priced(tmp_path):
         assert yaml.safe_load(path.read_text())["packing"] is packing
     with pytest.raises(CapabilityError, match="preference tuning"):
         pl.export(evaluated(1, preference="dpo"), "trl", path)
+
+
+@pytest.mark.parametrize(
+    ("framework", "sharding", "width"),
+    [
+        ("deepspeed", "gradients", 2),
+        ("deepspeed", "parameters", 0.5),
+        ("transformers", "gradients", 2.5),
+    ],
+)
+def test_the_reference_is_sharded_only_with_the_weights(framework, sharding, width):
+    plan = pipeline([28], 1, "full", data=4, micro_batch=1, sharding=sharding)
+    jobs = (
+        instance("H100:4", framework=framework, preference=x) for x in ("reference_free", "dpo")
+    )
+    results = (pl.evaluate(x, plan, overrides={"cluster.pools[0].name": "a"}) for x in jobs)
+    before, after = (each.metrics["memory_weights"] for each in results)
+    assert after - before == pytest.approx(width * PARAMETERS)
+
+
+def test_a_pair_is_padded_to_its_longer_sequence():
+    assert timed_length(Layout(recipe=Recipe(mean_sequence=200, preference="dpo")), 4096) == 250

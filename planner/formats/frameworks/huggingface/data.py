@@ -14,6 +14,9 @@ _NUMBER = re.compile(r"\d{1,15}(\.\d{1,15})?(e\+?\d)?")
 def data_fields(settings: Settings) -> dict[str, Any]:
     """Return the fields of `Job` that describe the data, and remark on what is assumed."""
     preference = _preference(settings)
+    if preference and settings.is_on("packing"):
+        text = "pairs are priced without packing"
+        settings.remark("unpriced", text, settings.name("packing"), affects=("memory", "time"))
     fields = _lengths(settings, is_packed=settings.is_on("packing") and not preference)
     fields |= _run_length(settings) | _encoder(settings)
     return fields | ({"preference": preference} if preference else {})
@@ -21,9 +24,10 @@ def data_fields(settings: Settings) -> dict[str, Any]:
 
 def _preference(settings: Settings) -> str | None:
     trainer = (settings.text("trainer") or "").lower()
-    if (not trainer and settings.program.startswith("TRL") and not settings.names("only_sft")) or (
-        not trainer and settings.program == "Trainer" and settings.active("(dpo_)?beta")
-    ):
+    is_open = settings.program.startswith("TRL") and not settings.names("only_sft")
+    if settings.supplied.data.get("preference"):
+        trainer = "dpo"  # The user's value replaces it once it is validated.
+    elif not trainer and (is_open or settings.active("(dpo_)?beta")):
         trainer = _guessed_trainer(settings)
     if trainer in ("dpo", "ipo"):
         return "reference_free" if settings.is_on("no_reference") else "dpo"
