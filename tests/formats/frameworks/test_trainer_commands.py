@@ -207,3 +207,15 @@ def test_the_defaults_of_an_own_program_are_read_from_its_source(read, tmp_path)
     found = read(f"{OWN} --lora_r 8")
     assert (found.job["sequence"], found.layout.recompute) == (512, "full")
     assert "adapter" not in found.job
+
+
+@pytest.mark.parametrize(
+    ("sharding", "words"),
+    [("parameters", "--deepspeed zero3"), ("optimizer", '"bf16": {"enabled": "auto"}')],
+)
+def test_a_preset_is_replaced_by_another_or_by_a_whole_configuration(read, sharding, words):
+    found = read(f"{SWIFT} --deepspeed zero2")
+    model, own = pl.Transformer.named("qwen3-8b"), replace(found.layout, data=4)
+    current = Setup(model, 512, own, [model.layers])
+    (change,) = found.changes(current, current._replace(layout=replace(own, sharding=sharding)))
+    assert words in change.setting
