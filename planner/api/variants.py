@@ -25,8 +25,8 @@ class Search(NamedTuple):
         if (theirs := other.stage.feasible) is None:
             return True
         ours = (self.stage.feasible, self.previous and self.previous.evaluation)
-        is_better = any(improves(each, theirs, ALIKE) for each in ours if each)
-        return is_better or bool(self.stage.feasible and not theirs.objective.value)
+        has_gain = any(improves(each, theirs, ALIKE) for each in ours if each)
+        return has_gain or bool(self.stage.feasible and not theirs.objective.value)
 
 
 def best_variant(

@@ -4,6 +4,7 @@ import bisect
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -78,13 +79,24 @@ class Route:
         held, network = memories_held(view, self.variants[:1]), view.network
         self.most = _first(lambda m: not network.affords(m * held), network.communication.max()) - 1
         """Most memories that the qubits allow without other reservations."""
-        self._known: dict[int, list[float]] = {}
+        self._known: dict[tuple[int, int], Delivery] = {}
+
+    def _promise(self, variant: int, memories: int) -> Delivery:
+        if (key := (variant, memories)) not in self._known:
+            self._known[key] = predicted(self.view, self.variants[variant], memories).promised()
+        return self._known[key]
 
     def _rates(self, memories: int) -> list[float]:
-        if memories not in self._known:
-            promises = (predicted(self.view, each, memories).promised() for each in self.variants)
-            self._known[memories] = [x.rate * (x.fidelity >= self.min_fidelity) for x in promises]
-        return self._known[memories]
+        promises = (self._promise(variant, memories) for variant in range(len(self.variants)))
+        return [each.rate * (each.fidelity >= self.min_fidelity) for each in promises]
+
+    def _needs_no_more(self, variant: int, rate: float, memories: int) -> bool:
+        """Return whether a rate is reached, and the fidelity suffices or has passed its peak."""
+        promise = self._promise(variant, memories)
+        return promise.rate >= rate and (
+            promise.fidelity >= self.min_fidelity
+            or promise.fidelity >= self._promise(variant, memories + 1).fidelity
+        )
 
     def rate(self, memories: int) -> float:
         """Return the highest promised rate at the demand's fidelity, or zero."""
@@ -92,7 +104,13 @@ class Route:
 
     def fewest(self, rate: float, limit: int) -> int:
         """Return the fewest memories that promise a rate; `limit` + 1 if it takes more."""
-        return _first(lambda memories: self.rate(memories) >= rate, limit)
+        fewest = limit + 1
+        for variant in range(len(self.variants)):
+            # On unequal links, many memories lower the fidelity again: pairs wait in a queue.
+            memories = _first(partial(self._needs_no_more, variant, rate), fewest - 1)
+            if self._promise(variant, memories).fidelity >= self.min_fidelity:
+                fewest = memories
+        return fewest
 
     def reserve(self, memories: int) -> Reservation:
         """Return the fastest reservation of a size."""
@@ -144,7 +162,7 @@ def candidates_of(view: View, demand: int) -> list[Candidate]:
     """Return the undominated candidates that fit on their own, the smallest first."""
     if demand not in view.known_reservations:
         rate = view.demands[demand].requested_rate
-        routes = [route for route in routes_for(view, demand) if route.rate(route.most)]
+        routes = [x for x in routes_for(view, demand) if x.fewest(0, x.most) <= x.most]
         groups = (
             group
             for count in range(1, SPLIT_ROUTES + 1)
