@@ -183,6 +183,8 @@ def test_a_slow_trend_is_followed_but_noise_is_averaged(searched):
 
     assert latest_weight([0, 5, 10, 15, 20]) > 0.9
     assert latest_weight([0, 8, 0, 8, 0]) < 0.5
+    # After a jump, only the two windows since then count, however noisy they are.
+    assert latest_weight([-90, -78, 78, 90]) == pytest.approx(1 / 1.7)
 
 
 RANK = """
