@@ -30,8 +30,7 @@ weights for `algorithm: dsgd`, starting from unit vectors. No model was trained.
 
 For `entanglement_scheduling`, SeQUeNCe runs the exported script, with competing demands and
 decoherence. `quantum_simulation` defines plain reservations, and when a demand is served. Metro's
-repeaters have one communication qubit, which is too few for any reservation. Chicago is a file of
-version 1, whose swaps take 10 ms; in version 2 they take 1 ms.
+repeaters have one communication qubit, which is too few for any reservation.
 """
 
 import contextlib

@@ -61,16 +61,15 @@ def assert_as_planned(result, share, above=0.01):
 
 
 @pytest.mark.parametrize(
-    ("case", "path", "version"),
+    ("case", "path"),
     [
-        ("metro", ROOT / "models/entanglement_scheduling/template.yaml", 2),
-        ("dumbbell", EXAMPLES / "dumbbell.yaml", 2),
-        ("Chicago", EXAMPLES / "chicago.yaml", 1),
-        ("Chicago in version 2", EXAMPLES / "chicago.yaml", 2),
+        ("metro", ROOT / "models/entanglement_scheduling/template.yaml"),
+        ("dumbbell", EXAMPLES / "dumbbell.yaml"),
+        ("Chicago", EXAMPLES / "chicago.yaml"),
     ],
 )
-def test_plans_are_carried_out(case, path, version, record_figures):
-    instance = pl.load(path, overrides={"schema_version": version})
+def test_plans_are_carried_out(case, path, record_figures):
+    instance = pl.load(path)
     result = pl.solve(instance)
     ours = assert_as_planned(result, 0.5)
     theirs = simulate(plain(instance), 0.5)

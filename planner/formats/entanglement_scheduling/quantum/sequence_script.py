@@ -57,7 +57,7 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
         "hardware": {key: getattr(instance.hardware, key) for key in _HARDWARE},
         "demands": list(_demands(instance.view, metrics)),
     }
-    driver = resources.files(__package__).joinpath("sequence_driver.py").read_text("utf-8")
+    driver = (resources.files(__package__) / "sequence_driver.py").read_text(encoding="utf-8")
     lines = [driver, "", "PLAN = {"]
     for key, value in (head | plan).items():
         if isinstance(value, list):
