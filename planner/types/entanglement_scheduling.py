@@ -29,21 +29,26 @@ else:
     from planner.models.entanglement_scheduling.input.topology import Graph as _Graph
     from planner.models.entanglement_scheduling.input.topology import Node as _Node
     from planner.models.entanglement_scheduling.input.topology import QuantumLink as _QuantumLink
+    from planner.models.entanglement_scheduling.input.workload import Callers as _Callers
     from planner.models.entanglement_scheduling.input.workload import Demand as _Demand
     from planner.models.entanglement_scheduling.input.workload import Demands as _Demands
     from planner.models.entanglement_scheduling.input.workload import Random as _Random
+    from planner.models.entanglement_scheduling.input.workload import Requests as _Requests
     from planner.models.entanglement_scheduling.input.workload import Task as _Task
     from planner.models.entanglement_scheduling.input.workload import Tasks as _Tasks
     from planner.models.entanglement_scheduling.instance import EntanglementScheduling as _EntanglementScheduling
+    from planner.models.entanglement_scheduling.plan import AllocationPlan as _AllocationPlan
     from planner.models.entanglement_scheduling.plan import Distil as _Distil
     from planner.models.entanglement_scheduling.plan import Link as _Link
     from planner.models.entanglement_scheduling.plan import PreemptedPlan as _PreemptedPlan
     from planner.models.entanglement_scheduling.plan import Protocol as _Protocol
+    from planner.models.entanglement_scheduling.plan import Reservation as _Reservation
+    from planner.models.entanglement_scheduling.plan import ReservationPlan as _ReservationPlan
     from planner.models.entanglement_scheduling.plan import SchedulePlan as _SchedulePlan
     from planner.models.entanglement_scheduling.plan import Swap as _Swap
 
     class _Result(_results.Result):
-        plan: SchedulePlan | PreemptedPlan | None
+        plan: SchedulePlan | PreemptedPlan | ReservationPlan | AllocationPlan | None
 
     class EntanglementScheduling(_EntanglementScheduling):
         """Admit demands for entangled pairs, choose a repeater protocol for each, and schedule them."""
@@ -51,7 +56,7 @@ else:
         topology: Graph | Generated
         hardware: Hardware
         protocols: Protocols
-        workload: Demands | Random | Tasks
+        workload: Demands | Random | Tasks | Requests
         limits: Limits
 
         def __init__(
@@ -66,8 +71,9 @@ else:
             topology: _Graph | _input.Fields | _input.Network | _Generated,
             hardware: _Hardware | _input.Fields = ...,
             protocols: _Protocols | _input.Fields = ...,
-            workload: _Demands | _input.Fields | _Random | _Tasks,
+            workload: _Demands | _input.Fields | _Random | _Tasks | _Requests,
             objective: _typing.Literal["throughput", "demands", "weight", "goodput", "latency"] = ...,
+            mode: _typing.Literal["auto", "timetable", "reservations"] | None = ...,
             limits: _Limits | _input.Fields = ...,
         ) -> None: ...
 
@@ -282,6 +288,33 @@ else:
             busy: _abc.Mapping[_typing.Any, _abc.Sequence[_abc.Sequence[int] | _input.Array] | _input.Array] | _input.Array,
         ) -> None: ...
 
+    class Requests(_Requests):
+        """Requests for memories that arrive at random; the plan is each router's number of memories."""
+
+        callers: tuple[Callers, ...]
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["requests"] = ...,
+            callers: _abc.Sequence[_Callers | _input.Fields | _abc.Sequence[_typing.Any]] | _input.Array | _input.Network = ...,
+        ) -> None: ...
+
+    class Callers(_Callers):
+        """Applications that behave alike; the defaults follow arXiv 2009.12000."""
+
+        def __init__(
+            self,
+            *,
+            sources: _abc.Sequence[str | int] | _input.Array | str | int | None = ...,
+            targets: _abc.Sequence[str | int] | _input.Array | str | int | None = ...,
+            size: _abc.Sequence[int] | _input.Array | int = ...,
+            duration: _input.Quantity = ...,
+            lead: _input.Quantity = ...,
+            retry: _input.Quantity = ...,
+            arrival_rate: _input.Quantity | None = ...,
+        ) -> None: ...
+
     class Limits(_Limits):
         """Constraints on the schedule."""
 
@@ -377,4 +410,40 @@ else:
             start: _abc.Sequence[_typing.Any] | _input.Array,
             protocol: _abc.Sequence[_typing.Any] | _input.Array | None = ...,
             protocols: _abc.Sequence[_Protocol | _input.Fields] | _input.Array = ...,
+        ) -> None: ...
+
+    class ReservationPlan(_ReservationPlan):
+        """Standing reservations; a demand is admitted if it has any."""
+
+        reservations: tuple[Reservation, ...]
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["reservations"] = ...,
+            reservations: _abc.Sequence[_Reservation | _input.Fields] | _input.Array,
+        ) -> None: ...
+
+    class Reservation(_Reservation):
+        """Memories that a demand holds along one route, which generate and swap as soon as they can."""
+
+        def __init__(
+            self,
+            *,
+            demand: int,
+            links: _abc.Sequence[int] | _input.Array,
+            settings: _abc.Sequence[int] | _input.Array,
+            memories: int,
+            reverse: bool = ...,
+        ) -> None: ...
+
+    class AllocationPlan(_AllocationPlan):
+        """The memories of each router, for requests that arrive at random."""
+
+        def __init__(
+            self,
+            *,
+            kind: _typing.Literal["allocation"] = ...,
+            routers: _abc.Sequence[str] | _input.Array,
+            memories: _abc.Sequence[_typing.Any] | _input.Array,
         ) -> None: ...
