@@ -7,6 +7,7 @@ from pydantic import ValidationError
 from planner.models.costs.activations import backward_bytes, whole_layer
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import Device
+from planner.models.costs.kernels import Kernels, backward_seconds
 from planner.models.costs.parts import Links, Ring
 from planner.models.costs.pricing import model_costs
 from planner.models.costs.setting import Setting
@@ -102,3 +103,15 @@ def test_offloaded_weights():
     assert state_of(frozen, 1e10).update == pytest.approx(6)  # 5 GB in each of six passes.
     assert host_bytes(frozen.layout, 10, 100, 200) == 2 * 310 / 4
     assert host_bytes(layout_of(**fields, offload="optimizer"), 100, 100) == 18 * 100 / 4
+
+
+def test_merged_experts_get_a_weight_gradient():
+    (layer,) = widths_of(Transformer.named("qwen3-30b")).kinds
+    adapter = Adapter(rank=1, target_modules=(), target_parameters=("down_proj",))
+    forward = Kernels(**dict.fromkeys(Kernels._fields, 0.0) | {"experts": 3.0})
+    assert backward_seconds(setting(adapter=adapter), layer, forward) == pytest.approx(3 + 1)
+
+
+def test_llama_4_runs_all_its_experts():
+    layer = widths_of(Transformer.named("llama-4-scout")).kinds[0]
+    assert whole_layer(setting(**LORA), layer).expert_inner == 16 * 3 * 2 * 8192
